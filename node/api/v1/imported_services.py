@@ -12,25 +12,24 @@ from typing import Any
 from msgspec.structs import replace
 
 from node.api.http.body_data import read_data
-from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.cancellation import raise_if_cancelled, until_cancelled
 from node.api.http.problem_details import Problem
+from node.api.v1.import_conflicts import MARK, iter_service_conflicts
 from node.api.v1.services import read_service, refuse_conflicts
 from node.health.check import describe_check
-from node.health.service import Service, host_names
+from node.health.service import Service, host_names, is_host_name
 from node.state import kinds
 from node.state.apply.classes import CLASS, iter_class_rrsets
 from node.state.changes.plan import PlanBuilder, TooManyDifferences
 from node.state.changes.service_kinds import SERVICE
 from node.state.model.class_types import ClassRRsetKey, ClientClass
 from node.state.model.command import PutService, Step
-from node.state.state import State, is_service
+from node.state.state import ServiceState, State, is_service
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import ALIAS, RRset
 from node.zone.zone_file import BadZoneFile, parse
 
-MARK = "imported"
-"""The tag of the endpoints, and the comment of the class records, that an import has written."""
 _CLASS_PREFIXES = ("gdnsd-", "tinydns-")
 """The readers of these servers send all classes with such a name, or none."""
 _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
@@ -42,6 +41,10 @@ class ServicePlan:
 
     classes: list[ClientClass] = field(default_factory=list)
     """The client classes that are new or differ."""
+    needed_classes: list[ClientClass] = field(default_factory=list)
+    """All client classes of the zone, as they will be."""
+    conflicts: list[str] = field(default_factory=list)
+    """What the import breaks in the cluster, for people."""
     steps: list[Step] = field(default_factory=list)
     """The steps that follow the commit of the zone."""
     lines: list[str] = field(default_factory=list)
@@ -56,18 +59,18 @@ class ServicePlanner:
         self._builder = PlanBuilder(state, raise_if_cancelled)
         self._classes: dict[str, ClientClass] = {}
         self._read_classes: dict[str, ClientClass] = {}
-        self._services: dict[Name, list[Service]] = {}
+        self._services: dict[Name, list[ServiceState]] = {}
         self._class_rrsets: dict[Name, dict[ClassRRsetKey, RRset]] = {}
         for fqdn, stored in state.services.items():
             if is_service(state, fqdn):
-                self._services.setdefault(stored.service.zone, []).append(stored.service)
+                self._services.setdefault(stored.service.zone, []).append(stored)
         for row in iter_class_rrsets(state):
             self._class_rrsets.setdefault(row.zone, {})[row.key] = row.rrset
 
     def read_services(self, apex: Name, tables: Sequence[dict[str, Any]]) -> dict[Name, Service]:
         """Read services in the form of ``[[services]]``, and mark them."""
         services: dict[Name, Service] = {}
-        for table in tables:
+        for table in until_cancelled(tables):
             try:
                 service = read_service(self._state, table | {"zone": plain(apex)})
                 refuse_conflicts(self._state, service, None)
@@ -84,14 +87,23 @@ class ServicePlanner:
 
     def find_obsolete(self, apex: Name, wanted: Mapping[Name, Service]) -> set[Name]:
         """Return the services to delete. One that changes between CNAME and addresses is created again."""
-        obsolete = set()
-        for present in self._services.get(apex, ()):
+        recreated: set[Name] = set()
+        dropped: dict[Name, Service] = {}
+        staying: list[Service] = []
+        for present in (stored.service for stored in self._services.get(apex, ())):
             if present.fqdn in wanted:
                 if wanted[present.fqdn].answer != present.answer:
-                    obsolete.add(present.fqdn)
+                    recreated.add(present.fqdn)
             elif present.endpoints and all(MARK in endpoint.tags for endpoint in present.endpoints):
-                obsolete.add(present.fqdn)
-        return obsolete
+                dropped[present.fqdn] = present
+            else:
+                staying.append(present)
+        # If an operator has added an endpoint to an imported service, it stays, and needs its pools.
+        while staying:
+            for endpoint in staying.pop().endpoints:
+                if MARK in endpoint.tags and is_host_name(endpoint.address):
+                    staying += filter(None, [dropped.pop(from_text(endpoint.address), None)])
+        return recreated | dropped.keys()
 
     def plan(
         self,
@@ -113,6 +125,7 @@ class ServicePlanner:
                 self._plan_class(self._read_class(table), plan)
             self._refuse_stale_networks([table["name"] for table in classes])
             obsolete = self.find_obsolete(apex, services)
+            plan.conflicts += iter_service_conflicts(self._services.get(apex, ()), services, obsolete)
             for fqdn in sorted(obsolete):
                 builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
             aliases = [change for change in records if change.after and change.after.type == ALIAS]
@@ -148,6 +161,7 @@ class ServicePlanner:
             wanted = replace(
                 wanted, networks=wanted.networks or present.networks, sites=wanted.sites or present.sites
             )
+        plan.needed_classes.append(wanted)
         if wanted != present:
             plan.classes.append(wanted)
         if wanted != present and is_first_use:
@@ -209,7 +223,7 @@ def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:
 def _iter_class_rrsets(apex: Name, class_files: Mapping[str, str]) -> Iterator[tuple[ClassRRsetKey, RRset]]:
     for class_name, text in class_files.items():
         try:
-            contents = parse(text, apex, 5, before_generate=_refuse_generate)
+            contents = parse(text, apex, 5, pause=raise_if_cancelled, before_generate=_refuse_generate)
         except BadZoneFile as bad:
             raise Problem("invalid", f"records for the class {class_name}: {bad.problems[0].text}") from None
         if contents.dropped:

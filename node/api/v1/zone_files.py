@@ -96,6 +96,8 @@ class ImportReport(Struct):
     """Of several zone files: the changes of services, client classes and their records."""
     shadowed: list[str] | UnsetType = UNSET
     """Of several zone files: name and type of each RRset that is left out, because a service has its name."""
+    conflicts: list[str] | UnsetType = UNSET
+    """Of several zone files: the services, overrides and client classes in the cluster that do not go with the zone."""
     index: Index | UnsetType = UNSET
     serial: int | UnsetType | None = UNSET
     changed: bool | UnsetType = UNSET

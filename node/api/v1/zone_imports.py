@@ -5,13 +5,15 @@ import io
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Annotated, Any
 from uuid import uuid4
 
 import msgspec
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType
 from starlette.responses import Response
 
+from node.api.auth.authorization import require_allowed
+from node.api.auth.check_permissions import require_permitted_checks
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.field_types import Index
@@ -22,14 +24,16 @@ from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
+from node.api.v1.import_conflicts import ClassConflicts
 from node.api.v1.imported_services import ServicePlan, ServicePlanner
 from node.api.v1.zone_files import ImportPlan, ImportReport
 from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.changes.staging import batch_parts
-from node.state.model.command import BatchCommand, StageImport, Step
+from node.state.model.command import STEPS_MAX, BatchCommand, StageImport, Step
 from node.state.state import Refused, State
+from node.zone.class_map import CLASSES_MAX
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import ALIAS, type_to_text
@@ -48,11 +52,11 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     file: str
     if_serial: int | msgspec.UnsetType | None = msgspec.UNSET
     """The zone must have this serial; null: it must not exist."""
-    services: list[dict[str, Any]] = []
+    services: Annotated[list[dict[str, Any]], Meta(max_length=STEPS_MAX)] = []
     """In the form of ``[[services]]``. They replace those of an earlier import."""
-    classes: list[dict[str, Any]] = []
+    classes: Annotated[list[dict[str, Any]], Meta(max_length=CLASSES_MAX)] = []
     """The client classes that the zone needs, in the form of ``[[classes]]``."""
-    class_files: dict[str, str] = {}
+    class_files: Annotated[dict[str, str], Meta(max_length=CLASSES_MAX)] = {}
     """The records of each client class, as a zone file."""
 
 
@@ -113,12 +117,21 @@ async def _apply_all(
     body = ImportReports(await asyncio.to_thread(_rows, plans), refused)
     if is_dry_run or not changed:
         return json_response(body, context.state().index)
+    await asyncio.to_thread(_require_service_rights, context, request, changed)
     for command in _commands(context.state(), changed):
         result = await request.submit(request, command)
         if isinstance(result, Refused):
             raise refusal_problem(result)
     body.index, body.changed = result.index, True
     return json_response(body, headers={"Qdns-Index": str(result.index)})
+
+
+def _require_service_rights(context: ApiContext, request: Request, plans: list[_ZonePlan]) -> None:
+    """Refuse early what the last entry would be refused for: staged zones stay until they expire. Raises ``Problem``."""
+    steps = _class_steps(context.state(), plans) + [step for plan in plans for step in plan.services.steps]
+    command, state = BatchCommand(tuple(steps)), context.state().whole
+    require_allowed(request.identity, command, state)
+    require_permitted_checks(context, request.identity, command, state)
 
 
 def _changed(plans: list[_ZonePlan]) -> list[_ZonePlan]:
@@ -163,7 +176,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
         time.sleep(0)  # lets other threads run
         try:
             given = msgspec.json.decode(line, type=ZoneFile)
-        except (msgspec.DecodeError, ValueError) as error:
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise Problem("bad_request", f"line {number}: {error}") from None
         apex = read_name(given.zone)
         zone_files.require_any_scope(request.identity, apex)
@@ -179,6 +192,11 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
         if given.if_serial is not msgspec.UNSET and given.if_serial != plan.records.base_serial:
             raise Problem("precondition", f"{given.zone} changed meanwhile", "import again")
         plans[apex] = plan
+    # A client that is limited to some zones cannot change classes, and must not learn the networks of others.
+    if state is state.whole and any(plan.services.needed_classes for plan in plans.values()):
+        class_conflicts = ClassConflicts(state, plans.keys())
+        for plan in plans.values():
+            plan.services.conflicts += class_conflicts.find(plan.services.needed_classes)
     return [*plans.values()], refused
 
 
@@ -227,7 +245,7 @@ def _rows(plans: list[_ZonePlan]) -> list[ImportReport]:
     rows, left = [], DIFF_LINES_MAX
     for plan in plans:
         row = plan.records.row(0 if plan.records.create else left)
-        row.service_diff = plan.services.lines
+        row.service_diff, row.conflicts = plan.services.lines, plan.services.conflicts
         row.shadowed = [f"{plain(rrset.name)} {type_to_text(rrset.type)}" for rrset in plan.records.shadowed]
         left -= len(row.diff)
         del row.findings[FINDINGS_MAX:]
@@ -252,11 +270,15 @@ def _commands(state: State, plans: list[_ZonePlan]) -> Iterator[BatchCommand]:
     # ``stage`` fills ``commits`` while it is consumed, so the last batch is complete only afterwards.
     if staged:
         yield from batch_parts(state, stage())
-    steps: list[Step] = []
-    classes = {spec.name: spec for plan in plans for spec in plan.services.classes}
-    for name, spec in classes.items():
-        steps.append(CLASS.command(kinds.Change(CLASS, name, CLASS.find(state, name), spec), state))
-    steps += commits
+    steps = _class_steps(state, plans) + commits
     for plan in plans:
         steps += plan.services.steps
     yield BatchCommand(tuple(steps))
+
+
+def _class_steps(state: State, plans: list[_ZonePlan]) -> list[Step]:
+    classes = {spec.name: spec for plan in plans for spec in plan.services.classes}
+    return [
+        CLASS.command(kinds.Change(CLASS, name, CLASS.find(state, name), spec), state)
+        for name, spec in classes.items()
+    ]

@@ -39,6 +39,7 @@ _UNVERIFIED = "health checks accept any certificate, as the old ones did (verify
 _LOAD_MAPS = "until you load the networks of the locations, all clients get the addresses of all sites:"
 _BAD_SERVICE = "the name needs a service that the cluster cannot have"
 _SHADOWED = "a service that no import created answers for this name: delete it, or accept that it stays"
+_CONFLICT = "the zone conflicts with services or client classes in the cluster: change them, or accept this"
 _FULL_NAME = re.compile(r"(?<= )\S+\.(?=[ :,]|$)")
 _EXAMPLE = """\
 qdns import /etc/bind/named.conf --dry-run
@@ -415,7 +416,7 @@ def _with_nameservers(
 
 def _compare(session: Session, preview: _Preview) -> None:
     """Add what the cluster would change, and which zones it refuses."""
-    from node.cli.sources.source import SIGNED, Skipped, plain_name
+    from node.cli.sources.source import SIGNED, Loss, Skipped, plain_name
 
     reply = _send(session, preview, {"dry_run": "true"}, "", None)
     preview.rows = reply["zones"]
@@ -423,6 +424,8 @@ def _compare(session: Session, preview: _Preview) -> None:
     for row in preview.rows:
         if row["shadowed"]:
             _add_shadowed(preview, row["zone"], row["shadowed"])
+        for conflict in row["conflicts"]:
+            preview.losses.setdefault(row["zone"], []).append(Loss(_CONFLICT, "the cluster", conflict))
         for finding in row["findings"]:
             # Without its names, a finding is a kind: "warning: NAME CNAME: NAME does not exist".
             subject = next(iter(_FULL_NAME.findall(finding)), row["zone"])

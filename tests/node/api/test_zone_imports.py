@@ -3,7 +3,9 @@
 import json
 
 import httpx
+import pytest
 
+from node.probe.permissions import CheckPermissions
 from node.state.model.command import BatchCommand, ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
@@ -82,3 +84,55 @@ def test_zones_of_others_are_not_read(api: Api) -> None:
         line = json.dumps({"zone": zone, "file": TEXT}).encode()
         answer = api.put("/v1/zone-files?dry_run=true", content=line, headers=bearer(SECRET))
         assert status == answer.status_code, answer.text
+
+
+def service_table(name: str = "app.example.net", **keys: object) -> dict[str, object]:
+    return {"fqdn": name, "healthcheck": "none", "endpoints": ["192.0.2.1"], **keys}
+
+
+def put_as_tenant(api: Api, scopes: list[str], **fields: object) -> httpx.Response:
+    api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
+    api.put(
+        "/v1/tokens/ci", json=body(*(f"{scope} zone=example.net" for scope in scopes)), headers=bearer(ADMIN)
+    )
+    line = json.dumps({"zone": "example.net", "file": TEXT, **fields}).encode()
+    return api.put("/v1/zone-files", content=line, headers=bearer(SECRET))
+
+
+BOTH_SCOPES = ["records:write", "services:write"]
+
+
+@pytest.mark.parametrize(
+    ("scopes", "fields", "status"),
+    [
+        (["records:write"], {"services": [service_table()]}, 403),
+        (BOTH_SCOPES, {"classes": [{"name": "all", "networks": ["0.0.0.0/0"]}]}, 403),
+        (BOTH_SCOPES, {"services": [service_table(healthcheck={"exec": "probe"})]}, 403),
+        (BOTH_SCOPES, {"services": [service_table(healthcheck="{}:80", endpoints=["169.254.169.254"])]}, 403),
+        (BOTH_SCOPES, {"services": [service_table("new.example.org", zone="example.org")]}, 422),
+        (BOTH_SCOPES, {"services": [service_table("www.example.org")]}, 403),
+        (BOTH_SCOPES, {"class_files": {"all": "x.example.org. A 192.0.2.1"}}, 422),
+    ],
+)
+def test_tenant_gains_no_rights(api: Api, scopes: list[str], fields: dict[str, object], status: int) -> None:
+    api = Api(api.cluster, prober__permissions__refusal=CheckPermissions(programs={"probe": ()}).refusal)
+    before = api.cluster.state
+    answer = put_as_tenant(api, scopes, **fields)
+    assert status == answer.status_code, answer.text
+    after = api.cluster.state
+    assert (before.zones, before.services, before.classes) == (after.zones, after.services, after.classes)
+    assert status != 403 or not after.imports
+
+
+def test_service_of_a_tenant_is_limited(api: Api) -> None:
+    answer = put_as_tenant(api, BOTH_SCOPES, services=[service_table()])
+    assert 200 == answer.status_code, answer.text
+    assert api.cluster.state.services[from_text("app.example.net")].has_limited_check
+
+
+def test_lines_have_limits(api: Api) -> None:
+    nested = b'{"zone": "example.net", "file": "", "services": [{"a": ' + b"[" * 50_000 + b"]" * 50_000 + b"}]}"
+    assert 400 == api.put("/v1/zone-files", content=nested).status_code
+    for key in ("services", "classes"):
+        answer = put(api, example_net={"file": TEXT, key: [{}] * 10_001})
+        assert (400, True) == (answer.status_code, "length <=" in answer.text), answer.text

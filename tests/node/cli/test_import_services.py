@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,7 +11,7 @@ from node.cli.sources import detect
 from node.cli.sources.source import SourceService, SourceZone
 from node.state.state import is_service
 from node.zone.name import from_text
-from node.zone.rrset import CNAME, TXT, A, rdata_to_text
+from node.zone.rrset import CNAME, SOA, TXT, A, rdata_to_text
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import RunCommands
 from tests.support.import_sources import HEAD
@@ -111,3 +112,119 @@ def test_class_records(source: Source, run_commands: RunCommands, cluster: FakeC
     source("www A 192.0.2.1\n")
     assert 0 == run_commands(IMPORT)[0].code
     assert WWW not in cluster.state.class_rrsets
+
+
+def test_operators_service_is_not_replaced(
+    source: Source, run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    source("", service("192.0.2.1", fqdn="www.example.org"), name="example.org")
+    before = cluster.state.services
+    (refused,) = run_commands(IMPORT)
+    assert (3, True, before) == (refused.code, "! refused" in refused.out, cluster.state.services)
+    assert [0, 0] == [result.code for result in run_commands(f"{IMPORT} --accept-loss", IMPORT)]
+    assert ("192.0.2.1",) == cluster.state.services[from_text("www.example.org")].published
+
+
+def test_service_that_stays_keeps_its_pools(
+    source: Source, run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    source("", service("_pool1.www.shop.test"), service("192.0.2.1", fqdn="_pool1.www.shop.test"))
+    results = run_commands(IMPORT, "endpoint add www.shop.test 192.0.2.2")
+    source("")
+    assert {0} == {result.code for result in (*results, *run_commands(IMPORT))}
+    assert ["192.0.2.1", "192.0.2.2"] == answer(cluster, "www.shop.test")
+
+
+def test_drained_address_does_not_return(
+    source: Source, run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    source("", service("192.0.2.1", "192.0.2.2"))
+    results = run_commands(IMPORT, "endpoint drain www.shop.test/192.0.2.1 --reason repair")
+    source("", service("192.0.2.1", "192.0.2.2", ttl=9))
+    assert {0} == {result.code for result in (*results, *run_commands(IMPORT))}
+    source("", service("_pool1.www.shop.test", "192.0.2.2"), service("192.0.2.1", fqdn="_pool1.www.shop.test"))
+    (refused,) = run_commands(IMPORT)
+    assert (3, True) == (refused.code, "www.shop.test/192.0.2.1" in refused.out)
+    assert ["192.0.2.2"] == answer(cluster, "www.shop.test")
+    source("", service("192.0.2.2"))
+    assert 0 == run_commands(IMPORT)[0].code
+
+
+OFFICE = ("class set office 10.1.0.0/16", "record set wiki.example.org A 10.0.0.6 --for office")
+IN_MAP = ("class load world world.csv --by class", OFFICE[1])
+
+
+@pytest.mark.parametrize(
+    ("commands", "table", "is_loss"),
+    [
+        (OFFICE, {"name": "office", "networks": ["10.2.0.0/16"]}, True),
+        (OFFICE, {"name": "new", "networks": ["10.1.2.0/24"]}, True),
+        (OFFICE, {"name": "new", "networks": ["10.0.0.0/8"]}, True),
+        (OFFICE, {"name": "new", "sites": ["fra"]}, True),
+        (IN_MAP, {"name": "new", "networks": ["0.0.0.0/0"]}, True),
+        (IN_MAP, {"name": "new", "sites": ["fra"]}, True),
+        (IN_MAP, {"name": "new", "networks": ["10.2.0.0/16"]}, False),
+        (OFFICE, {"name": "new", "networks": ["10.2.0.0/16"]}, False),
+        (OFFICE[:1], {"name": "new", "networks": ["10.1.2.0/24"]}, False),
+        (("class set office 10.1.0.0/16 --sites fra",), {"name": "new", "sites": ["fra"]}, False),
+    ],
+)
+def test_classes_that_compete_for_clients(
+    source: Source,
+    run_commands: RunCommands,
+    cluster: FakeCluster,
+    commands: tuple[str, ...],
+    table: dict[str, Any],
+    is_loss: bool,
+) -> None:
+    Path("world.csv").write_text("10.1.0.0/16,office\n")
+    source("www A 192.0.2.1\n", classes=(table,))
+    *setup, result = run_commands(*commands, IMPORT)
+    assert {0} == {step.code for step in setup}, setup
+    assert (3 if is_loss else 0, is_loss) == (result.code, "class office" in result.out), result
+    assert is_loss == (from_text("shop.test") not in cluster.state.zones)
+
+
+def test_second_import_changes_its_own_class(
+    source: Source, run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    for network in ("10.1.0.0/16", "10.0.0.0/8"):
+        classes = ({"name": "office", "networks": [network]},)
+        source("www A 192.0.2.1\n", classes=classes, class_files={"office": "www 60 A 10.0.0.1\n"})
+        assert 0 == run_commands(IMPORT)[0].code
+        assert (network,) == cluster.state.classes["office"].spec.networks
+
+
+def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:
+    def contents() -> object:
+        state = cluster.state
+        rrsets = {
+            (rrset.name, rrset.type, rrset.rdatas)
+            for zone in state.zones.values()
+            for rrset in zone.iter_rrsets()
+            if rrset.type != SOA
+        }
+        services = {fqdn: stored.service for fqdn, stored in state.services.items()}
+        return rrsets, services, set(state.classes), set(state.class_rrsets)
+
+    office = {
+        "classes": ({"name": "office", "networks": ["10.0.0.0/8"]},),
+        "class_files": {"office": "in A 10.0.0.1"},
+    }
+    pool = service("192.0.2.1", fqdn="pool.shop.test")
+    versions: list[tuple[str, list[dict[str, Any]], dict[str, Any]]] = [
+        ("@ ALIAS www\n", [service("pool.shop.test"), pool], office),
+        ("www A 192.0.2.7\n", [], {}),
+        ("", [service("pool.shop.test", answer="cname"), pool], office),
+        ("www TXT a\n", [service("192.0.2.2")], {}),
+        ("www ALIAS pool\n", [pool], {}),
+        ("", [service("192.0.2.3")], {}),
+    ]
+    for text, tables, fields in versions:
+        source(text, *tables, **fields)
+        before = contents()
+        assert 0 == run_commands(IMPORT)[0].code
+        assert before != contents()
+        (undone,) = run_commands(f"undo {cluster.state.index} --yes")
+        assert (0, before) == (undone.code, contents()), (text, undone)
+        assert 0 == run_commands(IMPORT)[0].code

@@ -398,4 +398,5 @@ def _limit_rrset(rrset: RRset | None, rdata: bytes, limit: int) -> RRset | None:
         return None
     if limit:
         return rrset if rrset.ttl <= limit else msgspec.structs.replace(rrset, ttl=limit)
-    return without_record(rrset, rdata)
+    remaining = without_record(rrset, rdata)
+    return None if remaining is None or remaining.disabled else remaining

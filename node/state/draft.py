@@ -338,6 +338,9 @@ class Draft:
         self.note_aliases(before, Zone(name, 0))
         self.end_imports(name)
         self.update(zones=self.state.zones.delete(name))
+        for table in ("serial_policies", "zone_metadata"):
+            if name in getattr(self.state, table):
+                self.put_row(table, name, None)
         for owner in sorted(owner for owner in scan(self.state.class_rrsets) if owner.endswith(name)):
             rrsets = self.state.class_rrsets[owner]
             charge(5 + len(rrsets))

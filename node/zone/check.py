@@ -42,6 +42,7 @@ _ALIASES_MAX = 16
 """Maximum number of CNAME records that the search for a loop follows."""
 _HOST_BYTES = bytes((*range(33), *b"-0123456789abcdefghijklmnopqrstuvwxyz"))
 _DAY_S = 86_400
+MARKED_DELETED_TEXT = "is deleted or was never set in the PowerDNS API, but DNS still serves it; set it again"
 NEGATIVE_TTL_MAX_S = 300
 """The longest negative TTL that suits a signed zone: resolvers also deny names that they never asked for (RFC 8198)."""
 
@@ -202,6 +203,9 @@ class _ZoneCheck:
             yield Finding("error", self.origin, NS, "there is none, so no resolver finds this zone")
         elif len(servers.rdatas) == 1:
             yield Finding("warning", self.origin, NS, "there is only one name server (RFC 1034 section 4.1)")
+        for rrset in (soa, servers):
+            if rrset is not None and rrset.is_marked_deleted:
+                yield Finding("warning", self.origin, rrset.type, MARKED_DELETED_TEXT)
         if CNAME in apex:
             yield Finding("error", self.origin, CNAME, "the top of a zone cannot be an alias")
 

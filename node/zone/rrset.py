@@ -8,7 +8,7 @@ import io
 import itertools
 import re
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache, partial
 
 import dns.exception
@@ -51,6 +51,8 @@ DEFAULT_TTL = 3600
 """The TTL in seconds of new records in a zone without its own default. Services change faster and have their own."""
 RDATA_BYTES_MAX = 65_535
 RDATAS_MAX = 1_000
+WRITTEN_BYTES_MAX = 256 * 1024
+"""Limit of the encoded ``WrittenForm`` of an RRset."""
 MESSAGE_BYTES_MAX = 65_535
 _HEADER_AND_QUESTION_BYTES = 16
 """Size of the header and the question of a DNS message, without the name in the question."""
@@ -109,6 +111,11 @@ class RRset(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Whether responses, transfers, pushes and signatures include it."""
         return not self.disabled and self.type != ALIAS
 
+    @property
+    def is_marked_deleted(self) -> bool:
+        """Whether the PowerDNS API hides it; see ``WrittenForm.is_deleted``."""
+        return self.written is not None and self.written.is_deleted
+
 
 def make_rrset(name: Name, type_: int, ttl: int, rdatas: "tuple[bytes, ...] | list[bytes]") -> RRset:
     """Build an RRset in canonical form: each record once, sorted by bytes."""
@@ -136,7 +143,7 @@ def with_rdatas(rrset: RRset, rdatas: Collection[bytes], ttl: int) -> RRset:
 
 def without_deletion(rrset: RRset) -> RRset:
     """Return the RRset without the mark ``WrittenForm.is_deleted``, and without the comment that explains it."""
-    if rrset.written is None or not rrset.written.is_deleted:
+    if not rrset.is_marked_deleted:
         return rrset
     return msgspec.structs.replace(rrset, comment="", written=None)
 
@@ -144,6 +151,13 @@ def without_deletion(rrset: RRset) -> RRset:
 def split_records(rrset: RRset) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
     """Return the enabled and the disabled records."""
     return ((), rrset.rdatas) if rrset.disabled else (rrset.rdatas, rrset.disabled_rdatas)
+
+
+def iter_record_texts(rrset: RRset) -> Iterator[str]:
+    """Yield the data of each record for people to read, such as ``192.0.2.1 (disabled)``."""
+    for note, rdatas in zip(("", " (disabled)"), split_records(rrset), strict=True):
+        for rdata in rdatas:
+            yield rdata_to_text(rrset.type, rdata) + note
 
 
 def unserved_bytes(rrset: RRset) -> int:
@@ -307,8 +321,8 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
     Does not use dnspython: nodes with different versions of it must agree.
     """
     if rrset.disabled_rdatas and rrset.rdatas:  # they must be valid when they are enabled
-        rrset = make_rrset(rrset.name, rrset.type, rrset.ttl, rrset.rdatas + rrset.disabled_rdatas)
-    if len(rrset.rdatas) == 1 and len(rrset.rdatas[0]) == _FIXED_SIZES.get(rrset.type):
+        rrset = with_records(rrset, rrset.rdatas + rrset.disabled_rdatas, ())
+    if len(rrset.rdatas) == 1 and len(rrset.rdatas[0]) == _FIXED_SIZES.get(rrset.type) and not rrset.written:
         return _ttl_problem(rrset.ttl)  # fast path for addresses
     if not 1 <= rrset.type <= 65_535 or rrset.type == _OPT or 128 <= rrset.type <= 255:  # RFC 6895 section 3.1
         return f"{type_to_text(rrset.type)} is not a type that a zone can hold"
@@ -329,23 +343,26 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
 
 
 def size_problem(rrset: RRset) -> str | None:
-    """Return why an RRset has too many records or bytes, or None."""
-    count = len(rrset.rdatas) + len(rrset.disabled_rdatas)
+    """Return why an RRset has too many records or bytes, or None. Disabled records count, too."""
+    if rrset.written is not None and len(msgspec.msgpack.encode(rrset.written)) > WRITTEN_BYTES_MAX:
+        return f"the comments and record texts of an RRset can have at most {WRITTEN_BYTES_MAX} bytes"
+    rdatas = rrset.rdatas + rrset.disabled_rdatas
+    count = len(rdatas)
     if count > RDATAS_MAX:
         return f"an RRset can hold at most {RDATAS_MAX} records, not {count}"
     if count > 1 and rrset.type in (CNAME, DNAME, SOA, ALIAS):
         return f"there can be only one {type_to_text(rrset.type)} at a name"
-    sizes = map(address_hints.largest_size if rrset.type in SVCB_TYPES else len, rrset.rdatas)
+    sizes = map(address_hints.largest_size if rrset.type in SVCB_TYPES else len, rdatas)
     records_bytes = count * _RECORD_HEAD_BYTES + sum(sizes)
     is_large = count > address_hints.RECORDS_MAX or records_bytes > address_hints.RRSET_BYTES_MAX
-    if rrset.type in SVCB_TYPES and is_large and any(map(address_hints.auto_keys, rrset.rdatas)):
+    if rrset.type in SVCB_TYPES and is_large and any(map(address_hints.auto_keys, rdatas)):
         return (
             f"an RRset with automatic hints can hold at most {address_hints.RECORDS_MAX} records and "
             f"{address_hints.RRSET_BYTES_MAX} bytes, not {count} and {records_bytes}; use fewer or shorter records"
         )
     if rrset.type == RRSIG:  # a response has only the signatures of one type
         bytes_by_type = Counter[bytes]()
-        for rdata in rrset.rdatas:
+        for rdata in rdatas:
             bytes_by_type[rdata[:2]] += _RECORD_HEAD_BYTES + len(rdata)
         records_bytes = max(bytes_by_type.values(), default=0)
     size = _HEADER_AND_QUESTION_BYTES + len(rrset.name) + records_bytes

@@ -35,7 +35,7 @@ from node.state.model.command_types import PutRRset
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import State, is_automatic
 from node.zone.name import Name, is_within, plain, to_text
-from node.zone.rrset import RRset, rdata_to_text, type_to_text
+from node.zone.rrset import RRset, iter_record_texts, rdata_to_text, type_to_text
 from node.zone.zone import Zone
 
 EVENTS_SHOWN = 20
@@ -240,10 +240,5 @@ def _lines(rrset: RRset | None) -> list[str]:
     """Return the records of an RRset, one on each line."""
     if rrset is None:
         return []
-    note = " (disabled)" if rrset.disabled else ""
-    if rrset.comment:
-        note += f"  ; {rrset.comment}"
-    lines = [f"{rrset.ttl} {rdata_to_text(rrset.type, rdata)}{note}" for rdata in rrset.rdatas]
-    return lines + [
-        f"{rrset.ttl} {rdata_to_text(rrset.type, rdata)} (disabled)" for rdata in rrset.disabled_rdatas
-    ]
+    note = f"  ; {rrset.comment}" if rrset.comment else ""
+    return [f"{rrset.ttl} {text}{note}" for text in iter_record_texts(rrset)]

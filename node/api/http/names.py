@@ -114,7 +114,7 @@ def default_ttl(state: State, zone: Name) -> int:
 
 
 def default_settings(apex: Name) -> ZoneSettings:
-    """Return the settings of a zone without its own."""
+    """Return the settings of a zone without its own. Raises ``Problem``."""
     return ZoneSettings(
         nameservers=(_subdomain(b"ns1", apex),),
         contact=_subdomain(b"hostmaster", apex),
@@ -155,4 +155,8 @@ def _zones_hint(state: State) -> str:
 
 
 def _subdomain(label: bytes, apex: Name) -> Name:
-    return from_labels([label, *iter_labels(apex)])
+    try:
+        return from_labels([label, *iter_labels(apex)])
+    except BadName:
+        detail = f"the name of the zone is too long for {label.decode()} in front of it"
+        raise Problem("invalid", detail, "choose a shorter name") from None

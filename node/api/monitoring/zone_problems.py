@@ -1,4 +1,4 @@
-"""Faults in the records of zones that make validating resolvers refuse them, now or soon."""
+"""Faults in the records of zones. Most make validating resolvers refuse them, now or soon."""
 
 import time
 from collections.abc import Iterator
@@ -8,9 +8,10 @@ from itertools import islice
 
 from node.state.state import State, ZoneView, is_served, parent_zone
 from node.util.faults import Fault
+from node.zone.check import MARKED_DELETED_TEXT
 from node.zone.delegation_signer import matches_no_key
 from node.zone.name import Name, plain
-from node.zone.rrset import DS, NS, NSEC3PARAM, RRSIG, hashing_problem
+from node.zone.rrset import DS, NS, NSEC3PARAM, RRSIG, SOA, hashing_problem, type_to_text
 from node.zone.signer import read_parameters
 from node.zone.zone import Zone
 
@@ -37,6 +38,8 @@ class ZoneFindings:
     """Zones with signatures that this cluster does not renew, and the Unix time at which those of the apex end."""
     unusable_nsec3: dict[Name, str]
     """Zones from a snapshot or a backup whose NSEC3 parameters are above the limits, with the reason."""
+    marked_deleted: dict[Name, list[int]]
+    """Zones with the types of their apex RRsets that DNS serves and the PowerDNS API hides."""
 
 
 @dataclass(slots=True)
@@ -118,6 +121,9 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
     for zone, reason in findings.unusable_nsec3.items():
         text = f"resolvers refuse the negative and wildcard responses of {plain(zone)}: {reason}"
         yield Fault("nsec3_too_expensive", "critical", text, plain(zone))
+    for zone, types in findings.marked_deleted.items():
+        text = f"{plain(zone)} {' and '.join(map(type_to_text, types))} {MARKED_DELETED_TEXT}"
+        yield Fault("apex_deleted", "warning", text, plain(zone))
     for zone, end_s in checks.signature_ends(state):
         is_secondary, left_s = zone in state.secondary_zones, end_s - now_s
         limit_s = SECONDARY_SIGNATURE_S if is_secondary else SIGNATURE_DAYS * DAY_S
@@ -133,7 +139,7 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
 
 
 def _find(state: State) -> ZoneFindings:
-    findings = ZoneFindings([], [], {}, {})
+    findings = ZoneFindings([], [], {}, {}, {})
     for name, zone in state.zones.items():
         if not is_served(state, name):
             continue
@@ -141,6 +147,9 @@ def _find(state: State) -> ZoneFindings:
             findings.signed_elsewhere[name] = end_s
         if reason := _nsec3_problem(zone):
             findings.unusable_nsec3[name] = reason
+        for type_ in (SOA, NS):
+            if (rrset := zone.get(name, type_)) is not None and rrset.is_marked_deleted:
+                findings.marked_deleted.setdefault(name, []).append(type_)
         parent = parent_zone(state, name)
         if parent is None:
             continue

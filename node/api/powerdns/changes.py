@@ -19,7 +19,7 @@ from node.api.powerdns.rows import is_of, join_comments, service_comment, shows_
 from node.health.service import Endpoint, Service, canonical_address
 from node.state.apply.signing import find_own_rrset
 from node.state.model.command import ChangeZone, Command, PutService
-from node.state.model.command_types import AddRdatas, Change, DeleteRRset, PutRRset, RemoveRdatas
+from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
 from node.state.state import ServiceState, State
 from node.zone.name import Name, is_within, plain, to_text
 from node.zone.rrset import (
@@ -50,6 +50,7 @@ def read_absolute_name(text: str) -> Name:
 def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identity: Identity) -> Command | None:
     """Return the command for the changes, None without any. Raises ``Problem``."""
     changes: list[Change] = []
+    required: list[Prerequisite] = []
     services: dict[Name, Service] = {}
     seen: set[tuple[Name, int, str]] = set()
     latest: dict[tuple[Name, int], RRset | None] = {}  # what earlier changes of the request have made
@@ -71,15 +72,23 @@ def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identi
             continue
         stored_rrset = find_own_rrset(state, state.zones[zone], name, type_)
         present = latest.get((name, type_), stored_rrset)
+        if change_type == "REPLACE" and rrset_change.records is None:
+            # Only the comments change, but the whole RRset is written. Its records must be those that were read.
+            if (name, type_, "EXTEND") in seen or (name, type_, "PRUNE") in seen:
+                raise Problem(
+                    "invalid", f"{where}: change only the comments before EXTEND and PRUNE, not after them"
+                )
+            rdatas = () if stored_rrset is None else stored_rrset.rdatas
+            required.append(Prerequisite("rrset-equals" if rdatas else "rrset-absent", name, type_, rdatas))
         change = _change(state, zone, rrset_change, present, where)
-        if isinstance(change, PutRRset | DeleteRRset):
-            latest[name, type_] = change.rrset if isinstance(change, PutRRset) else None
         if isinstance(change, DeleteRRset) and name == zone and type_ in (SOA, NS) and stored_rrset is not None:
             change = PutRRset(as_deleted(stored_rrset))
+        if isinstance(change, PutRRset | DeleteRRset):
+            latest[name, type_] = change.rrset if isinstance(change, PutRRset) else None
         changes.append(change)
     services = {name: service for name, service in services.items() if service != state.services[name].service}
     if not services:
-        return ChangeZone(zone, tuple(changes)) if changes else None
+        return ChangeZone(zone, tuple(changes), tuple(required)) if changes else None
     return _service_command(state, services, changes, identity)
 
 
@@ -128,7 +137,9 @@ def _change(state: State, zone: Name, rrset_change: RRsetChange, present: RRset 
         return DeleteRRset(name, type_)
     if present is None and not _USUAL_NAME.fullmatch(to_text(name)):  # such as a blank, which is a typo
         raise Problem("invalid", f"Name '{to_text(name)}' contains unsupported characters")
-    if present is not None and present.written is not None and present.written.is_deleted:
+    if present is not None and present.is_marked_deleted:
+        if change_type == "PRUNE":
+            return DeleteRRset(name, type_)
         present = None
         change_type = "REPLACE" if change_type == "EXTEND" else change_type
     if change_type == "REPLACE" and not rrset_change.records:

@@ -16,7 +16,7 @@ from node.api.name_order import ROWS_PER_OBJECT
 from node.api.powerdns.bodies import ZoneCreation, ZonePatch, ZoneUpdate
 from node.api.powerdns.changes import build_command, read_absolute_name
 from node.api.powerdns.new_zone import creation_steps
-from node.api.powerdns.rows import SERVER, Row, iter_rrset_rows, name_rows
+from node.api.powerdns.rows import SERVER, Row, iter_rrset_rows, name_rows, row_count
 from node.api.powerdns.zone_settings import changed_settings, read_id, settings_steps, zone_row
 from node.state.apply.signing import own_rrset
 from node.state.model.command import (
@@ -114,7 +114,7 @@ def get_zone(context: ApiContext, request: Request) -> Reply:
         type_ = request.query.get("rrset_type")
         rows = [row for row in rows if type_ is None or row["type"] == type_to_text(read_type(type_))]
         return json_response(zone_row(state, zone) | {"rrsets": rows})
-    return compute_if_large(zone.rrset_count, lambda: _whole_zone(context, state, zone))
+    return compute_if_large(row_count(zone), lambda: _whole_zone(context, state, zone))
 
 
 def _whole_zone(context: ApiContext, state: State, zone: Zone) -> Response:
@@ -167,7 +167,7 @@ def patch_zone(context: ApiContext, request: Request) -> Proposal | Response:
         if value:  # Go clients send empty values for what they do not set
             raise Problem("invalid", f"PATCH changes only rrsets, not {key}", "change settings with PUT")
     command = build_command(state, zone.name, body.rrsets, request.identity)
-    return Response(status_code=204) if command is None else Proposal(command, no_content)
+    return Response(status_code=204) if command is None else Proposal(command, no_content, can_replan=True)
 
 
 @powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}", "records:write")
@@ -230,7 +230,7 @@ def export_zone(context: ApiContext, request: Request) -> Reply:
         own = (own_rrset(state, zone.name, rrset) for rrset in until_cancelled(zone.iter_rrsets()))
         return PlainTextResponse(format_zone_file((rrset for rrset in own if rrset is not None), zone.name))
 
-    return compute_if_large(zone.rrset_count, work)
+    return compute_if_large(row_count(zone), work)
 
 
 def find_zone(state: State, request: Request) -> Zone:

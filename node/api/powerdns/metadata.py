@@ -11,7 +11,7 @@ from node.api.powerdns.handlers import find_zone, no_content, powerdns_route
 from node.api.powerdns.rows import SERVER, Row
 from node.api.powerdns.zone_settings import TRANSFER_HINT, zone_row
 from node.state.model.command import SetZoneMetadata
-from node.state.state import State
+from node.state.state import Accepted, State
 from node.zone.zone import Zone
 
 _METADATA = f"{SERVER}/zones/{{id}}/metadata"
@@ -61,13 +61,15 @@ def get_metadata(context: ApiContext, request: Request) -> Response:
 @powerdns_route("POST", _METADATA, "records:write")
 def post_metadata(context: ApiContext, request: Request) -> Proposal:
     """PowerDNS: add values to one kind of metadata."""
-    state = context.state()
-    zone = find_zone(state, request)
+    zone = find_zone(context.state(), request).name
     body = read_model(MetadataBody, request)
     _require_custom(body.kind)
-    values = tuple(dict.fromkeys(_metadata_of(state, zone).get(body.kind, []) + body.metadata))
-    response = json_response(_row(body.kind, list(values)), status=201)
-    return Proposal(SetZoneMetadata(zone.name, ((body.kind, values),)), lambda _state, _accepted: response)
+
+    def answer(state: State, _accepted: Accepted) -> Response:
+        values = dict(state.zone_metadata.get(zone, ())).get(body.kind, ())
+        return json_response(_row(body.kind, list(values)), status=201)
+
+    return Proposal(SetZoneMetadata(zone, ((body.kind, tuple(body.metadata)),), is_added=True), answer)
 
 
 @powerdns_route("PUT", _ONE_KIND, "records:write")

@@ -25,6 +25,7 @@ Row = dict[str, Any]
 
 SERVER = "/api/v1/servers/localhost"
 _PLAIN_FORM = WrittenForm()
+_BYTES_PER_ROW = 100
 
 
 def is_loaded(state: State, zone: Name) -> bool:
@@ -33,9 +34,16 @@ def is_loaded(state: State, zone: Name) -> bool:
     return secondary is None or secondary.status != "empty"
 
 
+def row_count(zone: Zone) -> int:
+    """Return the work of showing a zone, in rows. One RRset can have a thousand records, or long comments."""
+    return max(zone.rrset_count, zone.record_count, zone.byte_count // _BYTES_PER_ROW)
+
+
 def iter_rrset_rows(state: State, order: NameOrder, zone: Zone) -> Iterator[Row]:
     """Show every RRset of a zone in canonical order, those of services with all their endpoints."""
-    services = {name for name, stored in listed_services(state).items() if stored.service.zone == zone.name}
+    services: set[Name] = set()
+    if (zone.name, "services") in state.whole.usage:  # else a search would read all services for each zone
+        services = {name for name, stored in listed_services(state).items() if stored.service.zone == zone.name}
     for name in order.after(zone, None):
         services.discard(name)
         yield from name_rows(state, zone, name)
@@ -56,8 +64,7 @@ def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:
     is_ours = shows_endpoints(state, name) and state.services[name].service.zone == zone.name
     stored = state.services[name] if is_ours else None
     for rrset in own_rrsets(state, zone, name):
-        is_deleted = rrset.written is not None and rrset.written.is_deleted
-        if not is_deleted and (stored is None or rrset.type not in (A, AAAA)):
+        if not rrset.is_marked_deleted and (stored is None or rrset.type not in (A, AAAA)):
             yield _rrset_row(rrset)
     if stored is not None:
         yield from _service_rows(stored)

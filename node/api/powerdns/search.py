@@ -9,7 +9,7 @@ from node.api.http.http_types import Reply, Request, compute_if_large, json_resp
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
 from node.api.powerdns.handlers import powerdns_route
-from node.api.powerdns.rows import Row, iter_rrset_rows
+from node.api.powerdns.rows import Row, iter_rrset_rows, row_count
 from node.api.powerdns.zone_settings import zone_id
 from node.state.state import State
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
@@ -34,7 +34,7 @@ def search(context: ApiContext, request: Request) -> Reply:
         raise Problem("invalid", f"object_type={kind[:20]} is none of {', '.join(_KINDS)}")
     limit = read_count(request, "max", 100, 1, 1_000)
     state = context.state()
-    count = sum(zone.rrset_count for zone in state.zones.values())
+    count = sum(map(row_count, state.zones.values()))
     return compute_if_large(
         count, lambda: json_response(list(islice(_iter_matches(context, state, Glob(pattern), kind), limit)))
     )

@@ -35,7 +35,19 @@ from node.state.state import State, is_alias, is_service
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
 from node.zone.name import BadName, Name, from_text, plain, to_text
-from node.zone.rrset import AAAA, ALIAS, CNAME, TXT, A, RRset, make_rrset, rdata_to_text, type_to_text
+from node.zone.rrset import (
+    AAAA,
+    ALIAS,
+    CNAME,
+    TXT,
+    A,
+    RRset,
+    make_rrset,
+    rdata_to_text,
+    split_records,
+    type_to_text,
+    with_records,
+)
 from node.zone.zone import Zone
 
 
@@ -239,12 +251,18 @@ class RRsetWritten(Written):
     ),
 )
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
-    """Replace an RRset."""
+    """Replace an RRset. Its ``disabled_rdatas`` stay, unless they are among the new records."""
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetBody, request)
     ttl = names.default_ttl(context.state(), zone) if body.ttl is None else body.ttl
     rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
     rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
+    present = _find_rrset(context.state(), zone, name, type_)
+    if present is not None and present.disabled_rdatas:
+        enabled, disabled = split_records(rrset)
+        rrset = with_records(rrset, enabled, disabled + present.disabled_rdatas)
+    if present is not None and present.is_marked_deleted and body.comment == present.comment:
+        rrset = msgspec.structs.replace(rrset, comment="")  # it explains the mark, which ends here
     lease = () if body.lease_s is None else (LeaseRequest(LeaseKey(zone, name, type_), body.lease_s),)
     rivals = _delete_rivals(context.state(), zone, rrset) if read_flag(request, "replace") else []
     command = ChangeZone(zone, (PutRRset(rrset), *rivals), leases=lease)

@@ -166,6 +166,7 @@ def set_record(
 ) -> None:
     """Replace all records of a name and type.
 
+    Disabled records beside enabled ones stay; `qdns record remove` deletes them.
     With --lease the records expire on all nodes after that time, unless they are set again before.
     The type ALIAS gives a name the addresses of a host name, also at the top of a zone.
     """

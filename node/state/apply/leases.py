@@ -309,8 +309,8 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
                 break
             old = overlay.get((name, type_), zone.get(name, type_) if zone else None)
             left -= _expiry_weight(draft, key.zone, old)
-            overlay[(name, type_)] = without_record(old, key.rdata)
-            if type_ == NS and overlay[name, NS] is None:
+            new = overlay[name, type_] = without_record(old, key.rdata)
+            if type_ == NS and (new is None or new.disabled):
                 overlay[name, DS] = None  # RFC 4035 section 2.4
         if has_more:
             break  # this lease and the next ones are still due

@@ -31,6 +31,11 @@ class RRsetEdit:
         """Whether no record is left."""
         return not self._rdatas
 
+    @property
+    def has_enabled(self) -> bool:
+        """Whether a record is left that is not disabled."""
+        return len(self._rdatas) > len(self._disabled)
+
     def add(self, given: RRset) -> None:
         """Add records, and take their TTL. A disabled record that is added again becomes enabled."""
         if self._model is None or self.is_empty:
@@ -43,7 +48,9 @@ class RRsetEdit:
         """Remove records; those that are not there are ignored."""
         charge_comparison(given.type, given.rdatas)
         for rdata in given.rdatas:
-            self._rdatas.pop(lowercase_names(given.type, rdata), None)
+            key = lowercase_names(given.type, rdata)
+            self._rdatas.pop(key, None)
+            self._disabled.discard(key)
 
     def finish(self) -> RRset | None:
         """Return the RRset, or None if it has no records."""

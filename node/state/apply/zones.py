@@ -366,10 +366,6 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     above = parent_zone(draft.state, command.zone)
     if above is not None and not is_read_only(draft.state, above):
         _undelegate(draft, above, zone, was_signed=was_signed)
-    if command.zone in draft.state.serial_policies:
-        draft.put_row("serial_policies", command.zone, None)
-    if command.zone in draft.state.zone_metadata:
-        draft.put_row("zone_metadata", command.zone, None)
     text = to_text(command.zone)
     draft.add_event("zone.deleted", text, "the zone and all its records", zone=text)
     return draft.accepted()
@@ -488,7 +484,9 @@ def set_zone_metadata(draft: Draft, command: SetZoneMetadata) -> Result:
     if command.serial_policy is not None and is_automatic(draft.state, command.zone):
         return draft.refuse_read_only(command.zone)
     before = draft.state.zone_metadata.get(command.zone, ())
-    merged = dict(before) | dict(scan(command.metadata))
+    merged = dict(before)
+    for key, values in scan(command.metadata):
+        merged[key] = tuple(dict.fromkeys(scan(merged.get(key, ()) + values))) if command.is_added else values
     after = tuple(sorted((key, values) for key, values in merged.items() if values))
     text, size = to_text(command.zone), len(msgspec.msgpack.encode(after))
     if size > METADATA_BYTES_MAX:
@@ -722,7 +720,7 @@ class _ChangeMerger:
         if type_ not in (SOA, NS):
             return None
         rrset, edit = self._overlay[self._zone.name, type_], self._edits.get((self._zone.name, type_))
-        if rrset is None or rrset.disabled or (edit is not None and edit.is_empty):
+        if rrset is None or rrset.disabled or (edit is not None and not edit.has_enabled):
             return self._draft.refused("conflict", f"a zone cannot be without its {type_to_text(type_)} record")
         return None
 

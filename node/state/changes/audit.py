@@ -36,7 +36,7 @@ from node.state.state import (
 from node.zone.budget import can_afford, try_charge
 from node.zone.name import Name, from_text, is_within, plain, sort_key, to_text
 from node.zone.name_tree import NO_NODE
-from node.zone.rrset import DS, SOA, RRset, written_rrset
+from node.zone.rrset import DS, SOA, RRset, unserved_bytes, written_rrset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, serial_of, soa_with_serial
 
@@ -310,7 +310,7 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
 
 
 def _data_bytes(rrset: RRset | None) -> int:
-    return 0 if rrset is None else sum(map(len, rrset.rdatas))
+    return 0 if rrset is None else sum(map(len, rrset.rdatas)) + unserved_bytes(rrset)
 
 
 def _has_same_index(old: Zone | None, new: Zone | None, name: Name) -> bool:

@@ -18,7 +18,7 @@ from node.state.model.class_types import ClassMap
 from node.state.snapshot import ZoneHead, decode_value, split_piece
 from node.state.state import State, listed_services
 from node.zone.name import Name, sort_key, to_text
-from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, rdata_to_text, type_to_text
+from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, iter_record_texts, type_to_text
 from node.zone.zone import soa_with_serial
 
 PLURALS = {
@@ -116,8 +116,7 @@ def _service_text(service: Service) -> str:
 
 
 def _rrset_text(rrset: RRset) -> str:
-    texts = ", ".join(rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas)
-    return f"{rrset.ttl} {texts}" + (" (disabled)" if rrset.disabled else "")
+    return f"{rrset.ttl} {', '.join(iter_record_texts(rrset))}"
 
 
 # --- zones ----------------------------------------------------------------------------------------

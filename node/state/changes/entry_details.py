@@ -12,7 +12,7 @@ from node.state.changes.history import HistoryUnavailable, PastState, oldest_ind
 from node.state.service_explanation import Line, explain_service
 from node.state.state import EndpointState, Event, ServiceState, State, iter_events_after, record_values
 from node.zone.name import Name, from_text, plain, to_text
-from node.zone.rrset import GENERATED_TYPES, SOA, RRset, rdata_to_text, type_to_text
+from node.zone.rrset import GENERATED_TYPES, SOA, RRset, iter_record_texts, type_to_text
 from node.zone.zone import Delta
 
 RECORDS_SHOWN_MAX = 100
@@ -185,5 +185,5 @@ def _texts(rrset: RRset) -> Iterator[str]:
     if rrset.type == SOA or rrset.type in GENERATED_TYPES:
         return
     head = f"{to_text(rrset.name)} {rrset.ttl} {type_to_text(rrset.type)}"
-    for rdata in rrset.rdatas:
-        yield f"{head} {rdata_to_text(rrset.type, rdata)}"
+    for text in iter_record_texts(rrset):
+        yield f"{head} {text}"

@@ -13,6 +13,7 @@ import hashlib
 import io
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from functools import cached_property
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -53,7 +54,7 @@ from node.state.state import (
 from node.util.text import pluralize
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
-from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, rdata_to_text, type_to_text
+from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, iter_record_texts, type_to_text
 from node.zone.zone import Zone, soa_with_serial
 
 LINE_BYTES_MAX = 1024 * 1024
@@ -471,8 +472,8 @@ def _plan_objects(builder: PlanBuilder, kind: kinds.Kind[Any], desired: Mapping[
 
 
 def _rrset_text(rrset: RRset) -> str:
-    shown = [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas[:_VALUES_SHOWN_MAX]]
-    more = len(rrset.rdatas) - len(shown)
+    shown = list(islice(iter_record_texts(rrset), _VALUES_SHOWN_MAX))
+    more = len(rrset.rdatas) + len(rrset.disabled_rdatas) - len(shown)
     return f"{rrset.ttl} {', '.join(shown)}" + (f" and {more} more" if more else "")
 
 

@@ -55,8 +55,10 @@ from node.zone.rrset import (
     SOA,
     A,
     RRset,
+    split_records,
     type_to_text,
     with_rdatas,
+    with_records,
     written_rrset,
 )
 from node.zone.serial import add
@@ -444,11 +446,20 @@ def _undone_rrset(before: RRset | None, after: RRset | None, present: RRset | No
         return present
     # Take out what the entry added and put back what it removed. If it changed {a, b} to {a, c} and d was added
     # later, the result is {a, b, d}. If c is gone, the RRset was changed since.
-    old, new, now = set(before.rdatas), set(after.rdatas), set(present.rdatas)
+    old, new, now = _records(before), _records(after), _records(present)
     if not new - old <= now:
         return present
-    rdatas = list((now - (new - old)) | (old - new))
-    if not rdatas:
+    # A record that was added again since stays enabled or disabled as it is now.
+    records = dict(old - new) | dict(now - (new - old))
+    if not records:
         return present  # the other records were deleted since
     ttl = before.ttl if present.ttl == after.ttl else present.ttl
-    return with_rdatas(present, rdatas, ttl)
+    enabled = sorted(rdata for rdata, is_enabled in records.items() if is_enabled)
+    disabled = sorted(records.keys() - enabled)
+    return with_records(with_rdatas(present, enabled or disabled, ttl), enabled, disabled)
+
+
+def _records(rrset: RRset) -> set[tuple[bytes, bool]]:
+    """Return each record, and whether it is enabled."""
+    enabled, disabled = split_records(rrset)
+    return {(rdata, True) for rdata in enabled} | {(rdata, False) for rdata in disabled}

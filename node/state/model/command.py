@@ -122,6 +122,8 @@ class SetZoneMetadata(ZoneCommand, frozen=True):
     metadata: ZoneMetadata
     serial_policy: Policy | None = None
     """As in ``PutZone``."""
+    is_added: bool = False
+    """Add the values to those that their key has."""
 
 
 class DeleteZone(ZoneCommand, frozen=True):

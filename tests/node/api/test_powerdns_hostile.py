@@ -1,0 +1,120 @@
+"""The PowerDNS API with odd requests, concurrent writers and deleted name servers."""
+
+import json
+from typing import Any
+
+import pytest
+
+from node.api.http.http_types import Compute
+from node.state.apply.catalogs import CATALOG
+from node.state.model.command import ChangeZone, SetZoneMetadata
+from node.state.model.command_types import AddRdatas
+from node.zone.catalog import Catalog
+from node.zone.name import from_text
+from node.zone.rrset import TXT, make_rrset
+from tests.node.api.conftest import ZONE, Api
+from tests.node.api.test_powerdns import SERVER, ZONE_PATH, change, patch, records
+from tests.node.api.test_zone_problems import problems
+
+APEX, NAME = "example.org.", "a.example.org."
+ONLY_COMMENT = {"changetype": "REPLACE", "name": NAME, "type": "TXT", "comments": [{"content": "why"}]}
+
+
+def warnings(api: Api) -> list[str]:
+    return [
+        row["text"]
+        for row in api.get("/v1/zones/example.org/check").json()["items"]
+        if "PowerDNS" in row["text"]
+    ]
+
+
+@pytest.mark.parametrize("type_", ["NS", "SOA"])
+def test_operator_sees_a_deleted_apex_rrset(api: Api, type_: str) -> None:
+    assert 204 == patch(api, change("DELETE", APEX, type_)).status_code
+    assert [("apex_deleted", "example.org", "warning")] == problems(api.cluster)
+    assert 1 == len(warnings(api))
+    path = f"/v1/zones/example.org/rrsets/@/{type_}"
+    row = api.get(path).json()
+    # ``qdns record set`` sends the comment back.
+    assert api.put(path, json={key: row[key] for key in ("rdatas", "comment")}).is_success
+    assert ([], [], "") == (problems(api.cluster), warnings(api), api.get(path).json()["comment"])
+    assert records(api, APEX, type_)
+
+
+def test_deleted_name_servers_do_not_come_back(api: Api) -> None:
+    delete, extend = change("DELETE", APEX, "NS"), change("EXTEND", APEX, "NS", "new.example.net.")
+    assert 204 == patch(api, delete, extend).status_code
+    assert ["new.example.net."] == records(api, APEX, "NS")
+    assert 204 == patch(api, delete).status_code
+    assert 204 == patch(api, change("PRUNE", APEX, "NS", "other.example.net.")).status_code
+    assert [] == records(api, APEX, "NS")
+
+
+def test_comment_does_not_undo_other_changes(api: Api) -> None:
+    patch(api, change("REPLACE", NAME, "TXT", '"a"'))
+    assert 422 == patch(api, change("EXTEND", NAME, "TXT", '"b"'), ONLY_COMMENT).status_code
+    faster = ChangeZone(ZONE, (AddRdatas(make_rrset(from_text(NAME), TXT, 60, [b"\1c"])),))
+    api.cluster.before = lambda: api.cluster.do(faster)
+    assert 204 == patch(api, ONLY_COMMENT).status_code
+    assert ['"a"', '"c"'] == records(api, NAME, "TXT")
+    assert "why" in api.get(ZONE_PATH).text
+
+
+def test_concurrent_metadata_is_kept(api: Api) -> None:
+    api.cluster.before = lambda: api.cluster.do(SetZoneMetadata(ZONE, (("X-A", ("one",)),)))
+    added = api.call("POST", f"{ZONE_PATH}/metadata", json={"kind": "X-A", "metadata": ["two"]})
+    assert ["one", "two"] == added.json()["metadata"] == api.get(f"{ZONE_PATH}/metadata/X-A").json()["metadata"]
+
+
+def test_metadata_ends_with_a_catalog(api: Api) -> None:
+    catalog = from_text("catalog.invalid")
+    api.cluster.do(CATALOG.put(Catalog(catalog), 0))
+    assert api.put(f"{SERVER}/zones/catalog.invalid./metadata/X-A", json={"metadata": ["a"]}).is_success
+    api.cluster.do(CATALOG.delete(catalog, force=True))
+    assert (False, False) == (catalog in api.cluster.state.zones, catalog in api.cluster.state.zone_metadata)
+
+
+def test_comments_of_an_rrset_have_a_limit(api: Api) -> None:
+    refused = patch(api, change("REPLACE", NAME, "TXT", '"a"', comments=[{"content": "c" * 60_000}] * 5))
+    assert (422, True) == (refused.status_code, "comments" in refused.text)
+
+
+@pytest.mark.parametrize("path", [ZONE_PATH, f"{ZONE_PATH}/export", f"{SERVER}/search-data?q=x"])
+def test_few_large_rrsets_are_read_in_a_thread(api: Api, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+    servers = [f"{number} mail.example.net." for number in range(1_000)]
+    assert (
+        204
+        == patch(api, *(change("REPLACE", f"{label}.{APEX}", "MX", *servers) for label in "abc")).status_code
+    )
+    works = []
+    monkeypatch.setattr("node.api.http.http_types.Compute", lambda work: works.append(work) or Compute(work))  # type: ignore[func-returns-value]
+    assert (200, 1) == (api.get(path).status_code, len(works))
+
+
+def with_comment(**comment: Any) -> dict[str, Any]:
+    return {"rrsets": [change("REPLACE", NAME, "TXT", '"a"', comments=[comment])]}
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("PATCH", ZONE_PATH, with_comment(content="a", modified_at=2**64)),
+        ("PATCH", ZONE_PATH, with_comment(content="a", modified_at=-(2**63) - 1)),
+        ("PATCH", ZONE_PATH, with_comment(content="\ud800")),
+        ("PUT", ZONE_PATH, {"account": "\ud800"}),
+        ("PUT", ZONE_PATH, {"kind": "Slave", "masters": ["[::1"]}),
+        ("PUT", ZONE_PATH, {"kind": "Slave", "masters": ["192.0.2.1"], "slave_tsig_key_ids": ["=FF..=00"]}),
+        ("PUT", f"{ZONE_PATH}/metadata/X-A", {"metadata": ["\ud800"]}),
+        ("PUT", f"{ZONE_PATH}/metadata/X-A", {"metadata": ["a" * 3_000]}),
+        ("POST", f"{SERVER}/zones", {"name": "n.test.", "rrsets": [change("", "n.test.", "SOA", r"\# 1 00")]}),
+        ("POST", f"{SERVER}/zones", {"name": "n.test.", "rrsets": [change("", "n.test.", "NS", r"\# 1 05")]}),
+        ("POST", f"{SERVER}/zones", {"name": "n.test.", "zone": "; qdns-disabled: @ 60 NS ns.example.net."}),
+        ("POST", f"{SERVER}/zones", {"name": f"{'a' * 62}." * 4}),
+        ("DELETE", f"{SERVER}/tsigkeys/=FF=2E=2E", {}),
+    ],
+)
+def test_bad_request_is_refused(api: Api, method: str, path: str, body: Any) -> None:
+    zones = api.cluster.state.zones
+    response = api.call(method, path, content=json.dumps(body), headers={"Content-Type": "application/json"})
+    assert response.status_code in (400, 404, 422), response.text
+    assert zones is api.cluster.state.zones

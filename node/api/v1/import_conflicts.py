@@ -25,7 +25,7 @@ def iter_service_conflicts(
     addresses = {endpoint.address for service in wanted.values() for endpoint in service.endpoints}
     for stored in present:
         fqdn = stored.service.fqdn
-        if fqdn not in wanted:
+        if fqdn not in wanted and fqdn not in obsolete:
             continue
         if not any(MARK in endpoint.tags for endpoint in stored.service.endpoints):
             yield f"the service {plain(fqdn)}, which no import created, would be replaced"

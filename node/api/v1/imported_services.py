@@ -19,7 +19,7 @@ from node.api.v1.services import read_service, refuse_conflicts
 from node.health.check import describe_check
 from node.health.service import Service, host_names, is_host_name
 from node.state import kinds
-from node.state.apply.classes import CLASS, iter_class_rrsets
+from node.state.apply.classes import CLASS, describe_key, iter_class_rrsets
 from node.state.changes.plan import PlanBuilder, TooManyDifferences
 from node.state.changes.service_kinds import SERVICE
 from node.state.model.class_types import ClassRRsetKey, ClientClass
@@ -27,7 +27,7 @@ from node.state.model.command import PutService, Step
 from node.state.state import ServiceState, State, is_service
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, from_text, plain
-from node.zone.rrset import ALIAS, RRset
+from node.zone.rrset import ALIAS, RRset, is_same
 from node.zone.zone_file import BadZoneFile, parse
 
 _CLASS_PREFIXES = ("gdnsd-", "tinydns-")
@@ -134,7 +134,7 @@ class ServicePlanner:
             for service in _sort_targets_first(services):
                 self._plan_service(service, is_deleted=service.fqdn in obsolete)
             builder.change_records(apex, [(change.before, change.after) for change in aliases])
-            self._plan_class_rrsets(apex, class_files)
+            self._plan_class_rrsets(apex, class_files, plan)
         except TooManyDifferences as error:
             raise Problem("invalid", f"{error} in services and classes: import fewer zones at once") from None
         plan.steps = builder.steps[first_step:]
@@ -199,13 +199,19 @@ class ServicePlanner:
         elif present != service:
             self._builder.add_change(kinds.Change(SERVICE, service.fqdn, present, service))
 
-    def _plan_class_rrsets(self, apex: Name, class_files: Mapping[str, str]) -> None:
+    def _plan_class_rrsets(self, apex: Name, class_files: Mapping[str, str], plan: ServicePlan) -> None:
         present = self._class_rrsets.get(apex, {})
         wanted = dict(_iter_class_rrsets(apex, class_files))
         for key in sorted(present.keys() - wanted.keys()):
             if present[key].comment == MARK:
                 self._builder.change_class_rrset(key, present[key], None)
         for key, rrset in wanted.items():
+            if (
+                key in present
+                and present[key].comment != MARK
+                and not is_same(replace(present[key], comment=MARK), rrset)
+            ):
+                plan.conflicts.append(f"{describe_key(key)}, which no import created, would be replaced")
             if present.get(key) != rrset:
                 self._builder.change_class_rrset(key, present.get(key), rrset)
 

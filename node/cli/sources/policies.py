@@ -34,6 +34,7 @@ _COPIED = "an alias becomes a copy of its target's records, and does not follow 
 _DELEGATED = "aliases and policies at or below a delegation are left out, as they are never answered"
 _POOLS = "services at new names such as _pool1.NAME hold parts of a routing policy"
 _LATENCY = "latency is not measured: clients get the region on the nearest continent"
+_OTHER_SITES = "if all sites for a client's location are down, it gets the other sites that are up"
 _HOST_HEADER = "health checks without a domain name send the name of the record as Host, not the address"
 _MANY_VALUES = "the cluster answers with all values of a multivalue name, where Route 53 picks eight"
 
@@ -203,6 +204,8 @@ class _Translator:
         if len(tables) > 1:
             self._zone.notes.append(_POOLS)
         if tables[0].get("prefer") == "nearest":
+            if record_sets[0].policy != "latency" and any(table["healthcheck"] != "none" for table in tables):
+                self._zone.notes.append(_OTHER_SITES)
             for table in geography.iter_classes(endpoint["site"] for endpoint in tables[0]["endpoints"]):
                 self._zone.classes[table["name"]] = table
 

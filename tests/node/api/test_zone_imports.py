@@ -136,3 +136,11 @@ def test_lines_have_limits(api: Api) -> None:
     for key in ("services", "classes"):
         answer = put(api, example_net={"file": TEXT, key: [{}] * 10_001})
         assert (400, True) == (answer.status_code, "length <=" in answer.text), answer.text
+
+
+def test_services_count_for_the_quota(api: Api) -> None:
+    tables = [service_table(f"app{number}.example.net") for number in range(3)]
+    assert api.put("/v1/quotas/zones/example.net", json={"services": 2}).is_success
+    answer = put_as_tenant(api, BOTH_SCOPES, services=tables)
+    assert (403, True) == (answer.status_code, "quota" in answer.text), answer.text
+    assert NET not in api.cluster.state.zones

@@ -204,7 +204,9 @@ def test_geolocation(run_commands: RunCommands, cluster: FakeCluster) -> None:
         rows("www", TWO, GeoLocation={"ContinentCode": "EU"}),
         rows("www", TWO, GeoLocation={"CountryCode": "*"}),
     )
-    load_maps(run_commands, import_twice(run_commands, ROUTE53))
+    preview = import_twice(run_commands, ROUTE53)
+    assert "gets the other sites" in preview
+    load_maps(run_commands, preview)
     assert ["country-de", "continent-eu", "elsewhere", "elsewhere"] == nearest(cluster)
     assert "continent-eu" == nearest(cluster, ONE)[0]
 

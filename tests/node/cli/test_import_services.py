@@ -228,3 +228,17 @@ def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -
         (undone,) = run_commands(f"undo {cluster.state.index} --yes")
         assert (0, before) == (undone.code, contents()), (text, undone)
         assert 0 == run_commands(IMPORT)[0].code
+
+
+def test_drained_address_of_a_pool_does_not_return(source: Source, run_commands: RunCommands) -> None:
+    source("", service("_pool1.www.shop.test"), service("192.0.2.1", "192.0.2.2", fqdn="_pool1.www.shop.test"))
+    results = run_commands(IMPORT, "endpoint drain _pool1.www.shop.test/192.0.2.1 --reason repair")
+    source("", service("192.0.2.1", "192.0.2.2"))
+    assert [0, 0, 3] == [result.code for result in (*results, *run_commands(IMPORT))]
+
+
+def test_operators_class_records_are_not_replaced(source: Source, run_commands: RunCommands) -> None:
+    fields: dict[str, Any] = {"classes": ({"name": "office"},), "class_files": {"office": "wiki 60 A 10.0.0.1"}}
+    source("", name="example.org", **fields)
+    *_, refused = run_commands(*OFFICE, IMPORT)
+    assert (3, True) == (refused.code, "wiki.example.org A for office, which no import" in refused.out)

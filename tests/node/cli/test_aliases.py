@@ -85,7 +85,7 @@ def test_compare_asks_for_the_addresses() -> None:
     file = b"$ORIGIN example.org.\n@ 60 ALIAS lb.example.net.\n"
     client = SimpleNamespace(download=lambda _path, write, **_: write(file))
     closed_port = ("127.0.0.1", free_port())
-    questions, _ = _questions(SimpleNamespace(client=client), closed_port, "example.org", None)
+    questions, *_ = _questions(SimpleNamespace(client=client), closed_port, "example.org", None)
     assert {A, AAAA} == {type_ for _, type_ in questions} & {A, AAAA, ALIAS}
 
 

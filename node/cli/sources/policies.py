@@ -22,6 +22,8 @@ ALIAS_TTL = 60
 ALL_DOWN: Table = {"fail_open": "0%", "min_up": 1}
 """Route 53 treats all records as healthy if none is."""
 _ALIASES_MAX = 8
+_TARGET_RECORDS_MAX = 200_000
+"""Maximum records that the aliases of a zone lead to in all. Each alias may become a copy of its target."""
 _MULTIVALUE_MAX = 8
 _FAMILIES = ("A", "AAAA")
 
@@ -131,6 +133,7 @@ class _Translator:
         """The record sets by name and type; those of A and AAAA are together, under A."""
         for record_set in record_sets:
             self._groups.setdefault(_key(record_set.name, record_set.type), []).append(record_set)
+        self._target_records = 0
         self._names = {name for name, _ in self._groups}
 
     def add_all(self) -> None:
@@ -222,7 +225,10 @@ class _Translator:
                 return [replace(current, policy="simple")]
             if self._is_delegated(current.alias):
                 raise Inexact(f"its target {current.alias} is at or below a delegation")
+            if self._target_records > _TARGET_RECORDS_MAX:
+                raise Inexact("the aliases of the zone lead to more than the import can copy")
             group = self._groups.get(_key(current.alias, alias.type), [])
+            self._target_records += sum(1 + len(record_set.values) for record_set in group)
             targets = [record_set for record_set in group if record_set.type == alias.type]
             if not targets:
                 raise Inexact(f"its target {current.alias} has no records of this type")

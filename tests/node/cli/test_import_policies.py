@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from node.cli.sources import providers
+from node.cli.sources.route53 import read_listing
 from node.state.apply.classes import healthy_sites, match_client
 from node.state.model.command import CastVotes, HealthVote
 from node.state.state import is_service
@@ -369,3 +370,12 @@ def test_alias_for_many_values(run_commands: RunCommands, cluster: FakeCluster) 
     write_route53(alias("www", "a.shop.test"), *(rows("a", ip, MultiValueAnswer=True) for ip in MANY))
     import_twice(run_commands, ROUTE53)
     assert MANY == answer(cluster)
+
+
+def test_aliases_that_multiply() -> None:
+    """Each alias becomes a copy of its target: here 9 million records from a small file."""
+    aliases = [alias(f"a{number}", "www.shop.test", type_="TXT") for number in range(3_000)]
+    write_route53(rows("www", *(f'"{number}"' for number in range(3_000)), type_="TXT"), *aliases)
+    zone = read_listing(Path("zone.json"), Path("zone.json").read_text(), {})
+    assert "aliases of the zone lead to more than" in zone.losses[0].detail
+    assert zone.text.count("\n") < 300_000

@@ -54,7 +54,7 @@ from node.state.state import (
 from node.util.text import pluralize
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
-from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, iter_record_texts, type_to_text
+from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, iter_record_texts, type_to_text, with_records
 from node.zone.zone import Zone, soa_with_serial
 
 LINE_BYTES_MAX = 1024 * 1024
@@ -347,7 +347,8 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
         return
     # A zone that is signed elsewhere has its own SOA and NS.
     own = [] if is_signed_elsewhere(builder.state, zone) else apex_rrsets(zone.name, desired.settings)
-    given = {(rrset.name, rrset.type): rrset for rrset in (*own, *desired.rrsets)}
+    given = {(rrset.name, rrset.type): _with_disabled_records(zone, rrset) for rrset in own}
+    given |= {(rrset.name, rrset.type): rrset for rrset in desired.rrsets}
     pairs: list[tuple[RRset | None, RRset | None]] = []
     for (name, type_), rrset in given.items():
         builder.pause()
@@ -356,11 +357,22 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
         is_replaced = type_ in SERVICE_TYPES and (is_pruned or name in zone.aliases)
         present = None if is_replaced else zone.get(name, type_)
         after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
-        # A different comment alone is not a change.
-        if present is None or not is_same(msgspec.structs.replace(present, comment=after.comment), after):
+        if present is None or not _is_as_desired(present, after):
             pairs.append((present, after))
     gone = _list_unnamed(builder, zone, given) if desired.rrsets else []
     builder.change_records(zone.name, (*pairs, *((rrset, None) for rrset in gone)))
+
+
+def _with_disabled_records(zone: Zone, rrset: RRset) -> RRset:
+    """Return an RRset made from the zone's settings with its present disabled records; settings cannot name them."""
+    present = zone.get(rrset.name, rrset.type)
+    return rrset if present is None else with_records(rrset, rrset.rdatas, present.disabled_rdatas)
+
+
+def _is_as_desired(present: RRset, desired: RRset) -> bool:
+    """Return whether an RRset needs no change. Another comment or written form alone is none."""
+    comparable = msgspec.structs.replace(present, comment=desired.comment, written=desired.written)
+    return not present.is_marked_deleted and is_same(comparable, desired)
 
 
 def _list_unnamed(builder: PlanBuilder, zone: Zone, given: Container[tuple[Name, int]]) -> list[RRset]:

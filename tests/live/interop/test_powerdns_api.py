@@ -315,17 +315,11 @@ def compare_answers(theirs: Server, ours: Server, call: Call) -> int:
     for rrset in (call.body or {}).get("rrsets", []):
         if rrset["type"] not in ("SOA", "NS"):
             question = (rrset["name"].lower(), rrset["type"])
-            count += bool(wait_for_same_answer(theirs, ours, question).records)
+            expected, answer = ask(theirs.address, question), ask(ours.address, question)
+            # PowerDNS may deny a name that only has names below it.
+            assert expected == answer or (expected, answer) == (Answer("NXDOMAIN"), Answer("NOERROR")), call
+            count += bool(answer.records)
     return count
-
-
-def wait_for_same_answer(theirs: Server, ours: Server, question: tuple[str, str]) -> Answer:
-    """Return the answer of PowerDNS as soon as we give it, too. DNS may get a change after its HTTP response."""
-    expected = ask(theirs.address, question)
-    # PowerDNS may deny a name that only has names below it.
-    accepted = [expected, Answer("NOERROR")] if expected == Answer("NXDOMAIN") else [expected]
-    wait_until(lambda: ask(ours.address, question) in accepted, f"{question} gets {expected}")
-    return expected
 
 
 @contextlib.contextmanager

@@ -1,14 +1,18 @@
 """Disabled records beside enabled ones: no other change serves them, loses them, or gets round a limit with them."""
 
+import io
 from typing import Any
 
 import pytest
 
 from node.state import snapshot
+from node.state.backup import BackupReader
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.zone.rrset import NS, SOA
 from tests.node.api.conftest import ZONE, Api
-from tests.node.api.test_powerdns import ZONE_PATH, change, patch, records
+from tests.support.api.plans import FILE, post
+from tests.support.api.powerdns import ZONE_PATH, change, patch, records
+from tests.support.state.backups import backup_of
 
 NAME = "a.example.org."
 PATH = f"/v1/zones/example.org/rrsets/{NAME}/TXT"
@@ -117,4 +121,19 @@ def test_export_keeps_them(api: Api) -> None:
     text = api.get(f"{ZONE_PATH}/export").text
     write(api, "c", "d")
     assert api.put("/v1/zones/example.org/file", content=text, headers={"Content-Type": "text/dns"}).is_success
+    assert ("a", "b") == stored(api)
+
+
+def test_plan_ignores_what_a_file_cannot_say(api: Api) -> None:
+    """Settings name only the enabled name servers, and no file has the authors of comments."""
+    servers = change("REPLACE", "example.org.", "NS", *records(api, "example.org.", "NS"), ttl=3600)
+    servers["records"].append({"content": "off.example.net.", "disabled": True})
+    servers["comments"] = [{"content": "ours", "account": "jane"}]
+    assert 204 == patch(api, servers).status_code
+    assert [] == post(api, "/v1/plan", FILE).json()["changes"]
+
+
+def test_backup_keeps_them(api: Api) -> None:
+    write(api, "a", "b")
+    api.cluster.state = snapshot.load(BackupReader(io.BytesIO(backup_of(api.cluster.state))).pieces())
     assert ("a", "b") == stored(api)

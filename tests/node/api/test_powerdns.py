@@ -19,28 +19,10 @@ from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
+from tests.support.api.powerdns import SERVER, ZONE_PATH, change, patch, records
 from tests.support.api.server import serve
 
-SERVER = "/api/v1/servers/localhost"
-ZONE_PATH = f"{SERVER}/zones/example.org."
 NEW = from_text("new.example")
-
-
-def patch(api: Api, *rrsets: dict[str, Any], **options: Any) -> httpx.Response:
-    """Send changes of example.org."""
-    return api.call("PATCH", ZONE_PATH, json={"rrsets": list(rrsets)}, **options)
-
-
-def change(word: str, name: str, type_: str, *contents: str, **more: Any) -> dict[str, Any]:
-    """Build one change."""
-    records = [{"content": each, "disabled": False} for each in contents]
-    return {"changetype": word, "name": name, "type": type_, "ttl": 60, "records": records} | more
-
-
-def records(api: Api, name: str, type_: str) -> list[str]:
-    """Return the contents of an RRset as the API shows it."""
-    found = api.get(f"{ZONE_PATH}?rrset_name={name}&rrset_type={type_}").json()["rrsets"]
-    return [record["content"] for rrset in found for record in rrset["records"]]
 
 
 def test_many_changes(api: Api) -> None:

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from node.api.http.http_types import Compute
+from node.api.monitoring.zone_problems import ZoneChecks, find_record_faults
 from node.state.apply.catalogs import CATALOG
 from node.state.model.command import ChangeZone, SetZoneMetadata
 from node.state.model.command_types import AddRdatas
@@ -13,11 +14,15 @@ from node.zone.catalog import Catalog
 from node.zone.name import from_text
 from node.zone.rrset import TXT, make_rrset
 from tests.node.api.conftest import ZONE, Api
-from tests.node.api.test_powerdns import SERVER, ZONE_PATH, change, patch, records
-from tests.node.api.test_zone_problems import problems
+from tests.support.api.powerdns import SERVER, ZONE_PATH, change, patch, records
 
 APEX, NAME = "example.org.", "a.example.org."
 ONLY_COMMENT = {"changetype": "REPLACE", "name": NAME, "type": "TXT", "comments": [{"content": "why"}]}
+
+
+def problems(api: Api) -> list[str]:
+    faults = find_record_faults(ZoneChecks(), api.cluster.state, 0)
+    return [fault.code for fault in faults]
 
 
 def warnings(api: Api) -> list[str]:
@@ -31,13 +36,13 @@ def warnings(api: Api) -> list[str]:
 @pytest.mark.parametrize("type_", ["NS", "SOA"])
 def test_operator_sees_a_deleted_apex_rrset(api: Api, type_: str) -> None:
     assert 204 == patch(api, change("DELETE", APEX, type_)).status_code
-    assert [("apex_deleted", "example.org", "warning")] == problems(api.cluster)
+    assert ["apex_deleted"] == problems(api)
     assert 1 == len(warnings(api))
     path = f"/v1/zones/example.org/rrsets/@/{type_}"
     row = api.get(path).json()
     # ``qdns record set`` sends the comment back.
     assert api.put(path, json={key: row[key] for key in ("rdatas", "comment")}).is_success
-    assert ([], [], "") == (problems(api.cluster), warnings(api), api.get(path).json()["comment"])
+    assert ([], [], "") == (problems(api), warnings(api), api.get(path).json()["comment"])
     assert records(api, APEX, type_)
 
 

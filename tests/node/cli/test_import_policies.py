@@ -372,10 +372,11 @@ def test_alias_for_many_values(run_commands: RunCommands, cluster: FakeCluster) 
     assert MANY == answer(cluster)
 
 
-def test_aliases_that_multiply() -> None:
-    """Each alias becomes a copy of its target: here 9 million records from a small file."""
-    aliases = [alias(f"a{number}", "www.shop.test", type_="TXT") for number in range(3_000)]
-    write_route53(rows("www", *(f'"{number}"' for number in range(3_000)), type_="TXT"), *aliases)
+def test_aliases_that_multiply(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each alias becomes a copy of its target, so a small file could fill the memory."""
+    monkeypatch.setattr("node.cli.sources.policies._TARGET_RECORDS_MAX", 1_000)
+    aliases = [alias(f"a{number}", "www.shop.test", type_="TXT") for number in range(100)]
+    write_route53(rows("www", *(f'"{number}"' for number in range(100)), type_="TXT"), *aliases)
     zone = read_listing(Path("zone.json"), Path("zone.json").read_text(), {})
     assert "aliases of the zone lead to more than" in zone.losses[0].detail
-    assert zone.text.count("\n") < 300_000
+    assert zone.text.count("\n") < 1_500

@@ -11,7 +11,7 @@ import structlog
 
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.isolation import IsolationDetector
-from node.state.auto_hints import count_followers
+from node.state.auto_hints import count_followers, key_weight
 from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, State
@@ -20,6 +20,29 @@ from raft.proposal import Committed, Outcome
 
 VOTES_MAX = 250
 """Maximum number of votes in a log entry. In a signed zone each may cost 0.6 ms, and no heartbeats are sent meanwhile."""
+
+
+class _EntryRoom:
+    """Decides which votes fit into one log entry.
+
+    The extra work of slow keys has a limit of its own, so that the votes of other zones do not wait behind it.
+    """
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._names = self._slow_names = 0
+
+    def take(self, fqdn: Name) -> bool:
+        """Count a vote on this service and return True, unless the entry has no room for it."""
+        if self._names >= VOTES_MAX:
+            return False
+        weight = key_weight(self._state, fqdn)
+        if weight > 1 and self._slow_names >= VOTES_MAX:
+            return False
+        names = 1 + count_followers(self._state, fqdn)  # each follower may cost as much as a vote
+        self._names += names
+        self._slow_names += names * (weight - 1)
+        return True
 
 
 def replicated_votes(state: State, node: str, fqdn: Name) -> dict[str, bool] | None:
@@ -174,7 +197,7 @@ class Voter:
 
     def _health_votes(self, state: State) -> list[HealthVote]:
         votes: list[HealthVote] = []
-        is_any_held, followers = False, 0
+        is_any_held, room = False, _EntryRoom(state)
         replicated = {fqdn: replicated_votes(state, self._node, fqdn) for fqdn in self._services()}
         for probe in list(self._pending):
             if _is_replicated(probe, replicated[probe.fqdn]):
@@ -182,9 +205,8 @@ class Voter:
                 del self._pending[probe]
             elif probe.streak.vote is False and self._isolation.holds_back(probe):
                 is_any_held = True
-            elif len(votes) + followers < VOTES_MAX:
+            elif room.take(probe.fqdn):
                 votes.append(health_vote(probe))
-                followers += count_followers(state, probe.fqdn)  # each may cost as much as a vote
         if is_any_held:
             self._on_held()
         return votes

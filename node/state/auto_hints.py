@@ -79,9 +79,18 @@ def count_followers(state: State, fqdn: Name) -> int:
     return 0 if zone is None else len(zone.hint_followers.get(fqdn, ()))
 
 
-def count_rewritten_followers(state: State, fqdn: Name, index: int) -> int:
-    """Return ``count_followers`` if the entry at ``index`` has changed the records of the service, else 0."""
-    return count_followers(state, fqdn) if state.services[fqdn].published_index == index else 0
+def key_weight(state: State, fqdn: Name) -> int:
+    """Return how many names each name counts as that changes with a service; more than 1 in a zone with slow keys."""
+    service_state = state.services.get(fqdn)
+    signing = None if service_state is None else state.signing.get(service_state.service.zone)
+    return 1 if signing is None else signing.name_weight
+
+
+def evaluation_cost(state: State, fqdn: Name, index: int) -> int:
+    """Return how many services this one counts as after the entry at ``index`` has evaluated it."""
+    if state.services[fqdn].published_index != index:
+        return 1
+    return (1 + count_followers(state, fqdn)) * key_weight(state, fqdn)
 
 
 def crowded_target(zone: Zone, replacements: list[Replacement]) -> Name | None:

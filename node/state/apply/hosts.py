@@ -30,7 +30,7 @@ from node.state.apply.health_evaluation import (
     store_service,
     with_retired,
 )
-from node.state.auto_hints import count_followers
+from node.state.auto_hints import count_followers, key_weight
 from node.state.draft import Draft
 from node.state.host_targets import (
     CNAME_LOOP,
@@ -347,7 +347,7 @@ def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
             write_steps += _WRITE_STEPS if signing is None else _SIGNED_WRITE_STEPS * signing.name_weight
         if new.published_index == draft.index or _shares_answers(new) or _shares_answers(old):
             draft.refresh_hints(new.service.zone, fqdn)
-            write_steps += _HINT_STEPS * count_followers(draft.state, fqdn)
+            write_steps += _HINT_STEPS * count_followers(draft.state, fqdn) * key_weight(draft.state, fqdn)
         changes = list(service_changes(fqdn, old, new))
         if _shares_answers(new):
             draft.mark_service(fqdn)

@@ -20,7 +20,7 @@ from node.state.apply.health_evaluation import endpoint_event, evaluate_service,
 from node.state.apply.hosts import began_in_future, iter_due_times, refresh_hosts
 from node.state.apply.services import update_voters
 from node.state.apply.tokens import correct_future_tokens
-from node.state.auto_hints import count_rewritten_followers
+from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft
 from node.state.model.command_base import applies
 from node.state.model.command_types import (
@@ -203,7 +203,7 @@ def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
         _update_maintenance(draft, draft.state.services[fqdn], command.now_ms)
         _update_holds(draft, fqdn, command.now_ms)
         refresh_hosts(draft, fqdn, command.now_ms)
-        cost += 1 + count_rewritten_followers(draft.state, fqdn, draft.index)
+        cost += evaluation_cost(draft.state, fqdn, draft.index)
         if cost >= SCHEDULED_MAX or not can_afford(_SCHEDULE_RESERVE_STEPS):
             break  # the others are still due
     return draft.accepted()

@@ -10,7 +10,7 @@ from node.health.service import Endpoint, Service, find_endpoint, redefined_endp
 from node.state.apply import health_evaluation, hosts
 from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
-from node.state.auto_hints import count_rewritten_followers
+from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft, services_in
 from node.state.model.command import (
     CastVotes,
@@ -277,7 +277,7 @@ def update_voters(draft: Draft, begin: Name) -> None:
             health_evaluation.store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
         health_evaluation.evaluate_service(draft, fqdn)
         hosts.refresh_hosts(draft, fqdn)
-        cost += 1 + count_rewritten_followers(draft.state, fqdn, draft.index)
+        cost += evaluation_cost(draft.state, fqdn, draft.index)
 
 
 # --- definitions ----------------------------------------------------------------------------------

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from node.probe.result import ProbeResult
 from node.state.model.command import CastVotes, ChangeZone, PutZone
@@ -13,6 +14,7 @@ from node.zone.rrset import make_rrset, rdata_from_input
 from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, UP, ZONE, World, service, until
 from tests.node.state.conftest import SETTINGS
 from tests.support.probe.probers import run_probers
+from tests.support.state.signing import with_slow_key
 
 ONE, TWO = "192.0.2.1", "192.0.2.2"
 OPTIONS = {"interval_ms": 1_000, "timeout_ms": 900, "recheck_ms": 500}
@@ -74,6 +76,24 @@ def test_automatic_hints_count_for_the_size_of_an_entry():
 
     run_probers(world, script)
     assert 3 == max(len(command.votes) for command in world.proposed if isinstance(command, CastVotes))
+
+
+def test_slow_keys_count_for_the_size_of_an_entry():
+    """250 signatures with this key take more than a second. The votes of another zone do not wait behind them."""
+    other = replace(service("www", ONE, **OPTIONS), fqdn=from_text("www.other"), zone=from_text("other"))
+    world = World(*(service(f"s{number}", ONE, **OPTIONS) for number in range(40)), other)
+    world.state = with_slow_key(world.state, ZONE)
+    world.outcomes = [RuntimeError("no leader")] * 7  # meanwhile all votes become due
+
+    def applied():
+        return [command.votes for command in world.log if isinstance(command, CastVotes)]
+
+    async def script(_):
+        await until(lambda: sum(map(len, applied())) == 41, 130)
+
+    run_probers(world, script)
+    assert max(map(len, applied())) == 5 + 1
+    assert other.fqdn in [vote.fqdn for vote in applied()[0]]
 
 
 def test_explain_has_reason_for_missing_vote():

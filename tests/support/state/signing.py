@@ -1,10 +1,13 @@
 """Keys, and a cluster with a signed zone."""
 
+from msgspec.structs import replace
+
 from node.state.apply.signing import signing_work
 from node.state.model.command import ChangeZone, Member, PutZone, Seed
 from node.state.model.command_types import Change, PutRRset, SignZone
-from node.state.state import Accepted
-from node.zone.keys import Keyring
+from node.state.state import Accepted, State, ZoneSigning
+from node.zone.key_algorithms import RSASHA256
+from node.zone.keys import Keyring, ZoneKey
 from node.zone.name import Name
 from node.zone.signatures import SignatureCheck
 from node.zone.zone import Zone
@@ -56,3 +59,10 @@ def signed(*, nsec3: bool = False) -> Cluster:
 
 def many(count: int) -> tuple[Change, ...]:
     return tuple(PutRRset(rrset(f"n{number:04}", "A", "192.0.2.1")) for number in range(count))
+
+
+def with_slow_key(state: State, zone: Name) -> State:
+    """Return the State with a key that counts as RSA with 4,096 bits, for a zone that only push targets have."""
+    key = ZoneKey(RSASHA256, b"\x01\x03" + bytes(512), b"")
+    signing = ZoneSigning(keys=(key,), nsec3=False, time_s=TIME_S, step="signed", since_s=TIME_S, index=1)
+    return replace(state, signing=state.signing.set(zone, signing))

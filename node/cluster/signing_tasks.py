@@ -165,6 +165,8 @@ class SigningTasks:
         # An urgent pass proposes one entry after the other. A routine renewal has days, so it pauses between
         # entries.
         is_urgent = progress.is_late or progress.is_ahead or signing.step in PASS_STEPS
+        # If the old DS returns during "resign", names lack signatures of an algorithm that is published again.
+        is_urgent = is_urgent or (signing.changes_algorithm and signing.step == "replace-ds")
         # The pass is taken out of ``progress``, and put back only after the command is accepted. So after a refusal or
         # an error a new pass starts, RETRY_S later.
         work = progress.work or signing_work(state, zone, self._wall_s())

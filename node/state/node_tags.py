@@ -27,6 +27,8 @@ class NodeTags:
     """ID of the [encryption] secret; empty if the node cannot sign zones."""
     api_url: str = ""
     """URL of its API, from its own configuration. Nobody has checked it."""
+    forbids_sha1: bool = False
+    """Whether its OpenSSL refuses the DNSSEC algorithms 5 and 7."""
 
     def encode(self) -> dict[str, str]:
         """Return the tags for ``raft``."""
@@ -37,6 +39,7 @@ class NodeTags:
             "api_token": self.api_token,
             "secret_id": self.secret_id,
             "api_url": self.api_url if len(self.api_url) <= _TAG_CHARACTERS_MAX else "",
+            "forbids_sha1": "yes" if self.forbids_sha1 else "",
         }
 
 
@@ -53,6 +56,7 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
         tags.get("api_token", ""),
         tags.get("secret_id", ""),
         tags.get("api_url", ""),
+        bool(tags.get("forbids_sha1")),
     )
 
 

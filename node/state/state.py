@@ -303,6 +303,10 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
     is_imported: bool = False
     """Another server signed the zone with the present key, and may still do so."""
     nsec3_settings: Nsec3Settings = RECOMMENDED_NSEC3
+    former_key_ttl: int = 0
+    """TTL in seconds of the DNSKEY records of the server that signed the zone before; 0 after a roll-over."""
+    former_ds_ttl: int = 0
+    """TTL in seconds of the DS that a parent zone of the cluster had before signing began; 0 after a roll-over."""
 
     def is_ahead_of(self, now_s: int) -> bool:
         """Return whether the signing time is in the future, and still used."""

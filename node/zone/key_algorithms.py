@@ -49,6 +49,7 @@ BY_NUMBER: Final = {
     ED448: Algorithm("ed448", "ED448", 57, 57, 300),
 }
 RSA_ALGORITHMS: Final = (RSASHA1, RSASHA1_NSEC3, RSASHA256, RSASHA512)
+SHA1_ALGORITHMS: Final = (RSASHA1, RSASHA1_NSEC3)
 CURVES: Final[dict[int, ec.EllipticCurve]] = {P256: ec.SECP256R1(), P384: ec.SECP384R1()}
 _HASHES: Final[dict[int, hashes.HashAlgorithm]] = {
     RSASHA1: hashes.SHA1(),  # noqa: S303 - the DS of an imported zone names this algorithm
@@ -238,3 +239,14 @@ def signs_correctly(private: PrivateKey) -> bool:
     sign, public = sign_function(RSASHA256, private), encode_public(private)
     texts = (ChaCha20Poly1305.generate_key() for _ in range(_TRIAL_SIGNATURES))  # random bytes
     return all(is_signature(RSASHA256, public, sign(text), text) for text in texts)
+
+
+def forbids_sha1() -> bool:
+    """Return whether this system's OpenSSL refuses to sign with SHA-1, as that of Red Hat does."""
+    p, q = 2**607 - 1, 2**521 - 1  # known primes: making a key would delay the start
+    try:
+        private = decode_private(RSASHA1, integer_bytes(p), encode_rsa_public(65_537, p * q))
+        sign_function(RSASHA1, private)(b"")
+    except (UnsupportedAlgorithm, ValueError):
+        return True
+    return False

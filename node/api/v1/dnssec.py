@@ -18,13 +18,14 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_page, read_flag
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route
-from node.api.v1.imported_keys import KEY_FILES_MAX, KeyFile, choose_keys
+from node.api.v1.imported_keys import KEY_FILES_MAX, KeyFile, choose_keys, require_one_nsec3_chain
 from node.api.v1.responses import write_response
 from node.api.v1.signed_zones import SignedZone, replica_warnings, signing_row
+from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.zone.check import iter_signing_findings
-from node.zone.key_algorithms import RSA_ALGORITHMS
+from node.zone.key_algorithms import RSA_ALGORITHMS, SHA1_ALGORITHMS
 from node.zone.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import NSEC3PARAM
@@ -135,6 +136,14 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     present = named_zone(state, plain(zone))
     with _usable_keyring(context) as keyring:
         ksk, zsk, warnings = choose_keys(keyring, present, body.keys)
+    if ksk.algorithm in SHA1_ALGORITHMS and (nodes := context.cluster.nodes_without_sha1()):
+        detail = (
+            f"the OpenSSL of {', '.join(nodes)} forbids signatures with SHA-1, which the key {ksk.tag} makes"
+        )
+        raise Problem(
+            "conflict", detail, "allow SHA-1 there and restart, or change the algorithm on the old server"
+        )
+    require_one_nsec3_chain(present)
     nsec3 = body.nsec3 or (present.is_signed and present.get(zone, NSEC3PARAM) is not None)
     return SignZone(zone, ksk, _now_s(context), nsec3, zsk), warnings
 
@@ -180,6 +189,9 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
             hint = f"to replace only the key: qdns dnssec roll {plain(zone)}"
             raise Problem("conflict", f"{plain(zone)} has the algorithm {body.algorithm} already", hint)
         algorithm = ALGORITHMS[body.algorithm]
+    # Applying checks this, too. But an RSA key takes seconds, in threads that all clients share.
+    if problem := roll_problem(zone, signing, is_emergency=body.emergency):
+        raise Problem("conflict", problem, f"qdns dnssec status {plain(zone)}")
     with _usable_keyring(context, needs_all=False) as keyring:
         # The new key signs everything, so it gets the size of the ZSK: that of the KSK would be slower.
         key = keyring.new_key(zone, algorithm, signing.keys[0].bits)

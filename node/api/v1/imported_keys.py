@@ -13,7 +13,7 @@ from node.state.state import State
 from node.zone.key_algorithms import BadKey
 from node.zone.keys import KSK_FLAGS, Keyring, ZoneKey, key_tag
 from node.zone.name import Name, plain
-from node.zone.rrset import DNSKEY, RRSIG, SOA, RRset, make_rrset
+from node.zone.rrset import DNSKEY, NSEC3, RRSIG, SOA, RRset, make_rrset
 from node.zone.signer import SIGNING_TYPES, has_signed
 from node.zone.zone import Zone
 
@@ -80,6 +80,24 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[KeyFile]) -> Chose
     return ChosenKeys(ksk, zsk, warnings)
 
 
+def require_one_nsec3_chain(zone: Zone) -> None:
+    """Raise ``Problem`` if the NSEC3 records differ in their settings. Too slow for applying: it reads them all.
+
+    BIND builds a new chain before it publishes its NSEC3PARAM, and removes the old one afterwards. The signer would
+    link the records of both.
+    """
+    first_owners: dict[bytes, Name] = {}
+    for owner in zone.nsec3_owners:
+        denial = zone.get(owner, NSEC3)
+        for rdata in denial.rdatas if denial else ():
+            first_owners.setdefault(rdata[: 5 + rdata[4]], owner)  # algorithm, flags, iterations and salt
+        if len(first_owners) > 1:
+            detail = f"the NSEC3 record {plain(owner)} has other settings than the rest of {plain(zone.name)}"
+            raise Problem(
+                "conflict", detail, "let the old server finish that change, then import the zone again"
+            )
+
+
 def _is_signing(zone: Zone, key: ZoneKey, type_: int) -> bool:
     """Return whether the key has signed this RRset of the apex. In an unsigned zone, any key will do."""
     rrset = zone.get(zone.name, type_)
@@ -109,7 +127,15 @@ def without_signatures(
     ):
         if signing.step != "signing":  # until then, the zone has signatures of the present ones
             others.clear()
-        others |= set(keys.rdatas) - {key.dnskey for key in signing.keys}
+        # Strict resolvers want signatures for each algorithm of the DNSKEY records (RFC 4035 section 2.2).
+        algorithms = {key.algorithm for key in signing.published_keys}
+        usable = {dnskey for dnskey in keys.rdatas if dnskey[3] in algorithms}
+        others |= usable - {key.dnskey for key in signing.keys}
+        if len(usable) < len(keys.rdatas):
+            warnings.append(
+                "warning: the old server is changing its algorithm, and its keys of the other one are left out; "
+                "stop that roll-over before the DS changes"
+            )
         if signing.has_zsk and signing.keys[0].dnskey not in keys.rdatas:
             warnings.append(
                 f"warning: the old server no longer publishes the ZSK {signing.keys[0].tag}, which signs the zone here; "

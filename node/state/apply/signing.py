@@ -187,10 +187,14 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
         error = draft.refused("conflict", detail, "add them first, or the signed zone would deny these names")
     if error:
         return error
+    above = parent_zone(draft.state, zone.name)
     signing = ZoneSigning(
         keys=_keys_of(command),
         has_zsk=command.zsk is not None,
         is_imported=zone.is_signed,
+        # The cluster writes both RRsets with KEY_TTL from now on, but caches still have them with these TTLs.
+        former_key_ttl=_cached_s(zone.get(zone.name, DNSKEY)) if zone.is_signed else 0,
+        former_ds_ttl=0 if above is None else _cached_s(above.get(zone.name, DS)),
         nsec3_settings=_present_nsec3(zone) or RECOMMENDED_NSEC3,
         nsec3=command.nsec3,
         time_s=command.now_s,
@@ -207,6 +211,10 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
     for child in missing:
         draft.delegate(draft.state.zones[child])
     return draft.accepted(draft.state.zones[zone.name].serial)
+
+
+def _cached_s(rrset: RRset | None) -> int:
+    return 0 if rrset is None else min(rrset.ttl, DS_TTL_MAX)
 
 
 def _keys_of(command: SignZone) -> tuple[ZoneKey, ...]:
@@ -286,7 +294,7 @@ def _take_back_unsign(draft: Draft, signing: ZoneSigning, command: SignZone) -> 
     """Go on with the present keys: the DS may still name any of them."""
     signing = advanced(signing, command.now_s)
     if len(signing.ksks) > 1:
-        _enter(draft, command.zone, signing, "publish", KEY_TTL + SLACK_S)
+        _enter(draft, command.zone, signing, "publish", _publishing_s(signing))
     else:
         _enter(draft, command.zone, signing, "signing")  # it may have been unfinished
     return draft.accepted(draft.state.zones[command.zone].serial)
@@ -362,13 +370,8 @@ def roll_key(draft: Draft, command: RollKey) -> Result:
     signing = draft.state.signing.get(command.zone)
     if signing is None:
         return _refuse_unsigned(draft, command.zone)
-    text = to_text(command.zone)
-    # A stolen key cannot wait for a roll-over that takes days. An emergency takes minutes.
-    is_interruptible = command.emergency and not signing.emergency
-    if signing.step != "signed" and not (is_interruptible and signing.step in _ROLL_STEPS):
-        return draft.refused(
-            "conflict", f"{text} is in the step {signing.step}; wait for its end", f"qdns dnssec status {text}"
-        )
+    if problem := roll_problem(command.zone, signing, is_emergency=command.emergency):
+        return draft.refused("conflict", problem, f"qdns dnssec status {to_text(command.zone)}")
     error = _key_refusal(draft, command.zone, command.key)
     if error is None and signing.nsec3 and command.key.algorithm == RSASHA1:
         error = draft.refused("invalid", "a key of the algorithm RSASHA1 cannot be used with NSEC3 (RFC 5155)")
@@ -390,9 +393,18 @@ def roll_key(draft: Draft, command: RollKey) -> Result:
     return draft.accepted()
 
 
+def roll_problem(zone: Name, signing: ZoneSigning, *, is_emergency: bool) -> str | None:
+    """Return why a roll-over cannot start now, or None."""
+    # A stolen key cannot wait for a roll-over that takes days. An emergency takes minutes.
+    is_interruptible = is_emergency and not signing.emergency
+    if signing.step == "signed" or (is_interruptible and signing.step in _ROLL_STEPS):
+        return None
+    return f"{to_text(zone)} is in the step {signing.step}; wait for its end"
+
+
 def _publishing_s(signing: ZoneSigning) -> int:
     """Return the seconds until a DS may name a new DNSKEY. The wait for the first DS may still be running, too."""
-    return max(KEY_TTL + SLACK_S, signing.ds_from_s - signing.time_s)
+    return max(max(KEY_TTL, signing.former_key_ttl) + SLACK_S, signing.ds_from_s - signing.time_s)
 
 
 @applies(UnsignZone)
@@ -430,16 +442,14 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
     ttl = min(max(0, command.ttl), DS_TTL_MAX)
     next_s = signing.next_s
     if signing.step in ("replace-ds", "withdraw-ds"):
-        is_replaced = signing.step == "replace-ds" and signing.ds_key.tag in command.tags
-        if signing.changes_algorithm and len(set(command.tags)) > 1:
-            is_replaced = False  # strict resolvers need a key for each algorithm of the DS records
+        is_replaced = signing.step == "replace-ds" and not _needs_old_key(signing, command.tags)
         is_done = is_replaced or not command.tags
         # A resolver may have fetched the former DS just before it changed, so the wait is the longer of both TTLs.
         # Seeing the same change again does not restart the wait; seeing the former DS again cancels it.
         if not is_done:
             next_s = 0
         elif not next_s:
-            next_s = command.now_s + max(ttl, signing.ds_ttl)
+            next_s = command.now_s + max(ttl, signing.ds_ttl, signing.former_ds_ttl)
     after = msgspec.structs.replace(
         signing,
         ds_tags=tuple(sorted(set(command.tags))),
@@ -456,10 +466,17 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
             draft.add_event("dnssec.ds_seen", text, f"the parent zone has a DS for the key {shown}", zone=text)
         else:
             draft.add_event("dnssec.ds_missing", text, "the parent zone has no DS for this zone", zone=text)
-    is_old = bool(after.ds_tags) and after.ds_key.tag not in after.ds_tags
+    is_old = _needs_old_key(after, after.ds_tags)
     if is_old and after.step in ("withdraw-key", "resign", "retire") and not after.emergency:
         _enter(draft, command.zone, after, "replace-ds")  # the old DS is back, so the old key must stay
     return draft.accepted()
+
+
+def _needs_old_key(signing: ZoneSigning, ds_tags: tuple[int, ...]) -> bool:
+    """Return whether resolvers need the key that a roll-over replaces, if the DS records have these tags."""
+    old_tags = set(ds_tags) - {signing.ds_key.tag}
+    # Strict resolvers need a key for each algorithm of the DS records. Otherwise one key with a DS is enough.
+    return bool(old_tags) and (signing.changes_algorithm or signing.ds_key.tag not in ds_tags)
 
 
 @applies(KeepSignatures)
@@ -564,7 +581,9 @@ def _enter(draft: Draft, name: Name, signing: ZoneSigning, step: SigningStep | N
         wait_s = max(0, signing.ds_from_s - signing.time_s)
     # The newest key is the last one. A roll-over ends by dropping all others.
     if step == "signed" and len(signing.ksks) > 1:
-        signing = msgspec.structs.replace(signing, keys=signing.keys[-1:], has_zsk=False, is_imported=False)
+        signing = msgspec.structs.replace(
+            signing, keys=signing.keys[-1:], has_zsk=False, is_imported=False, former_key_ttl=0, former_ds_ttl=0
+        )
     # A ``next_s`` of 0 means that no time ends the step. "retire" needs one even in an emergency, when it has no wait.
     next_s = signing.time_s + wait_s if wait_s or step == "retire" else 0
     after = msgspec.structs.replace(

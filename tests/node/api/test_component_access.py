@@ -20,6 +20,7 @@ ALLOWED = {
     "cluster.digest",
     "cluster.skipped_index",
     "cluster.signing_problem",
+    "cluster.nodes_without_sha1",
     "cluster.keyring",
     "cluster.read_index",
     "cluster.wait_applied",

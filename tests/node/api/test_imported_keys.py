@@ -9,6 +9,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from node.state.model.command import Member, Seed
+from node.zone.key_algorithms import RSASHA1
+from node.zone.keys import Keyring
+from node.zone.name import from_text, to_text
+from node.zone.rrset import DNSKEY, NSEC3, NSEC3PARAM, make_rrset, rdata_to_text, type_to_text
+from node.zone.signer import Nsec3Settings, Signer
+from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
 from tests.support.api.previews import commit
 
@@ -119,3 +125,61 @@ def test_a_change_to_the_present_algorithm_is_refused(api: Api) -> None:
     api.put(f"{PATH}/dnssec", json={})
     refused = api.call("POST", f"{PATH}/dnssec/roll", json={"algorithm": "p256"})
     assert "has the algorithm p256 already" in refused.json()["detail"]
+
+
+def test_a_later_import_leaves_out_keys_of_another_algorithm(api: Api) -> None:
+    """The cluster has no signatures of that algorithm, so strict resolvers would reject the zone."""
+    move(api, KSK)
+    next_algorithm = Key("p256", 256)
+    next_algorithm.private = ec.generate_private_key(ec.SECP256R1())
+    next_algorithm.dnskey = dns.dnssec.make_dnskey(next_algorithm.private.public_key(), 13, 256)
+    assert "is changing its algorithm" in import_file(api, (KSK, ZSK, next_algorithm))
+    assert api.get(f"{PATH}/dnssec").json()["other_keys"] == [ZSK.tag]
+
+
+@pytest.mark.parametrize("other", [None, Nsec3Settings(salt=b"new"), Nsec3Settings(opt_out=True)])
+def test_a_zone_needs_nsec3_records_with_equal_settings(
+    api: Api, cluster: FakeCluster, other: Nsec3Settings | None
+) -> None:
+    """BIND builds a second chain before it publishes its NSEC3PARAM. Signing would link both into one."""
+    apex, keyring = from_text("example.org."), Keyring(bytes(32))
+    key = keyring.import_key(apex, KSK.file["private_key"])
+    keys = [(key, keyring.signer(apex, key))]
+    assert api.call("PUT", f"{PATH}/file", content=TEXT.encode()).is_success
+    own = [make_rrset(apex, DNSKEY, 300, [key.dnskey]), make_rrset(apex, NSEC3PARAM, 300, [b"\1\0\0\0\0"])]
+    zone = cluster.state.zones[apex]
+    zone = Signer(apex, keys, keys, NOW_MS // 1000, is_hashed=True).with_changes(
+        zone, [Replacement(apex, rrset.type, rrset) for rrset in own], 9, renewed=sorted(zone.nodes)
+    )
+    if other is not None:
+        stray = make_rrset(
+            from_text("0" * 32, apex), NSEC3, 60, [other.encode(other.opt_out) + b"\x14" + bytes(20)]
+        )
+        zone = with_changes(zone, [Replacement(stray.name, NSEC3, stray)], 10)
+    lines = [
+        f"{to_text(rrset.name)} {rrset.ttl} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}\n"
+        for rrset in zone.iter_rrsets()
+        for rdata in rrset.rdatas
+    ]
+    assert api.call("PUT", f"{PATH}/file", content="".join(lines).encode()).is_success
+    response = api.call("PUT", f"{PATH}/dnssec", json={"keys": [KSK.file]})
+    assert (response.is_success, "other settings" in response.text) == (other is None, other is not None)
+
+
+def test_a_refused_roll_over_makes_no_key(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An RSA key takes seconds, in threads that all clients share."""
+    move(api, KSK, ZSK)
+    assert api.call("POST", f"{PATH}/dnssec/roll", json={}).is_success
+    monkeypatch.delattr(Keyring, "new_key")
+    assert "wait for its end" in api.call("POST", f"{PATH}/dnssec/roll", json={}).json()["detail"]
+
+
+def test_a_key_is_refused_if_a_node_forbids_its_algorithm(cluster: FakeCluster) -> None:
+    """That node would stop."""
+    api = Api(cluster, cluster__nodes_without_sha1=lambda: ["ns2"])
+    import_file(api, ())
+    apex, keyring = from_text("example.org."), Keyring(bytes(32))
+    private = keyring.export_key(apex, keyring.new_key(apex, RSASHA1))[2]
+    refused = api.call("PUT", f"{PATH}/dnssec", json={"keys": [{"private_key": private}]})
+    assert "ns2 forbids signatures with SHA-1" in refused.json()["detail"]
+    assert api.call("PUT", f"{PATH}/dnssec", json={"keys": [KSK.file]}).is_success

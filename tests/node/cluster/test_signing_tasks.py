@@ -9,12 +9,13 @@ import pytest
 from node.cluster.parent_ds import DsUnknown, ParentDs
 from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, DS_QUERIES_PER_PARENT_MAX, SigningTasks
 from node.config.schema import ZoneDnssecTable
-from node.state.apply.signing import SIGNED_NAMES_MAX
+from node.state.apply.signing import SIGNED_NAMES_MAX, signing_work
 from node.state.machine import apply_entry
 from node.state.model.command import ChangeZone, Command, Entry, Member, PutZone, Seed
 from node.state.model.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.util.faults import faults
+from node.zone.key_algorithms import ED25519
 from node.zone.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import DS, NS, RRSIG, A, make_rrset
@@ -24,7 +25,7 @@ from raft.status import RaftStatus
 from tests.node.probe.virtual_time import run_virtually
 from tests.node.state.conftest import SETTINGS, ZONE
 from tests.support.cluster.fake_log import LEADER
-from tests.support.state.signing import findings
+from tests.support.state.signing import findings, many
 
 KEYRING = Keyring(bytes(32))
 NOW_S = 1_700_000_000
@@ -359,3 +360,30 @@ def test_the_old_algorithm_stays_while_any_ds_has_it() -> None:
     for _ in range(5):
         scene.run(DAY_S)
     assert (new,) == scene.state.signing[ZONE].keys
+
+
+def test_the_old_algorithm_signs_again_without_pauses_when_its_ds_returns() -> None:
+    """Its DNSKEY is back at once, and strict resolvers reject each name that lacks its signature."""
+    scene, old, new = Scene(), KEYRING.new_key(ZONE), KEYRING.new_key(ZONE, ED25519)
+    scene.do(ChangeZone(ZONE, many(3 * SIGNED_NAMES_MAX)))
+    scene.do(SignZone(ZONE, old, NOW_S))
+    scene.ds = frozenset({old.ds(ZONE)})
+    scene.run()
+    scene.do(RollKey(ZONE, new, NOW_S))
+    for _ in range(10):
+        scene.run(DAY_S)
+        if scene.state.signing[ZONE].step == "replace-ds":
+            scene.ds = frozenset({new.ds(ZONE)})
+        if scene.state.signing[ZONE].step == "withdraw-key":
+            break
+    scene.now_s += DAY_S
+    scene.do(KeepSignatures(ZONE, scene.now_s, scene.state.signing[ZONE].index))
+    assert scene.state.signing[ZONE].step == "resign"
+    for command in filter(None, signing_work(scene.state, ZONE, scene.now_s)):
+        if not command.complete:
+            scene.do(command)
+    scene.ds = frozenset({old.ds(ZONE)})
+    scene.do(NoteDs(ZONE, scene.now_s, (old.tag,), 3_600))
+    scene.run()
+    signatures = [rrset for rrset in scene.state.zones[ZONE].iter_rrsets() if rrset.type == RRSIG]
+    assert all(old.algorithm in {rdata[2] for rdata in rrset.rdatas} for rrset in signatures)

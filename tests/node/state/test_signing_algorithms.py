@@ -5,17 +5,42 @@ import hashlib
 from functools import cache
 
 import pytest
+from cryptography.hazmat.primitives import hashes
 from msgspec.structs import replace
 
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state.apply.signing import SLACK_S, signing_work
 from node.state.draft import KEY_TTL
-from node.state.model.command import ChangeZone, PutZone
-from node.state.model.command_types import NoteDs, PutRRset, RollKey, SignZone, UnsignZone
+from node.state.model.command import ChangeZone, PutService, PutZone
+from node.state.model.command_types import (
+    ApplySchedule,
+    EndpointKey,
+    NoteDs,
+    PutRRset,
+    RollKey,
+    SetOverrides,
+    SignZone,
+    UnsignZone,
+)
+from node.state.node_tags import NodeTags, decode
 from node.state.state import Accepted, Refused
-from node.zone.key_algorithms import BY_NUMBER, P256, RSASHA1, RSASHA256, BadKey, integer_bytes
+from node.zone import key_algorithms
+from node.zone.key_algorithms import (
+    BY_NUMBER,
+    ED25519,
+    P256,
+    RSASHA1,
+    RSASHA256,
+    BadKey,
+    forbids_sha1,
+    integer_bytes,
+)
 from node.zone.keys import ZSK_FLAGS, Keyring, ZoneKey
 from node.zone.name import from_text
-from node.zone.rrset import DNSKEY, DS, RRSIG
+from node.zone.rrset import DNSKEY, DS, RRSIG, make_rrset
+from node.zone.signer import Signer
+from node.zone.zone import Replacement, with_changes
 from tests.node.state.conftest import SETTINGS, ZONE, rrset
 from tests.support.state.restore import restore
 from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many
@@ -107,7 +132,8 @@ def test_the_algorithm_changes_in_the_order_of_rfc_6781(names: int) -> None:
     assert cluster.state.signing[ZONE].keys == (KEY,)
 
 
-def test_the_old_algorithm_returns_with_its_ds() -> None:
+@pytest.mark.parametrize("new_tags", [(), (KEY.tag,)], ids=["alone", "beside the new one"])
+def test_the_old_algorithm_returns_with_its_ds(new_tags: tuple[int, ...]) -> None:
     cluster = rsa_cluster()
     cluster.do(RollKey(ZONE, KEY, TIME_S))
     for day in range(3):
@@ -115,7 +141,7 @@ def test_the_old_algorithm_returns_with_its_ds() -> None:
     cluster.do(NoteDs(ZONE, TIME_S + 2 * DAY_S, (KEY.tag,), 60))
     cluster.keep(TIME_S + 3 * DAY_S)
     assert algorithms(cluster)[0] == {P256}
-    cluster.do(NoteDs(ZONE, TIME_S + 3 * DAY_S, (rsa_pair()[0].tag,), 60))
+    cluster.do(NoteDs(ZONE, TIME_S + 3 * DAY_S, (rsa_pair()[0].tag, *new_tags), 60))
     assert (cluster.step, algorithms(cluster)[0]) == ("replace-ds", {RSASHA256, P256})
 
 
@@ -213,3 +239,64 @@ def test_an_rsa_key_whose_factors_are_not_prime_is_refused() -> None:
     )
     with pytest.raises(BadKey, match="do not fit"):
         KEYRING.import_key(ZONE, f"Algorithm: 8\n{text}")
+
+
+@pytest.mark.parametrize("is_roll", [True, False], ids=["roll", "unsign"])
+def test_waits_last_for_the_ttl_that_the_ds_had_before(is_roll: bool) -> None:
+    """The cluster writes the DS with a shorter TTL, but resolvers still have the former record."""
+    cluster, child = Cluster(), from_text("sub", ZONE)
+    key = KEYRING.new_key(child)
+    ds = make_rrset(child, DS, 2 * DAY_S, [key.ds(child)])
+    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns.example.net.")), PutRRset(ds))))
+    cluster.do(PutZone(child, SETTINGS))
+    cluster.do(SignZone(child, key, TIME_S))
+    cluster.do(NoteDs(child, TIME_S, (key.tag,), KEY_TTL))
+    cluster.do(
+        RollKey(child, KEYRING.new_key(child, ED25519), TIME_S) if is_roll else UnsignZone(child, TIME_S)
+    )
+
+    def has_key_after(hours: range) -> bool:
+        for hour in hours:
+            if child in cluster.state.signing:
+                cluster.keep(TIME_S + hour * 3600, child)
+        keys = cluster.state.zones[child].get(child, DNSKEY)
+        return keys is not None and key.dnskey in keys.rdatas
+
+    assert has_key_after(range(48))
+    assert not has_key_after(range(48, 96))
+
+
+def test_a_roll_over_waits_for_the_dnskey_ttl_of_the_old_server() -> None:
+    """A resolver with the old server's DNSKEY records would find no key for the new DS."""
+    cluster = Cluster()
+    zone = with_changes(
+        cluster.zone, [Replacement(ZONE, DNSKEY, make_rrset(ZONE, DNSKEY, DAY_S, [KEY.dnskey]))], 2
+    )
+    keys = [(KEY, KEYRING.signer(ZONE, KEY))]
+    zone = Signer(ZONE, keys, keys, TIME_S, is_hashed=False).with_changes(
+        zone, [], 3, renewed=sorted(zone.nodes)
+    )
+    cluster.state = replace(cluster.state, zones=cluster.state.zones.set(ZONE, zone))
+    cluster.do(SignZone(ZONE, KEY, TIME_S))
+    cluster.do(RollKey(ZONE, NEW_KEY, TIME_S))
+    assert (cluster.step, cluster.state.signing[ZONE].next_s) == ("publish", TIME_S + DAY_S + SLACK_S)
+
+
+def test_a_schedule_signs_fewer_services_with_slow_keys() -> None:
+    cluster = rsa_cluster()
+    fqdns = [from_text(f"s{number}", ZONE) for number in range(40)]
+    for fqdn in fqdns:
+        cluster.do(
+            PutService(Service(fqdn, ZONE, (Endpoint("192.0.2.1"), Endpoint("192.0.2.2")), Check("none", 0)))
+        )
+    endpoints = tuple(EndpointKey(fqdn, "192.0.2.1") for fqdn in fqdns)
+    assert isinstance(cluster.do(SetOverrides(endpoints, "drain", until_ms=1000 * TIME_S)).result, Accepted)
+    for expected in (25, 40):
+        cluster.do(ApplySchedule(1000 * TIME_S))
+        assert sum(len(cluster.state.services[fqdn].published) == 2 for fqdn in fqdns) == expected
+
+
+def test_a_system_that_forbids_sha1_tells_the_other_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert not forbids_sha1()
+    monkeypatch.setitem(key_algorithms._HASHES, RSASHA1, hashes.BLAKE2b(64))  # OpenSSL refuses this one for RSA
+    assert decode(NodeTags(forbids_sha1=forbids_sha1()).encode()).forbids_sha1

@@ -92,7 +92,8 @@ def require_one_nsec3_chain(zone: Zone) -> None:
         for rdata in denial.rdatas if denial else ():
             first_owners.setdefault(rdata[: 5 + rdata[4]], owner)  # algorithm, flags, iterations and salt
         if len(first_owners) > 1:
-            detail = f"the NSEC3 record {plain(owner)} has other settings than the rest of {plain(zone.name)}"
+            first, second, *_ = map(plain, first_owners.values())
+            detail = f"the NSEC3 record {first} has other settings than {second}, as while a chain is replaced"
             raise Problem(
                 "conflict", detail, "let the old server finish that change, then import the zone again"
             )

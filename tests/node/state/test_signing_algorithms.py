@@ -8,8 +8,6 @@ import pytest
 from cryptography.hazmat.primitives import hashes
 from msgspec.structs import replace
 
-from node.health.check import Check
-from node.health.service import Endpoint, Service
 from node.state.apply.signing import SLACK_S, signing_work
 from node.state.draft import KEY_TTL
 from node.state.model.command import ChangeZone, PutService, PutZone
@@ -41,7 +39,7 @@ from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, DS, RRSIG, make_rrset
 from node.zone.signer import Signer
 from node.zone.zone import Replacement, with_changes
-from tests.node.state.conftest import SETTINGS, ZONE, rrset
+from tests.node.state.conftest import SETTINGS, ZONE, rrset, service
 from tests.support.state.restore import restore
 from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many
 
@@ -286,9 +284,7 @@ def test_a_schedule_signs_fewer_services_with_slow_keys() -> None:
     cluster = rsa_cluster()
     fqdns = [from_text(f"s{number}", ZONE) for number in range(40)]
     for fqdn in fqdns:
-        cluster.do(
-            PutService(Service(fqdn, ZONE, (Endpoint("192.0.2.1"), Endpoint("192.0.2.2")), Check("none", 0)))
-        )
+        cluster.do(PutService(service("192.0.2.1", "192.0.2.2", fqdn=fqdn)))
     endpoints = tuple(EndpointKey(fqdn, "192.0.2.1") for fqdn in fqdns)
     assert isinstance(cluster.do(SetOverrides(endpoints, "drain", until_ms=1000 * TIME_S)).result, Accepted)
     for expected in (25, 40):

@@ -22,7 +22,7 @@ VOTES_MAX = 250
 """Maximum number of votes in a log entry. In a signed zone each may cost 0.6 ms, and no heartbeats are sent meanwhile."""
 
 
-class _EntryRoom:
+class _EntryLimit:
     """Decides which votes fit into one log entry.
 
     The extra work of slow keys has a limit of its own, so that the votes of other zones do not wait behind it.
@@ -33,7 +33,7 @@ class _EntryRoom:
         self._names = self._slow_names = 0
 
     def take(self, fqdn: Name) -> bool:
-        """Count a vote on this service and return True, unless the entry has no room for it."""
+        """Count a vote on this service and return True, unless the entry is full."""
         if self._names >= VOTES_MAX:
             return False
         weight = key_weight(self._state, fqdn)
@@ -197,7 +197,7 @@ class Voter:
 
     def _health_votes(self, state: State) -> list[HealthVote]:
         votes: list[HealthVote] = []
-        is_any_held, room = False, _EntryRoom(state)
+        is_any_held, limit = False, _EntryLimit(state)
         replicated = {fqdn: replicated_votes(state, self._node, fqdn) for fqdn in self._services()}
         for probe in list(self._pending):
             if _is_replicated(probe, replicated[probe.fqdn]):
@@ -205,7 +205,7 @@ class Voter:
                 del self._pending[probe]
             elif probe.streak.vote is False and self._isolation.holds_back(probe):
                 is_any_held = True
-            elif room.take(probe.fqdn):
+            elif limit.take(probe.fqdn):
                 votes.append(health_vote(probe))
         if is_any_held:
             self._on_held()

@@ -41,7 +41,7 @@ from node.state.state import Changed
 from node.util.faults import Fault, faults
 from node.zone.budget import can_afford
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, is_within, plain, to_text
+from node.zone.name import Name, is_within, iter_ancestors, plain, to_text
 from node.zone.name_tree import NameNode
 from node.zone.zone import Zone
 
@@ -462,7 +462,8 @@ class TableWriter:
         self._building.difference_update(apexes)
         # Aliases from other zones may lead into these zones, or did so until now. The list is a copy, because
         # ``pause`` may change the dependencies.
-        targets = [name for name in self._dependents if any(is_within(name, apex) for apex in apexes)]
+        apex_set = set(apexes)
+        targets = [name for name in self._dependents if not apex_set.isdisjoint(iter_ancestors(name))]
         for name in targets:
             stale.update(dict.fromkeys(self._dependents.get(name, ())))
             pause()

@@ -32,7 +32,9 @@ def render_classes(
     depends: frozenset[Name] = frozenset()
     if not exists(zone, name):
         classes = view.creating(zone, name)
-    elif enabled_rrset(zone.node(name), CNAME):
+    elif cname := enabled_rrset(zone.node(name), CNAME):
+        if not classes_by_type and (zone.name, name) not in view.services:
+            renderer.variant_limits.admit_cname(Name(cname.rdatas[0].lower()))
         # The target of the alias may differ by class, now or after a later change. So the block depends on it.
         tracker = DependencyTracker(zones, zone, name)
         classes, depends = view.differing(tracker, name, ANY), tracker.depends()

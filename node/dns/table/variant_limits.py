@@ -3,7 +3,13 @@
 One vote can make many of them outdated: 1,000 ALIAS records to a signed service with 256 endpoints need 256,000
 signatures. A change renders only some of these names. The others get a block that leaves them to ``respond``, so no
 outdated answer stays and no other change waits. They are rendered later, and the zones take turns.
+
+Deferring spreads the work but does not end it: 600,000 CNAMEs to one service with 31 classes would take hours, and
+again after each failover. So only some CNAMEs to one target get variants. ``respond`` answers for the others, whose
+blocks depend on nothing.
 """
+
+from dataclasses import dataclass, field
 
 from node.util.faults import Fault, faults
 from node.zone.name import Name, plain
@@ -14,11 +20,26 @@ TURN_STEPS_MAX = 100_000
 """Steps after which the rendering of deferred names makes way for new changes."""
 ZONE_BYTES_MAX = 64 * 2**20
 """Size of a zone's blocks with variants from which it gets no further ones."""
-_ZONE_FULL = "table_lacks_variants"
+TARGET_STEPS_MAX = 10_000_000
+"""Steps for the variants of all CNAMEs to one target, from which further CNAMEs to it get none."""
+_READMISSION_STEPS = 300
+"""Steps to render a CNAME that has waited for its target. They end a turn even if it has no variants any more."""
+_LACKS_VARIANTS = "table_lacks_variants"
 
 
 class VariantsRefused(Exception):
     """The name has variants, and there is no time or memory for them."""
+
+
+@dataclass(slots=True)
+class _Target:
+    """The CNAMEs to a name whose answers vary, by zone and name."""
+
+    name: Name
+    total_steps: int = 0
+    admitted: dict[tuple[Name, Name], int] = field(default_factory=dict)
+    """The steps of each CNAME that has variants or is deferred."""
+    refused: dict[tuple[Name, Name], None] = field(default_factory=dict)
 
 
 class VariantLimits:
@@ -33,8 +54,14 @@ class VariantLimits:
         self._zone_bytes: dict[Name, int] = {}
         self._crowded_out: dict[Name, dict[Name, None]] = {}
         """The names that wait until their zone needs less memory, by zone."""
+        self._targets: dict[Name, _Target] = {}
+        self._target_names: dict[Name, dict[Name, Name]] = {}
+        """The target of each admitted or refused CNAME, by zone and name."""
+        # The rest is about the name between ``begin_name`` and ``end_name``.
         self._has_time = self._has_memory = True
-        self._has_variants = False
+        self._name_steps = 0
+        self._target_name: Name | None = None
+        self._former_target: Name | None = None
 
     def begin_name(self, zone: Name, name: Name) -> None:
         """Forget the name's block, and decide whether the next one may have variants.
@@ -46,30 +73,42 @@ class VariantLimits:
         _discard(self.deferred, zone, name)
         self._has_time = self.steps_left > 0
         self._has_memory = self._zone_bytes.get(zone, 0) < ZONE_BYTES_MAX
-        self._has_variants = False
+        self._name_steps, self._target_name = 0, None
+        self._former_target = self._forget_cname(zone, name)
+
+    def admit_cname(self, target_name: Name) -> None:
+        """Count the name's variants for the target of its CNAME. Raises ``VariantsRefused``."""
+        self._target_name = target_name
+        if self._is_full(target_name):
+            raise VariantsRefused
 
     def charge(self, steps: int) -> None:
         """Count work on variants. Raises ``VariantsRefused``."""
-        self._has_variants = True
+        self._name_steps += steps
         if not (self._has_time and self._has_memory):
             raise VariantsRefused
         self.steps_left -= steps
 
     def end_name(self, zone: Name, name: Name, block_bytes: int) -> None:
         """Note the new block of a name, or that the name must be rendered again."""
-        if self._has_variants and not self._has_memory:
+        if self._target_name is not None:
+            self._note_cname(zone, name, self._target_name)
+        if self._former_target is not None:
+            self._readmit_cname(self._former_target)
+        has_variants = self._name_steps > 0
+        if has_variants and not self._has_memory:
             self._crowded_out.setdefault(zone, {})[name] = None
             _report_full(zone)
             return
-        if self._has_variants and self._has_time:
+        if has_variants and self._has_time:
             self._sizes.setdefault(zone, {})[name] = block_bytes
             self._zone_bytes[zone] = self._zone_bytes.get(zone, 0) + block_bytes
-        elif self._has_variants:
+        elif has_variants:
             self.deferred.setdefault(zone, {})[name] = None
         if zone in self._crowded_out:
             _discard(self._crowded_out, zone, name)
             if zone not in self._crowded_out:
-                faults.end(_ZONE_FULL, plain(zone))
+                faults.end(_LACKS_VARIANTS, plain(zone))
             elif self._zone_bytes[zone] < ZONE_BYTES_MAX:
                 self.deferred.setdefault(zone, {})[next(iter(self._crowded_out[zone]))] = None
 
@@ -85,14 +124,63 @@ class VariantLimits:
         """Forget a zone that is removed or written again."""
         for by_zone in (self.deferred, self._sizes, self._zone_bytes):
             by_zone.pop(zone, None)
+        target_names = dict(self._target_names.get(zone, {}))
+        for name in target_names:
+            self._forget_cname(zone, name)
+        self._target_names.pop(zone, None)
+        for target_name in dict.fromkeys(target_names.values()):
+            self._readmit_cname(target_name)
         if self._crowded_out.pop(zone, None):
-            faults.end(_ZONE_FULL, plain(zone))
+            faults.end(_LACKS_VARIANTS, plain(zone))
 
     def report_full_zones(self) -> None:
         """Replace the problems that an earlier table has reported with those of this one."""
-        faults.end_all(_ZONE_FULL)
+        faults.end_all(_LACKS_VARIANTS)
         for zone in self._crowded_out:
             _report_full(zone)
+        for target in self._targets.values():
+            if target.refused:
+                _report_full_target(target.name)
+
+    def _is_full(self, target_name: Name) -> bool:
+        return target_name in self._targets and self._targets[target_name].total_steps >= TARGET_STEPS_MAX
+
+    def _note_cname(self, zone: Name, name: Name, target_name: Name) -> None:
+        if self._is_full(target_name):
+            target = self._targets[target_name]
+            if not target.refused:
+                _report_full_target(target_name)
+            target.refused[zone, name] = None
+        elif self._name_steps and self._has_memory:
+            target = self._targets.setdefault(target_name, _Target(target_name))
+            target.admitted[zone, name] = self._name_steps
+            target.total_steps += self._name_steps
+        else:
+            return
+        self._target_names.setdefault(zone, {})[name] = target.name
+
+    def _forget_cname(self, zone: Name, name: Name) -> Name | None:
+        """Return the target that the name was counted for, or None."""
+        target_name = self._target_names.get(zone, {}).pop(name, None)
+        if target_name is not None and target_name in self._targets:
+            target = self._targets[target_name]
+            target.total_steps -= target.admitted.pop((zone, name), 0)
+            target.refused.pop((zone, name), None)
+        return target_name
+
+    def _readmit_cname(self, target_name: Name) -> None:
+        """Defer one refused CNAME if its target is no longer full. When that one is rendered, it defers the next."""
+        target = self._targets.get(target_name)
+        if target is None:
+            return
+        if target.refused and not self._is_full(target_name):
+            (zone, name), _ = target.refused.popitem()
+            self.deferred.setdefault(zone, {})[name] = None
+            self.steps_left -= _READMISSION_STEPS
+        if not target.refused:
+            faults.end(_LACKS_VARIANTS, _fault_key(target_name))
+            if not target.admitted:
+                del self._targets[target_name]
 
 
 def _discard(names_by_zone: dict[Name, dict[Name, None]], zone: Name, name: Name) -> None:
@@ -107,4 +195,17 @@ def _report_full(zone: Name) -> None:
         f"some names of {plain(zone)} are answered slowly: "
         f"its answers by class or weight need more than {ZONE_BYTES_MAX // 2**20} MiB"
     )
-    faults.begin(Fault(_ZONE_FULL, "warning", text, plain(zone)), plain(zone))
+    faults.begin(Fault(_LACKS_VARIANTS, "warning", text, plain(zone)), plain(zone))
+
+
+def _report_full_target(target_name: Name) -> None:
+    text = (
+        f"some CNAMEs to {plain(target_name)} are answered slowly: "
+        "its answers vary by class or weight, and too many names lead to it"
+    )
+    faults.begin(Fault(_LACKS_VARIANTS, "warning", text, plain(target_name)), _fault_key(target_name))
+
+
+def _fault_key(target_name: Name) -> str:
+    """Return a key that differs from that of a zone, as the target may be an apex."""
+    return f"CNAME {plain(target_name)}"

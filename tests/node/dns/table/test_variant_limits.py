@@ -1,15 +1,21 @@
 """Limits on the time and memory for answers by class or weight."""
 
+from contextlib import nullcontext
+from unittest import mock
+
 import pytest
 
 from node.dns.table import variant_limits, writer
+from node.dns.table.render import Renderer
 from node.dns.table.variant_limits import VariantLimits, VariantsRefused
 from node.health.service import make_alias
+from node.state.apply.classes import CLASS
+from node.state.model.class_types import ClientClass
 from node.state.model.command import DeleteService, PutService
 from node.util.faults import faults
 from node.zone.name import from_text
 from tests.node.state.conftest import ZONE
-from tests.support.dns.classes import FRA, OFFICE, OTHER, Server, by_weight, put, question
+from tests.support.dns.classes import EU, FRA, NYC, OFFICE, OTHER, Server, by_site, by_weight, put, question
 from tests.support.state.classes import SIGN, for_class
 
 pytestmark = pytest.mark.usefixtures("reader")
@@ -85,3 +91,61 @@ def test_zone_has_limited_memory_for_variants(monkeypatch: pytest.MonkeyPatch) -
     server.forwarded = 0
     assert 1 == len({server.data(label, OTHER) for label in ("www", "cname", ALIASES[0])})
     assert ([], 0) == (full_zones(), server.forwarded)
+
+
+def with_cnames(monkeypatch: pytest.MonkeyPatch, service: PutService, labels: list[str]) -> Server:
+    monkeypatch.setattr(variant_limits, "TARGET_STEPS_MAX", 4_000)
+    sites = CLASS.put(ClientClass("eu", sites=("fra", "nyc")))
+    return Server(sites, service, *(put(label, "CNAME", "www") for label in labels))
+
+
+def render_all(server: Server) -> None:
+    while server.table.writer.has_deferred:
+        server.table.writer.render_deferred()
+
+
+@pytest.mark.parametrize("service", [by_site("nearest"), by_weight("www", "sticky")], ids=["class", "weight"])
+@pytest.mark.parametrize("change_steps", [0, variant_limits.CHANGE_STEPS_MAX])
+def test_work_does_not_grow_with_cnames_to_one_service(
+    monkeypatch: pytest.MonkeyPatch, service: PutService, change_steps: int
+) -> None:
+    monkeypatch.setattr(writer, "CHANGE_STEPS_MAX", change_steps)
+    renderings = []
+    for count in (10, 40):
+        labels = [f"c{number}" for number in range(count)]
+        with mock.patch.object(Renderer, "any_node", autospec=True, side_effect=Renderer.any_node) as any_node:
+            server = with_cnames(monkeypatch, service, labels)
+            render_all(server)
+            server.vote(FRA, up=False)
+            render_all(server)
+        renderings.append(any_node.call_count)
+        assert FRA not in {server.data(label, EU) for label in labels}
+        assert 0 < server.forwarded < count
+        assert ["www.example.org"] == full_zones()
+    assert renderings[0] == renderings[1]
+
+
+def test_refused_cnames_are_prepared_when_their_target_stops_varying(monkeypatch: pytest.MonkeyPatch) -> None:
+    labels = [f"c{number}" for number in range(20)]
+    server = with_cnames(monkeypatch, by_site("nearest"), labels)
+    monkeypatch.setattr(writer, "TURN_STEPS_MAX", 1)
+    server.do(by_site("none"))
+    server.table.writer.render_deferred()
+    assert server.table.writer.has_deferred
+    render_all(server)
+    assert all(NYC in server.data(label, EU) for label in labels)
+    assert ([], 0) == (full_zones(), server.forwarded)
+
+
+def test_removed_zone_readmits_cnames_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(variant_limits, "TARGET_STEPS_MAX", 1)
+    limits, first, second = VariantLimits(), from_text("first."), from_text("second.")
+    for zone in (first, second):
+        limits.begin_name(zone, from_text("a", zone))
+        with pytest.raises(VariantsRefused) if zone == second else nullcontext():
+            limits.admit_cname(ZONE)
+            limits.charge(1)
+        limits.end_name(zone, from_text("a", zone), 0)
+    assert (["example.org"], {}) == (full_zones(), limits.deferred)
+    limits.forget_zone(first)
+    assert ([], (second, from_text("a", second))) == (full_zones(), limits.take_deferred())

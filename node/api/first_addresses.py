@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Identity
+from node.api.http.http_types import Identity, MissingAddresses
 from node.api.http.problem_details import Problem
 from node.health.service import Service, host_names
 from node.probe.host_lookups import HostLookup, HostResult
@@ -42,8 +42,8 @@ class _NewNames(NamedTuple):
 
 async def add_first_addresses(
     context: ApiContext, identity: Identity, command: Command
-) -> tuple[Command, list[str]]:
-    """Return the command with the addresses of its new host names, and a warning for each name without any.
+) -> tuple[Command, list[MissingAddresses]]:
+    """Return the command with the addresses of its new host names, and the names that lack some.
 
     Raises ``Problem`` for a loop, for too many ALIAS records, and if a name that has addresses now would lose them.
     """
@@ -60,7 +60,8 @@ async def add_first_addresses(
     lookups = await _look_up_all(context, changes, is_limited=not is_admin)
     # The zones of the same write will answer for their names, which no resolver knows yet.
     new_zones = {zone for step in steps for zone in step.own_zones() if zone not in state.zones}
-    warnings, refusals = [], []
+    missing: list[MissingAddresses] = []
+    refusals = []
     first: dict[int, dict[str, tuple[str, ...]]] = {}
     for position, step, service, names in changes:
         is_limited = (
@@ -70,6 +71,7 @@ async def add_first_addresses(
             name: context.prober.lookups.derive_result(
                 lookups[name],
                 service.fqdn,
+                family=service.family,
                 is_limited=is_limited,
                 is_redirected=name not in host_names(service),
             )
@@ -78,28 +80,28 @@ async def add_first_addresses(
         first.setdefault(position, {}).update(
             (name, result.addresses) for name, result in results.items() if result.addresses
         )
-        failures = {
-            name: _describe_failure(name, result, lookups[name], is_limited=is_limited)
-            for name, result in results.items()
-            if (lookups[name].error or not result.addresses)
-            and new_zones.isdisjoint(iter_ancestors(from_text(name)))
-        }
-        texts = [f"{plain(service.fqdn)}: {text}" for text in failures.values()]
-        warnings += texts
+        failures = []
+        for name, result in results.items():
+            # A service of one family does not need the lookup of the other one.
+            error = lookups[name].error if service.family == "both" or result.addresses is None else ""
+            if (error or not result.addresses) and new_zones.isdisjoint(iter_ancestors(from_text(name))):
+                failures.append(_describe_failure(service, name, result, error, is_limited=is_limited))
+        missing += failures
         if loop_name := next((name for name, result in results.items() if result.loop), None):
             detail = f"{plain(service.fqdn)} cannot point at {loop_name}: {results[loop_name].loop}"
             refusals.append(Problem("conflict", detail, "point at a name that has addresses of its own"))
         elif failures and not isinstance(step, PutEndpoint) and _leaves_gap(state, service, results, own_zones):
             hint = "correct the name, or try again when it resolves"
-            refusals.append(Problem("conflict", f"{texts[0]}, so the present addresses would be lost", hint))
-    if not is_admin and (warnings or refusals):
+            detail = f"{failures[0].fqdn}: {failures[0].text}, so the present addresses would be lost"
+            refusals.append(Problem("conflict", detail, hint))
+    if not is_admin and (missing or refusals):
         # An internal name is answered sooner than one that does not exist. The client must not see that.
         await asyncio.sleep(deadline_s - loop.time())
     if refusals:
         raise refusals[0]
     for position, addresses in first.items():
         steps[position] = replace(steps[position], first_addresses=tuple(addresses.items()))
-    return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], warnings
+    return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], missing
 
 
 def unresolved_warnings(state: State, identity: Identity, index: int) -> list[str]:
@@ -171,12 +173,21 @@ async def _look_up_all(
     return lookups
 
 
-def _describe_failure(name: str, result: HostResult, lookup: HostLookup, *, is_limited: bool) -> str:
-    if is_limited:
-        if result.addresses:
-            return f"not all addresses of {name} could be looked up"
-        return f"no address was found for {name} that this client may use"
-    return f"{name} could not be looked up ({lookup.error})" if lookup.error else f"{name} has no address"
+def _describe_failure(
+    service: Service, name: str, result: HostResult, error: str, *, is_limited: bool
+) -> MissingAddresses:
+    """A limited client must not learn why a name has no address, so every reason counts as a failure."""
+    if is_limited and result.addresses:
+        text = f"not all addresses of {name} could be looked up"
+    elif is_limited:
+        text = f"no address was found for {name} that this client may use"
+    elif error:
+        text = f"{name} could not be looked up ({error})"
+    else:
+        text = f"{name} has no address" + (
+            "" if service.family == "both" else f" in the family {service.family}"
+        )
+    return MissingAddresses(plain(service.fqdn), name, text, is_failure=is_limited or bool(error))
 
 
 def _leaves_gap(

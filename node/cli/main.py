@@ -235,14 +235,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
         ignore_closed_pipe()
         return ExitCode.DONE
     except Exception as error:
+        _print_warnings(session)  # of writes that were accepted before the error
         return _failed(error, session)
     except (KeyboardInterrupt, SystemExit) as error:
         code = getattr(error, "code", None)
         return code if isinstance(code, int) else ExitCode.INTERRUPTED
     code = result if isinstance(result, int) else ExitCode.DONE
+    _print_warnings(session)
+    return code or _unconfirmed(session)
+
+
+def _print_warnings(session: Session) -> None:
     for warning in session.warnings:
         _print_error(f"warning: {warning}", session)
-    return code or _unconfirmed(session)
 
 
 def _unconfirmed(session: Session) -> int:

@@ -153,6 +153,8 @@ def settings(service: Json) -> list[str]:
         lines.append(f"all down  {' '.join(definition['fallback']) or definition['when_down']}")
     if definition["separate_families"]:
         lines.append("families  separate decisions for A and AAAA")
+    if definition["family"] != "both":
+        lines.append(f"family  only {definition['family']} addresses of host names")
     if failback == "manual":
         lines.append(f"failback  by qdns endpoint failback '{service['fqdn']}/*'")
     elif failback != "auto":

@@ -10,7 +10,7 @@ import msgspec
 
 from node.health.check import Check
 from node.health.selection import split_families
-from node.health.service import Endpoint, HealthSettings, Service, alias_target
+from node.health.service import Endpoint, HealthSettings, Service, alias_target, host_names
 from node.util.fields import keys_of
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
@@ -159,6 +159,8 @@ def _answer_conflicts(service: Service) -> Iterator[Conflict]:
         yield Conflict("ttl_min", f"ttl_min has no effect unless it is below the ttl of {service.ttl} s")
     if any(0 < service.max_answers < len(family.fallback) for family in split_families(service)):
         yield Conflict("fallback", "there are more fallback addresses than max_answers allows; remove some")
+    if service.family != "both" and not host_names(service):
+        yield Conflict("family", "family has no effect without host names; remove it")
     if service.prefer != "none":
         yield from _single_endpoint_conflicts(service, "prefer", service.prefer)
     if service.selection != "all":

@@ -24,6 +24,7 @@ CHANGE_WAIT_MS = 360_000
 NO_ADDRESS = "it does not exist or has no address"
 
 Basis = Literal["first", "majority", "differing", "own"]
+Family = Literal["both", "ipv4", "ipv6"]
 
 
 class HostReport(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -151,6 +152,13 @@ def limit_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
     ipv4 = [address for address in ordered if ":" not in address]
     ipv6 = [address for address in ordered if ":" in address]
     return (*ipv4[:FAMILY_ADDRESSES_MAX], *ipv6[:FAMILY_ADDRESSES_MAX])
+
+
+def in_family(addresses: Iterable[str], family: Family) -> tuple[str, ...]:
+    """Return those of the IP addresses that belong to the family."""
+    if family == "both":
+        return tuple(addresses)
+    return tuple(address for address in addresses if (":" in address) == (family == "ipv6"))
 
 
 @lru_cache(maxsize=16_384)  # each host name that leads to a pool sorts all its addresses

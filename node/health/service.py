@@ -13,6 +13,7 @@ import msgspec
 
 from node.health.check import NO_CHECK, Check
 from node.health.flap_damping import Failback, FailbackText, FlapLimitOrOff, is_valid_failback
+from node.health.hosts import Family, in_family
 from node.health.verdict import Rule, read_rule, rule_problem, write_rule
 from node.util.field_types import WORD, Duration, Label, Percent, Seconds, Word
 from node.util.fields import Key, Spec, Typed, find_problem, to_data
@@ -415,6 +416,14 @@ class Service(ServiceDefaults, frozen=True):
             public=True,
         ),
     ] = "addresses"
+    family: Annotated[
+        Family,
+        Key(
+            "addresses of [host names](host-names.md#only-ipv4-or-ipv6) that are published and probed",
+            group=_ANSWERS,
+            public=True,
+        ),
+    ] = "both"
 
     @classmethod
     def from_keys(cls, values: dict[str, Any]) -> Self:
@@ -462,11 +471,17 @@ class Service(ServiceDefaults, frozen=True):
         hosts = host_names(self)
         if hosts and self.separate_families:
             yield f"separate_families needs IP addresses: {hosts[0]} has one verdict for IPv4 and IPv6"
+        keys = (*(endpoint.address for endpoint in self.endpoints), *self.fallback)
+        for key in keys:
+            if not is_host_name(key) and not in_family((key,), self.family):
+                yield f"family = {self.family} excludes {key}; remove one of them"
         if self.answer != "cname":
             return
+        if self.family != "both":
+            yield "a CNAME leads to all addresses of its target; remove family or answer = cname"
         if self.fqdn == self.zone:
             yield "the apex of a zone cannot have a CNAME; remove answer = cname to publish the addresses"
-        for key in (*(endpoint.address for endpoint in self.endpoints), *self.fallback):
+        for key in keys:
             if not is_host_name(key):
                 yield f"answer = cname needs host names, and {key} is an IP address"
         if self.max_answers or len(self.fallback) > 1:

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from node.health.hosts import HostState, limit_addresses
+from node.health.hosts import Family, HostState, in_family, limit_addresses
 from node.probe.resolver import Answer, Resolver
 from node.probe.rotation import RotationFilter
 from node.state.host_targets import find_target
@@ -36,6 +36,8 @@ _COMPARE_S = 60.0
 """Seconds after which an unchanged answer is passed on again: other services may have closed a loop through it."""
 _CONTRADICTION_S = 2 * INTERVAL_S_MAX
 """Seconds for which NXDOMAIN for one family is ignored while the other has addresses."""
+
+_RECORD_TYPES: dict[Family, tuple[int, ...]] = {"both": (A, AAAA), "ipv4": (A,), "ipv6": (AAAA,)}
 
 _Queue = Literal["new", "working", "failing"]
 """Names wait only for others with the same past, so those that hang do not delay those that work."""
@@ -200,8 +202,10 @@ class HostLookups:
         # After a restart, a family that fails at once has the addresses that this node or the cluster had before.
         own_report = dict(stored.reports).get(self._node)
         former = stored.addresses if own_report is None else own_report.addresses
+        service_state = self._state().services.get(fqdn)
+        family = "both" if service_state is None else service_state.service.family
         result = self.derive_result(
-            host, fqdn, former, is_limited=stored.is_limited, is_redirected=bool(stored.names)
+            host, fqdn, former, family=family, is_limited=stored.is_limited, is_redirected=bool(stored.names)
         )
         if result.error and not result.addresses and _hides_failures(stored):
             return HostResult((), result.loop)
@@ -294,6 +298,7 @@ class HostLookups:
         fqdn: Name,
         former: tuple[str, ...] = (),
         *,
+        family: Family = "both",
         is_limited: bool,
         is_redirected: bool,
     ) -> HostResult:
@@ -302,12 +307,13 @@ class HostLookups:
         ``is_redirected``: a CNAME, DNAME or delegation of our zones led to the name. A limited client may have set that.
         """
         addresses: list[str] = []
-        for type_, is_ipv6 in ((A, False), (AAAA, True)):
+        for type_ in _RECORD_TYPES[family]:
             if type_ in host.families:
                 addresses += host.families[type_].addresses
             else:
-                addresses += (address for address in former if (":" in address) == is_ipv6)
-        is_conclusive = len(host.families) == 2 or (bool(host.families) and bool(addresses))
+                addresses += in_family(former, "ipv4" if type_ == A else "ipv6")
+        has_results = [type_ in host.families for type_ in _RECORD_TYPES[family]]
+        is_conclusive = all(has_results) or (any(has_results) and bool(addresses))
         if is_limited:  # a name with forbidden addresses must look like one that does not exist
             addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
         elif is_redirected:

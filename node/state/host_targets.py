@@ -156,7 +156,8 @@ def with_ancestors(state: State, old: ServiceState | None, new: ServiceState | N
 def names_to_look_up(state: State, service: Service, own_zones: tuple[Name, ...] | None) -> tuple[str, ...]:
     """Return the names for ``PutService.first_addresses``; ``own_zones`` is that of the ``Entry``."""
     old = state.whole.services.get(service.fqdn)
-    new_hosts = (host for host in host_names(service) if old is None or host not in old.hosts)
+    kept = old.hosts if old is not None and old.service.family == service.family else {}
+    new_hosts = (host for host in host_names(service) if host not in kept)
     targets = (find_target(state.whole, host, readable_zones(service, host, own_zones)) for host in new_hosts)
     return tuple(dict.fromkeys(target.lookup for target in targets if target.lookup))
 

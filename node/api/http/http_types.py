@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Literal
 
+import msgspec
 from msgspec import Struct
 from starlette.responses import Response
 
@@ -144,6 +145,16 @@ class Operation:
         return self.accepts_key or (self.method == "PUT" and self.pattern in _STAGED)
 
 
+class MissingAddresses(msgspec.Struct, frozen=True):
+    """A host name of a service or ALIAS that lacks addresses."""
+
+    fqdn: str
+    host: str
+    text: str
+    is_failure: bool
+    """False if the name is known to have no address; true if it may have some that the cluster lacks."""
+
+
 @dataclass(slots=True)
 class Request:
     """An HTTP request, decoded."""
@@ -172,6 +183,8 @@ class Request:
     """Whether the client has confirmed the request with the right password or token."""
     warnings: list[str] = field(default_factory=list)
     """Warnings about the commands that were accepted; the response has them in ``Qdns-Warning``."""
+    missing_addresses: list[MissingAddresses] = field(default_factory=list)
+    """The new host names of these commands whose first lookup failed or found nothing. They are warnings, too."""
     is_tls: bool = False
     """Whether it came over TLS."""
     wait_disconnected: Callable[[], Awaitable[object]] = wait_forever

@@ -42,8 +42,12 @@ class ServicePlan:
 
     classes: list[ClientClass] = field(default_factory=list)
     """The client classes that are new or differ."""
-    steps: list[Step] = field(default_factory=list)
+    first_steps: list[Step] = field(default_factory=list)
     """The steps that follow the commit of the zone."""
+    service_steps: dict[Service, list[Step]] = field(default_factory=dict)
+    """The steps that write each service."""
+    last_steps: list[Step] = field(default_factory=list)
+    """The steps that need the services: ALIAS records and records of classes."""
     lines: list[str] = field(default_factory=list)
     """The changes, for people."""
 
@@ -101,13 +105,10 @@ class ServicePlanner:
         classes: Sequence[dict[str, Any]],
         class_files: Mapping[str, str],
     ) -> ServicePlan:
-        """Plan one zone. ``records`` are the changes that must wait for those of the services.
-
-        Each name is written after its targets. Otherwise it would start without addresses, and one entry updates
-        only some hundreds of such names.
-        """
+        """Plan one zone. ``records`` are the changes that must wait for those of the services."""
         builder, plan = self._builder, ServicePlan()
-        first_step, first_difference = len(builder.steps), len(builder.differences)
+        first_difference = len(builder.differences)
+        builder.steps.clear()  # a refused zone may have left some
         try:
             for table in classes:
                 self._plan_class(self._read_class(table), plan)
@@ -118,19 +119,26 @@ class ServicePlanner:
             aliases = [change for change in records if change.after and change.after.type == ALIAS]
             others = [change for change in records if not change.after or change.after.type != ALIAS]
             builder.change_records(apex, [(change.before, change.after) for change in others])
+            plan.first_steps = self._take_steps()
             for service in _sort_targets_first(services):
                 self._plan_service(service, is_deleted=service.fqdn in obsolete)
+                plan.service_steps[service] = self._take_steps()
             builder.change_records(apex, [(change.before, change.after) for change in aliases])
             self._plan_class_rrsets(apex, class_files)
         except TooManyDifferences as error:
             raise Problem("invalid", f"{error} in services and classes: import fewer zones at once") from None
-        plan.steps = builder.steps[first_step:]
+        plan.last_steps = self._take_steps()
         for difference in builder.differences[first_difference:]:
             line = f"{_SIGNS[difference.change]} {difference.kind} {difference.name}"
             plan.lines.append(f"{line}: {difference.text}" if difference.text else line)
         if plan.classes and not plan.lines:  # only the first zone that needs a class lists its changes
             plan.lines.append("~ its client classes change")
         return plan
+
+    def _take_steps(self) -> list[Step]:
+        steps = list(self._builder.steps)
+        self._builder.steps.clear()
+        return steps
 
     def _read_class(self, table: dict[str, Any]) -> ClientClass:
         """Read each table once: hundreds of zones may repeat a class with hundreds of networks."""
@@ -194,6 +202,21 @@ class ServicePlanner:
         for key, rrset in wanted.items():
             if present.get(key) != rrset:
                 self._builder.change_class_rrset(key, present.get(key), rrset)
+
+
+def iter_steps(plans: Sequence[ServicePlan]) -> Iterator[Step]:
+    """Yield the steps of several zones. Raises ``Problem`` if their services form a loop.
+
+    Each name is written after its targets. Otherwise it would start as unresolved, and one entry updates only some
+    hundreds of such names.
+    """
+    for plan in plans:
+        yield from plan.first_steps
+    steps = {service: steps for plan in plans for service, steps in plan.service_steps.items()}
+    for service in _sort_targets_first({service.fqdn: service for service in steps}):
+        yield from steps[service]
+    for plan in plans:
+        yield from plan.last_steps
 
 
 def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:

@@ -1,10 +1,12 @@
 """Many zones as zone files, which take effect together."""
 
 import asyncio
+import contextlib
 import io
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Any
 from uuid import uuid4
 
@@ -15,19 +17,20 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.field_types import Index
-from node.api.http.http_types import Parameter, Request, json_response
+from node.api.http.http_types import MissingAddresses, Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
-from node.api.v1.imported_services import ServicePlan, ServicePlanner
+from node.api.v1.imported_services import ServicePlan, ServicePlanner, iter_steps
 from node.api.v1.zone_files import ImportPlan, ImportReport
 from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.changes.staging import batch_parts
+from node.state.host_explanation import describe_host, host_status
 from node.state.model.command import BatchCommand, StageImport, Step
 from node.state.state import Refused, State
 from node.zone.diff import RRsetDifference
@@ -39,6 +42,9 @@ DIFF_LINES_MAX = 10_000
 """Maximum number of lines of differences for all zones together. New zones have none."""
 FINDINGS_MAX = 20
 """Maximum number of findings that are shown for each zone."""
+FOLLOW_WAIT_S = 30.0
+"""Maximum seconds that the response waits for names that follow their targets in later commits."""
+_POLL_S = 0.1
 
 
 class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -74,6 +80,8 @@ class ImportReports(Struct):
     """Of a dry run: zones that cannot be imported, and why."""
     index: Index | UnsetType = UNSET
     changed: bool = False
+    missing_addresses: list[MissingAddresses] = []
+    """The host names in these zones that lack addresses afterwards. A dry run has none."""
 
 
 @Route(
@@ -111,14 +119,64 @@ async def _apply_all(
         plans = await asyncio.to_thread(_try_all, context, request, plans, refused)
     changed = _changed(plans)
     body = ImportReports(await asyncio.to_thread(_rows, plans), refused)
-    if is_dry_run or not changed:
+    if is_dry_run:
+        return json_response(body, context.state().index)
+    zones = {plan.records.zone for plan in plans}
+    if not changed:
+        body.missing_addresses = await _find_missing_addresses(context, request, zones)
         return json_response(body, context.state().index)
     for command in _commands(context.state(), changed):
         result = await request.submit(request, command)
         if isinstance(result, Refused):
             raise refusal_problem(result)
     body.index, body.changed = result.index, True
-    return json_response(body, headers={"Qdns-Index": str(result.index)})
+    body.missing_addresses = await _find_missing_addresses(context, request, zones)
+    return json_response(body, headers={"Qdns-Index": str(max(result.index, context.state().index))})
+
+
+async def _find_missing_addresses(
+    context: ApiContext, request: Request, zones: set[Name]
+) -> list[MissingAddresses]:
+    """Wait until the names of these zones have followed their targets, and return those that lack addresses."""
+    deadline_s = time.monotonic() + FOLLOW_WAIT_S
+    while time.monotonic() < deadline_s:
+        if not await asyncio.to_thread(_awaits_addresses, context.state(), zones):
+            break
+        await asyncio.sleep(_POLL_S)
+    # The body lists all of them, so the header need not repeat the first few.
+    first_lookups, request.missing_addresses = request.missing_addresses, []
+    return await asyncio.to_thread(_list_missing_addresses, context.state(), zones, first_lookups)
+
+
+def _awaits_addresses(state: State, zones: set[Name]) -> bool:
+    """Return whether a name of these zones lacks addresses that a later commit may give it."""
+    for fqdn in state.whole.stale_services:
+        stored = state.services.get(fqdn)
+        if stored is None or stored.service.zone not in zones:
+            continue
+        if any(host.unresolved_ms or not host.addresses for host in stored.hosts.values()):
+            return True
+    return False
+
+
+def _list_missing_addresses(
+    state: State, zones: set[Name], first_lookups: list[MissingAddresses]
+) -> list[MissingAddresses]:
+    """The first lookups know why a name is pending, and whether only one of its families has failed."""
+    rows = {(row.fqdn, row.host): row for row in first_lookups}
+    for fqdn, stored in state.services.items():
+        # Clients look up the target of a CNAME themselves.
+        if stored.service.answer == "cname":
+            for name, host in stored.hosts.items():
+                rows.pop((plain(fqdn), host.lookup or name), None)
+        elif stored.service.zone in zones:
+            for name, host in stored.hosts.items():
+                status = host_status(host)
+                if status != "resolved":
+                    is_failure = status == "pending" or host.is_limited or fqdn in state.whole.stale_services
+                    row = MissingAddresses(plain(fqdn), name, f"{name} {describe_host(name, host)}", is_failure)
+                    rows.setdefault((row.fqdn, host.lookup or name), row)
+    return [rows[key] for key in sorted(rows)]
 
 
 def _changed(plans: list[_ZonePlan]) -> list[_ZonePlan]:
@@ -158,6 +216,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
     refused: dict[str, str] = {}
     generated = zone_files.GeneratedRecords(state, request.identity)
     planner = ServicePlanner(state)
+    service_names = _read_service_names(request.body)
     for number, line in enumerate(_iter_lines(request.body), 1):
         raise_if_cancelled()
         time.sleep(0)  # lets other threads run
@@ -172,7 +231,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
             raise Problem("invalid", f"line {number}: {given.zone} {why}")
         try:
             records = zone_files.plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
-            plan = _add_services(planner, records, given)
+            plan = _add_services(planner, records, given, service_names)
         except Problem as problem:
             refused[plain(apex)] = problem.detail
             continue
@@ -182,8 +241,21 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
     return [*plans.values()], refused
 
 
-def _add_services(planner: ServicePlanner, plan: ImportPlan, given: ZoneFile) -> _ZonePlan:
-    """Plan the services and classes of a zone. Raises ``Problem``."""
+def _read_service_names(body: bytes) -> set[Name]:
+    """Return the names of the services of all zones. Errors are reported when each zone is planned."""
+    names = set()
+    for line in islice(_iter_lines(body), IMPORTS_MAX):
+        raise_if_cancelled()
+        with contextlib.suppress(msgspec.DecodeError, ValueError, Problem):
+            for table in msgspec.json.decode(line, type=ZoneFile).services:
+                names.add(read_name(str(table.get("fqdn"))))
+    return names
+
+
+def _add_services(
+    planner: ServicePlanner, plan: ImportPlan, given: ZoneFile, service_names: set[Name]
+) -> _ZonePlan:
+    """Plan the services and classes of a zone; ``service_names`` are those of all zones. Raises ``Problem``."""
     services = planner.read_services(plan.zone, given.services)
     obsolete = planner.find_obsolete(plan.zone, services)
 
@@ -194,7 +266,7 @@ def _add_services(planner: ServicePlanner, plan: ImportPlan, given: ZoneFile) ->
         if difference.after is None or difference.after.type != ALIAS:
             return False
         target = difference.after.rdatas[0].lower()
-        return target in services or target in obsolete
+        return target in service_names or target in obsolete
 
     later = list(filter(must_wait, plan.differences))
     later += [RRsetDifference(None, rrset) for rrset in plan.shadowed if rrset.name in obsolete]
@@ -257,6 +329,5 @@ def _commands(state: State, plans: list[_ZonePlan]) -> Iterator[BatchCommand]:
     for name, spec in classes.items():
         steps.append(CLASS.command(kinds.Change(CLASS, name, CLASS.find(state, name), spec), state))
     steps += commits
-    for plan in plans:
-        steps += plan.services.steps
+    steps += iter_steps([plan.services for plan in plans])
     yield BatchCommand(tuple(steps))

@@ -126,6 +126,7 @@ def import_(
 
     A zone is refused if the cluster would answer differently than the old server; each such record is listed. Exit code 3
     if a zone is refused or cannot be read, also with --dry-run. The other zones are imported all the same.
+    Exit code 10 if the zones are imported, but the target of an alias could not be looked up.
     """
     from node.cli.sources.detect import read_source
     from node.cli.sources.route53_checks import read_health_checks
@@ -158,15 +159,26 @@ def import_(
     _add_routing_advice(session, preview)
     _show(session, preview)
     changed = [row for row in preview.rows if _change(row) != "unchanged"]
-    if changed and not dry_run:
-        if not yes:
+    missing: list[Json] = []
+    if preview.rows and not dry_run:
+        if changed and not yes:
             _confirm(len(changed))
         # With the serials of the preview, the node refuses the import if one of the zones has changed since.
         conditions = {row["zone"]: row["base_serial"] for row in changed}
-        reply = _send(session, preview, {}, reason, conditions)
-        if session.out.is_for_people:
-            session.out.line(f"imported {pluralize(len(changed), 'zone')}   index {reply['index']}")
+        # Unchanged zones are sent if they have host names, so that a repeated import reports those without addresses.
+        for row in preview.rows:
+            if preview.sources[row["zone"]].services or " IN ALIAS " in preview.files[row["zone"]]:
+                conditions[row["zone"]] = row["base_serial"]
+        if conditions:
+            reply = _send(session, preview, {}, reason, conditions)
+            missing = reply["missing_addresses"]
+            if reply["changed"] and session.out.is_for_people:
+                session.out.line(f"imported {pluralize(len(changed), 'zone')}   index {reply['index']}")
+    if missing:
+        lines = "".join(f"\n  {row['fqdn']}: {row['text']}" for row in missing)
+        session.warnings.append(f"these names lack addresses; compare them with the old server:{lines}")
     _raise_if_incomplete(preview)
+    _raise_if_lookups_failed(missing)
     return ExitCode.DIFFERENT if dry_run and changed else ExitCode.DONE
 
 
@@ -193,6 +205,16 @@ def _add_missing_zones(preview: _Preview, zones: tuple[str, ...]) -> None:
     for zone in zones:
         if plain_name(zone) not in present:
             preview.skipped.append(Skipped(zone, "it is not in the source"))
+
+
+def _raise_if_lookups_failed(missing: list[Json]) -> None:
+    names = {row["fqdn"] for row in missing if row["is_failure"]}
+    if names:
+        raise Failure(
+            f"the zones are imported, but lookups failed for {pluralize(len(names), 'name')}: do not switch yet",
+            ExitCode.DEGRADED,
+            hint="the nodes keep trying; check qdns status and [checks] resolvers, then repeat the import",
+        )
 
 
 def _raise_if_incomplete(preview: _Preview) -> None:

@@ -23,13 +23,10 @@ ALL_DOWN: Table = {"fail_open": "0%", "min_up": 1}
 """Route 53 treats all records as healthy if none is."""
 _ALIASES_MAX = 8
 _MULTIVALUE_MAX = 8
-_FAMILIES = ("A", "AAAA")
+_FAMILIES = {"A": "ipv4", "AAAA": "ipv6"}
 
 TARGET_HEALTH = "only AWS knows the health for EvaluateTargetHealth: give the record set a health check instead"
 BAD_CHECK = "the health check has no equivalent: replace it by a check with HTTP, HTTPS or TCP"
-_BOTH_FAMILIES = (
-    "an alias for only A or only AAAA becomes an ALIAS, which also answers the other type if its target has it"
-)
 _COPIED = "an alias becomes a copy of its target's records, and does not follow later changes of them"
 _DELEGATED = "aliases and policies at or below a delegation are left out, as they are never answered"
 _POOLS = "services at new names such as _pool1.NAME hold parts of a routing policy"
@@ -223,7 +220,7 @@ class _Translator:
         return own == other
 
     def _add_alias(self, group: list[RecordSet]) -> bool:
-        """Add an ALIAS if it answers as these record sets do."""
+        """Add an ALIAS, or a service for one family, if it answers as these record sets do."""
         first = group[0]
         if not first.alias or not all(map(_is_simple, group)):
             return False
@@ -239,9 +236,18 @@ class _Translator:
             )
             if not is_exact:
                 return False
-        elif len(group) == 1:
-            self._zone.notes.append(_BOTH_FAMILIES)
         (target,) = read_endpoints([first.alias])
+        if len(group) == 1 and not self._is_inside(first.alias):
+            # An ALIAS would also answer with the target's addresses of the other family.
+            table = {
+                "fqdn": first.name,
+                "ttl": targets[0].ttl,
+                "healthcheck": "none",
+                "endpoints": [{"address": target}],
+                "family": _FAMILIES[first.type],
+            }
+            self._zone.services.append(SourceService(table, first.place))
+            return True
         self._add_records(replace(first, type="ALIAS", ttl=targets[0].ttl, values=(f"{target}.",)))
         return True
 
@@ -293,6 +299,12 @@ class _Translator:
         if has_choice or first.site:
             service |= _POLICY_KEYS[first.policy]
         tables = _build_services(service, members)
+        if len({record_set.type for record_set in record_sets}) == 1:
+            aliases = {record_set.alias for record_set in record_sets}
+            for table in tables:
+                addresses = [endpoint["address"] for endpoint in table["endpoints"]]
+                if not aliases.isdisjoint((*addresses, *table.get("fallback", ()))):
+                    table["family"] = _FAMILIES[first.type]
         self._report_differences(record_sets, service["ttl"])
         return tables
 
@@ -301,11 +313,8 @@ class _Translator:
         for record_set in record_sets:
             if record_set.ttl != ttl:
                 self._add_loss(providers.ROUTING, record_set, f"a service has one TTL, which would be {ttl}")
-            if record_set.alias and not self._is_inside(record_set.alias):
-                if record_set.evaluates_target:
-                    self._add_loss(TARGET_HEALTH, record_set, f"alias for {record_set.alias}")
-                if len({other.type for other in record_sets}) == 1:
-                    self._zone.notes.append(_BOTH_FAMILIES)
+            if record_set.alias and record_set.evaluates_target and not self._is_inside(record_set.alias):
+                self._add_loss(TARGET_HEALTH, record_set, f"alias for {record_set.alias}")
             if record_set.policy == "latency":
                 self._zone.notes.append(_LATENCY)
                 if (record_set.type, record_set.site) in sites:

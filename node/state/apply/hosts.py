@@ -13,10 +13,13 @@ from node.health.hosts import (
     FAMILY_ADDRESSES_MAX,
     KEEP_MS,
     LEVELS_MAX,
+    NO_ADDRESS,
+    Family,
     HostReport,
     HostState,
     agree,
     expiry_ms,
+    in_family,
     limit_addresses,
     resolved,
     unresolved,
@@ -81,17 +84,31 @@ def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) ->
     for key in host_names(service):
         if old is not None and key in old.hosts:
             hosts[key] = old.hosts[key]
+            if old.service.family != service.family:
+                hosts[key] = _read_host(draft, key, _with_new_family(hosts[key], command), service.family)
             continue
         # Undo brings back what a limited client defined, also if an administrator asks.
         is_restored = key in command.limited
         zones = readable_zones(service, key, () if is_restored else draft.entry.own_zones)
-        host = _read_host(draft, key, HostState(is_limited=command.is_limited or is_restored, zones=zones))
+        host = HostState(is_limited=command.is_limited or is_restored, zones=zones)
+        host = _read_host(draft, key, host, service.family)
         if host.lookup:
             # An ALIAS with a new target keeps its answer until the target is known.
             former = published_addresses(old) if old is not None and alias_target(service) else ()
-            host = replace(host, addresses=limit_addresses(first_addresses.get(host.lookup) or former))
+            addresses = in_family(first_addresses.get(host.lookup) or former, service.family)
+            host = replace(host, addresses=limit_addresses(addresses))
         hosts[key] = host
     return hosts
+
+
+def _with_new_family(host: HostState, command: PutService) -> HostState:
+    """Return the host name without the reports, which were for another family."""
+    family = command.service.family
+    host = replace(host, addresses=in_family(host.addresses, family), reports=(), disputed_ms=0, basis="first")
+    if host.is_limited and not command.is_limited:
+        return host  # an administrator's lookup may have addresses that the limited client must not get
+    addresses = in_family(dict(command.first_addresses).get(host.lookup, ()), family)
+    return resolved(host, limit_addresses(addresses), "first") if addresses else host
 
 
 def addresses_problem(addresses: tuple[str, ...]) -> str | None:
@@ -166,7 +183,8 @@ def refresh_hosts(draft: Draft, fqdn: Name, now_ms: int = 0) -> None:
     Only the leader's schedule has ``now_ms``, a time that a majority confirms. Without it, nothing expires.
     """
     service_state = draft.state.services[fqdn]
-    hosts = {key: _read_host(draft, key, host) for key, host in service_state.hosts.items()}
+    family = service_state.service.family
+    hosts = {key: _read_host(draft, key, host, family) for key, host in service_state.hosts.items()}
     if now_ms:
         hosts = {key: _at_time(draft, host, now_ms) for key, host in hosts.items()}
     if hosts != service_state.hosts:
@@ -179,7 +197,7 @@ def _put_hosts(draft: Draft, before: ServiceState, hosts: dict[str, HostState]) 
     evaluate_service(draft, before.service.fqdn, record_values(before))
 
 
-def _read_host(draft: Draft, key: str, host: HostState) -> HostState:
+def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostState:
     """Return the host name with what our zones, or else the voters, say about it now."""
     target, at_ms = find_target(draft.state, key, host.zones), draft.entry.at_ms
     host = replace(host, names=target.names, service=target.service, levels=0, is_down=False)
@@ -190,7 +208,8 @@ def _read_host(draft: Draft, key: str, host: HostState) -> HostState:
     if target.problem:
         return unresolved(host, target.problem, "own", at_ms)
     if target.service is None:
-        return resolved(host, target.addresses, "own")
+        addresses = in_family(target.addresses, family)
+        return resolved(host, addresses, "own") if addresses else unresolved(host, NO_ADDRESS, "own", at_ms)
     inner = draft.state.services[target.service]
     # In a loop, each service is one level above the next. So all of them count up to the limit and stop there.
     levels = 1 + max((inner_host.levels for inner_host in scan(inner.hosts).values()), default=0)
@@ -198,7 +217,7 @@ def _read_host(draft: Draft, key: str, host: HostState) -> HostState:
         return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
     keys = record_values(inner)  # addresses, or the one name of its CNAME
     addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
-    return resolved(replace(host, levels=levels, is_down=inner.is_down), addresses, "own")
+    return resolved(replace(host, levels=levels, is_down=inner.is_down), in_family(addresses, family), "own")
 
 
 def _agree(draft: Draft, host: HostState, *, is_wait_over: bool = False) -> HostState:
@@ -250,8 +269,10 @@ def report_addresses(draft: Draft, command: ReportAddresses) -> Result:
         service_state = draft.state.services.get(fqdn)
         if service_state is None:
             continue
+        family = service_state.service.family
         hosts = {
-            key: _with_report(draft, host, command.node, reports) for key, host in service_state.hosts.items()
+            key: _with_report(draft, host, command.node, reports, family)
+            for key, host in service_state.hosts.items()
         }
         if hosts != service_state.hosts:
             store_service(draft, replace(service_state, hosts=hosts))
@@ -259,13 +280,16 @@ def report_addresses(draft: Draft, command: ReportAddresses) -> Result:
     return draft.accepted()
 
 
-def _with_report(draft: Draft, host: HostState, node: str, reports: Mapping[str, AddressReport]) -> HostState:
+def _with_report(
+    draft: Draft, host: HostState, node: str, reports: Mapping[str, AddressReport], family: Family
+) -> HostState:
     report = reports.get(host.lookup) if host.lookup else None
     if report is None:
         return host
     if report.addresses is None:
         return without_report(host, node)
-    addresses = limit_addresses(report.addresses)
+    # The family may have changed while the report was on its way.
+    addresses = limit_addresses(in_family(report.addresses, family))
     problem = "" if addresses else report.problem[:PROBLEM_CHARACTERS_MAX]
     by_node = dict(host.reports)
     if node in by_node and (by_node[node].addresses, by_node[node].problem) == (addresses, problem):

@@ -113,7 +113,7 @@ zone:
 CASES = {
     "dump.sql": (PG_DUMP, ["@ 3600 IN MX 10 mail", '; qdns-disabled: t 60 IN TXT "a;b"'], ["example.net: secondary zone"]),
     "mysql.sql": (MYSQL_DUMP, ["@ 3600 IN MX 10 mail", '; qdns-disabled: t 60 IN TXT "a;b"'], []),
-    "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], ["becomes an ALIAS"]),
+    "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], []),
     "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["line 9: example.org. CNAME hosting.example."]),
     "example.org.yaml": (OCTODNS, ["@ 3600 IN MX 10 mail", '@ 60 IN CAA 0 issue "ca.example.net"', 'www 3600 IN TXT "v=spf1; -all"', 'www 3600 IN TXT "say \\"hi\\""'], ["line 6: bad.example.org. A"]),
     "data": (TINYDNS, ["@ 259200 IN NS ns1", "www 60 IN A 192.0.2.1", "@ 300 IN MX 0 a.mx", "a.mx 300 IN A 192.0.2.2", '@ 60 IN TXT "v=x: y"', '@ 60 IN CAA 0 issue "ca.example"', "ftp 86400 IN CNAME www"], ["data, line 8: its name is in no zone"]),

@@ -8,14 +8,17 @@ from typing import Any
 import pytest
 
 from node.cli.sources import providers
+from node.probe.resolver import Answer
 from node.state.apply.classes import healthy_sites, match_client
-from node.state.model.command import CastVotes, HealthVote
+from node.state.model.command import AddressReport, CastVotes, HealthVote, ReportAddresses
 from node.state.state import is_service
 from node.zone.name import from_text
-from node.zone.rrset import ALIAS, CNAME, rdata_to_text, type_from_text
+from node.zone.rrset import AAAA, ALIAS, CNAME, A, rdata_to_text, type_from_text
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import RunCommands
+from tests.support import api_context
 from tests.support.import_sources import SOA, listing, record_set, write
+from tests.support.probe.resolvers import SERVFAIL, StubResolver
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
@@ -34,6 +37,17 @@ CHECKS = {
     "sum": {"Type": "CALCULATED"},
     "inverted": {"Type": "TCP", "IPAddress": ONE, "Port": 25, "Inverted": True},
 }
+
+
+LB, SIX = "lb.example.net", "2001:db8::1"
+
+
+@pytest.fixture(name="resolver")
+def fixture_resolver(monkeypatch: pytest.MonkeyPatch) -> StubResolver:
+    resolver = StubResolver()
+    resolver.put(LB, ONE, SIX)
+    monkeypatch.setattr(api_context, "StubResolver", lambda: resolver)
+    return resolver
 
 
 def rows(name: str, *values: str, check: str = "", type_: str = "A", **policy: object) -> dict[str, Any]:
@@ -164,6 +178,72 @@ def test_aliases_keep_their_type(run_commands: RunCommands, cluster: FakeCluster
     assert ([ONE], ["2001:db8::1"]) == (answer(cluster, ""), answer(cluster, "", "AAAA"))
     apex = from_text("shop.test")
     assert 500 == cluster.state.zones[apex].aliases[apex].ttl
+
+
+@pytest.mark.usefixtures("resolver")
+def test_outside_aliases_keep_their_types(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    """Each import also replaces the ALIAS or service of the one before."""
+    for types in (["A"], ["A", "AAAA"], ["AAAA"], ["A"]):
+        write_route53(
+            *(alias("www", LB, type_=type_) for type_ in types),
+            *(alias("", "www.shop.test", type_=type_) for type_ in types),
+            *(alias("weighted", LB, type_=type_, Weight=1) for type_ in types),
+            *(alias("both", LB, type_=type_) for type_ in ("A", "AAAA")),
+            *(alias("inside", "both.shop.test", type_=type_) for type_ in types),
+        )
+        import_twice(run_commands, ROUTE53)
+        expected = [ONE] if "A" in types else [], [SIX] if "AAAA" in types else []
+        for name in ("www", "", "weighted", "inside"):
+            assert expected == (answer(cluster, name), answer(cluster, name, "AAAA")), (name, types)
+
+
+@pytest.mark.usefixtures("resolver")
+@pytest.mark.parametrize("standby", [{}, {"HealthCheckId": "tcp"}])
+def test_standby_alias_keeps_its_type(
+    run_commands: RunCommands, cluster: FakeCluster, standby: dict[str, Any]
+) -> None:
+    write_route53(rows("www", THREE, check="one", **PRIMARY), alias("www", LB, **SECONDARY, **standby))
+    import_twice(run_commands, ROUTE53)
+    assert ([ONE], []) == (answer(cluster, down=(ONE,)), answer(cluster, type_="AAAA", down=(ONE,)))
+
+
+@pytest.mark.parametrize(
+    ("types", "ipv4", "ipv6", "code", "warnings"),
+    [
+        (["A"], SERVFAIL, Answer((SIX,)), 10, 6),
+        (["A"], Answer((ONE,)), SERVFAIL, 0, 0),
+        (["A"], Answer(), Answer((SIX,)), 0, 6),
+        (["A", "AAAA"], Answer((ONE,)), SERVFAIL, 10, 6),
+        (["A", "AAAA"], Answer(is_nxdomain=True), Answer(is_nxdomain=True), 0, 6),
+    ],
+)
+def test_targets_without_addresses(
+    run_commands: RunCommands,
+    cluster: FakeCluster,
+    resolver: StubResolver,
+    types: list[str],
+    ipv4: Answer,
+    ipv6: Answer,
+    code: int,
+    warnings: int,
+) -> None:
+    resolver.answers |= {(LB, A): ipv4, (LB, AAAA): ipv6}
+    write_route53(*(alias(f"www{number}", LB, type_=type_) for number in range(6) for type_ in types))
+    (result,) = run_commands(f"{ROUTE53} --yes")
+    assert (code, warnings) == (result.code, result.err.count(f".shop.test: {LB}")), result
+    assert from_text("www5.shop.test") in cluster.state.services
+
+
+def test_repeated_import_fails_until_the_target_resolves(
+    run_commands: RunCommands, cluster: FakeCluster, resolver: StubResolver
+) -> None:
+    resolver.fail(LB)
+    write_route53(alias("www", LB))
+    assert [10, 10] == [result.code for result in run_commands(*[f"{ROUTE53} --yes"] * 2)]
+    for member in cluster.state.members:
+        cluster.do(ReportAddresses(member.name, (AddressReport(WWW, LB, (ONE,)),)))
+    (result,) = run_commands(f"{ROUTE53} --yes")
+    assert (0, "", [ONE]) == (result.code, result.err, answer(cluster))
 
 
 def test_alias_at_a_delegation(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -297,9 +377,9 @@ def test_dynamic_record_with_locations(run_commands: RunCommands, cluster: FakeC
     ("file", "text", "ttl"),
     [
         ("shop.test.yaml", "'': {type: ALIAS, ttl: 90, value: lb.cloudfront.net.}", 90),
-        ("shop.test.yaml", "'': {type: Route53Provider/ALIAS, ttl: 942942942, value: {name: lb.cloudfront.net., type: A}}", 60),
+        ("shop.test.yaml", "'': {type: Route53Provider/ALIAS, ttl: 942942942, values: [{name: lb.cloudfront.net., type: A}, {name: lb.cloudfront.net., type: AAAA}]}", 60),
         ("shop.test.txt", f"shop.test 3600 IN SOA {SOA}\nshop.test. 1 IN CNAME lb.cloudfront.net. ; cf_tags=cf-proxied:false\n", 300),
-        ("zone.json", listing(alias("", "lb.cloudfront.net")).replace("example.org", "shop.test"), 60),
+        ("zone.json", listing(alias("", "lb.cloudfront.net"), alias("", "lb.cloudfront.net", type_="AAAA")).replace("example.org", "shop.test"), 60),
     ],
 )  # fmt: skip
 def test_apex_alias(run_commands: RunCommands, cluster: FakeCluster, file: str, text: str, ttl: int) -> None:

@@ -79,6 +79,24 @@ def test_many_names_start_with_addresses(
     assert all(["192.0.2.1"] == answer(cluster, f"alias{number}.shop.test") for number in numbers)
 
 
+def test_many_names_with_targets_in_another_zone(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    numbers = range(400)
+    pools = [service("192.0.2.1", fqdn=f"pool{number}.other.test") for number in numbers]
+    tops = [service(f"pool{number}.other.test", fqdn=f"top{number}.shop.test") for number in numbers]
+    aliases = "".join(f"alias{number} ALIAS pool{number}.other.test.\n" for number in numbers)
+    zones = [
+        SourceZone(name, HEAD + text, "zone", services=tuple(SourceService(table, "") for table in tables))
+        for name, text, tables in (("shop.test", aliases, tops), ("other.test", "", pools))
+    ]
+    monkeypatch.setattr(detect, "read_source", lambda *_: zones)
+    (done,) = run_commands(IMPORT)
+    assert (0, False) == (done.code, "warning" in done.err), done.err
+    for prefix in ("alias", "top"):
+        assert all(["192.0.2.1"] == answer(cluster, f"{prefix}{number}.shop.test") for number in numbers)
+
+
 def test_refused_service_leaves_nothing(
     source: Source, run_commands: RunCommands, cluster: FakeCluster
 ) -> None:

@@ -80,6 +80,14 @@ def test_name_is_looked_up_once_for_all_services_and_reported_once():
     assert 1 == len(report_commands(world))
 
 
+def test_service_of_one_family_reports_and_probes_only_that_one():
+    world = World(replace(service("www", LB), family="ipv6"), alias("shop"), nodes=ONE)
+    run_for(10, world, resolving("192.0.2.1", "2001:db8::1"))
+    assert [("192.0.2.1", "2001:db8::1"), ("2001:db8::1",)] == sorted(reports(world))
+    assert ("2001:db8::1",) == addresses(world)
+    assert ("2001:db8::1" in str(world.probed), "192.0.2.1" in str(world.probed)) == (True, False)
+
+
 def test_interval_has_limits_and_ignores_a_missing_family():
     world, resolver = World(alias("a", "short.test"), alias("b", "long.test")), StubResolver()
     resolver.put("short.test", "192.0.2.1", ttl_s=0)

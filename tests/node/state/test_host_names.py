@@ -35,7 +35,7 @@ from node.state.model.command import (
 from node.state.model.command_types import LeaseRequest, PutRRset, SetMaintenance, SignZone, Target
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
-from node.state.state import State, ZoneView, answering_service, lookup_name
+from node.state.state import State, ZoneView, answering_service, lookup_name, published_addresses
 from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
@@ -77,6 +77,19 @@ def sign(cluster: HostCluster) -> None:
 
 
 # --- agreement ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("target", [LB, "records.example.com", "pool.example.com"])
+def test_family_limits_the_addresses(cluster, target):
+    six = "2001:db8::1"
+    cluster.do(record("records.example.com", "A", ONE))
+    cluster.do(record("records.example.com", "AAAA", six))
+    cluster.do(unchecked("pool.example.com", ONE, six))
+    for family, expected in (("ipv4", (ONE,)), ("both", (ONE, six)), ("ipv6", (six,))):
+        cluster.do(replace(unchecked(WWW, target, family=family), first_addresses=((LB, (ONE, six)),)))
+        assert expected == published_addresses(cluster.state.services[from_text(WWW)])
+        cluster.agree(WWW, f"{ONE} {six}")
+        assert expected == published_addresses(cluster.state.services[from_text(WWW)])
 
 
 def test_first_addresses_stay_until_a_majority_reports(cluster):
@@ -500,6 +513,8 @@ def test_a_cname_service_has_no_other_records_also_while_it_publishes_nothing(cl
         (pool(WWW, CDN_A, answer="cname", when_down="fallback", fallback=(ONE,)), "is an IP address"),
         (pool(WWW, CDN_A, CDN_B, answer="cname", max_answers=2), "publishes one name"),
         (pool(WWW, LB, separate_families=True), "one verdict"),
+        (pool(WWW, LB, ONE, family="ipv6"), "excludes"),
+        (pool(WWW, LB, family="ipv4", answer="cname"), "remove family"),
         (pool(WWW, "192.0.2.300"), "not an IPv4 or IPv6 address"),
         (pool(WWW, "LB.cloud.example."), "must be written lb.cloud.example"),
         (alias(ORIGIN, LB), "already has a record of type A"),

@@ -12,25 +12,24 @@ from typing import Any
 from msgspec.structs import replace
 
 from node.api.http.body_data import read_data
-from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.cancellation import raise_if_cancelled, until_cancelled
 from node.api.http.problem_details import Problem
+from node.api.v1.import_conflicts import MARK, iter_service_conflicts
 from node.api.v1.services import read_service, refuse_conflicts
 from node.health.check import describe_check
-from node.health.service import Service, host_names
+from node.health.service import Service, host_names, is_host_name
 from node.state import kinds
 from node.state.apply.classes import CLASS, iter_class_rrsets
 from node.state.changes.plan import PlanBuilder, TooManyDifferences
 from node.state.changes.service_kinds import SERVICE
 from node.state.model.class_types import ClassRRsetKey, ClientClass
 from node.state.model.command import PutService, Step
-from node.state.state import State, is_service
+from node.state.state import ServiceState, State, is_service
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import ALIAS, RRset
 from node.zone.zone_file import BadZoneFile, parse
 
-MARK = "imported"
-"""The tag of the endpoints, and the comment of the class records, that an import has written."""
 _CLASS_PREFIXES = ("gdnsd-", "tinydns-")
 """The readers of these servers send all classes with such a name, or none."""
 _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
@@ -42,8 +41,16 @@ class ServicePlan:
 
     classes: list[ClientClass] = field(default_factory=list)
     """The client classes that are new or differ."""
-    steps: list[Step] = field(default_factory=list)
+    needed_classes: list[ClientClass] = field(default_factory=list)
+    """All client classes of the zone, as they will be."""
+    conflicts: list[str] = field(default_factory=list)
+    """What the import breaks in the cluster, for people."""
+    first_steps: list[Step] = field(default_factory=list)
     """The steps that follow the commit of the zone."""
+    service_steps: dict[Service, list[Step]] = field(default_factory=dict)
+    """The steps that write each service."""
+    last_steps: list[Step] = field(default_factory=list)
+    """The steps that need the services: ALIAS records and records of classes."""
     lines: list[str] = field(default_factory=list)
     """The changes, for people."""
 
@@ -56,18 +63,18 @@ class ServicePlanner:
         self._builder = PlanBuilder(state, raise_if_cancelled)
         self._classes: dict[str, ClientClass] = {}
         self._read_classes: dict[str, ClientClass] = {}
-        self._services: dict[Name, list[Service]] = {}
+        self._services: dict[Name, list[ServiceState]] = {}
         self._class_rrsets: dict[Name, dict[ClassRRsetKey, RRset]] = {}
         for fqdn, stored in state.services.items():
             if is_service(state, fqdn):
-                self._services.setdefault(stored.service.zone, []).append(stored.service)
+                self._services.setdefault(stored.service.zone, []).append(stored)
         for row in iter_class_rrsets(state):
             self._class_rrsets.setdefault(row.zone, {})[row.key] = row.rrset
 
     def read_services(self, apex: Name, tables: Sequence[dict[str, Any]]) -> dict[Name, Service]:
         """Read services in the form of ``[[services]]``, and mark them."""
         services: dict[Name, Service] = {}
-        for table in tables:
+        for table in until_cancelled(tables):
             try:
                 service = read_service(self._state, table | {"zone": plain(apex)})
                 refuse_conflicts(self._state, service, None)
@@ -84,14 +91,23 @@ class ServicePlanner:
 
     def find_obsolete(self, apex: Name, wanted: Mapping[Name, Service]) -> set[Name]:
         """Return the services to delete. One that changes between CNAME and addresses is created again."""
-        obsolete = set()
-        for present in self._services.get(apex, ()):
+        recreated: set[Name] = set()
+        dropped: dict[Name, Service] = {}
+        staying: list[Service] = []
+        for present in (stored.service for stored in self._services.get(apex, ())):
             if present.fqdn in wanted:
                 if wanted[present.fqdn].answer != present.answer:
-                    obsolete.add(present.fqdn)
+                    recreated.add(present.fqdn)
             elif present.endpoints and all(MARK in endpoint.tags for endpoint in present.endpoints):
-                obsolete.add(present.fqdn)
-        return obsolete
+                dropped[present.fqdn] = present
+            else:
+                staying.append(present)
+        # If an operator has added an endpoint to an imported service, it stays, and needs its pools.
+        while staying:
+            for endpoint in staying.pop().endpoints:
+                if MARK in endpoint.tags and is_host_name(endpoint.address):
+                    staying += filter(None, [dropped.pop(from_text(endpoint.address), None)])
+        return recreated | dropped.keys()
 
     def plan(
         self,
@@ -101,36 +117,41 @@ class ServicePlanner:
         classes: Sequence[dict[str, Any]],
         class_files: Mapping[str, str],
     ) -> ServicePlan:
-        """Plan one zone. ``records`` are the changes that must wait for those of the services.
-
-        Each name is written after its targets. Otherwise it would start without addresses, and one entry updates
-        only some hundreds of such names.
-        """
+        """Plan one zone. ``records`` are the changes that must wait for those of the services."""
         builder, plan = self._builder, ServicePlan()
-        first_step, first_difference = len(builder.steps), len(builder.differences)
+        first_difference = len(builder.differences)
+        builder.steps.clear()  # a refused zone may have left some
         try:
             for table in classes:
                 self._plan_class(self._read_class(table), plan)
             self._refuse_stale_networks([table["name"] for table in classes])
             obsolete = self.find_obsolete(apex, services)
+            plan.conflicts += iter_service_conflicts(self._services.get(apex, ()), services, obsolete)
             for fqdn in sorted(obsolete):
                 builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
             aliases = [change for change in records if change.after and change.after.type == ALIAS]
             others = [change for change in records if not change.after or change.after.type != ALIAS]
             builder.change_records(apex, [(change.before, change.after) for change in others])
+            plan.first_steps = self._take_steps()
             for service in _sort_targets_first(services):
                 self._plan_service(service, is_deleted=service.fqdn in obsolete)
+                plan.service_steps[service] = self._take_steps()
             builder.change_records(apex, [(change.before, change.after) for change in aliases])
             self._plan_class_rrsets(apex, class_files)
         except TooManyDifferences as error:
             raise Problem("invalid", f"{error} in services and classes: import fewer zones at once") from None
-        plan.steps = builder.steps[first_step:]
+        plan.last_steps = self._take_steps()
         for difference in builder.differences[first_difference:]:
             line = f"{_SIGNS[difference.change]} {difference.kind} {difference.name}"
             plan.lines.append(f"{line}: {difference.text}" if difference.text else line)
         if plan.classes and not plan.lines:  # only the first zone that needs a class lists its changes
             plan.lines.append("~ its client classes change")
         return plan
+
+    def _take_steps(self) -> list[Step]:
+        steps = list(self._builder.steps)
+        self._builder.steps.clear()
+        return steps
 
     def _read_class(self, table: dict[str, Any]) -> ClientClass:
         """Read each table once: hundreds of zones may repeat a class with hundreds of networks."""
@@ -148,6 +169,7 @@ class ServicePlanner:
             wanted = replace(
                 wanted, networks=wanted.networks or present.networks, sites=wanted.sites or present.sites
             )
+        plan.needed_classes.append(wanted)
         if wanted != present:
             plan.classes.append(wanted)
         if wanted != present and is_first_use:
@@ -196,6 +218,21 @@ class ServicePlanner:
                 self._builder.change_class_rrset(key, present.get(key), rrset)
 
 
+def iter_steps(plans: Sequence[ServicePlan]) -> Iterator[Step]:
+    """Yield the steps of several zones. Raises ``Problem`` if their services form a loop.
+
+    Each name is written after its targets. Otherwise it would start as unresolved, and one entry updates only some
+    hundreds of such names.
+    """
+    for plan in plans:
+        yield from plan.first_steps
+    steps = {service: steps for plan in plans for service, steps in plan.service_steps.items()}
+    for service in _sort_targets_first({service.fqdn: service for service in steps}):
+        yield from steps[service]
+    for plan in plans:
+        yield from plan.last_steps
+
+
 def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:
     targets = {fqdn: [*map(from_text, host_names(service))] for fqdn, service in services.items()}
     try:
@@ -209,7 +246,7 @@ def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:
 def _iter_class_rrsets(apex: Name, class_files: Mapping[str, str]) -> Iterator[tuple[ClassRRsetKey, RRset]]:
     for class_name, text in class_files.items():
         try:
-            contents = parse(text, apex, 5, before_generate=_refuse_generate)
+            contents = parse(text, apex, 5, pause=raise_if_cancelled, before_generate=_refuse_generate)
         except BadZoneFile as bad:
             raise Problem("invalid", f"records for the class {class_name}: {bad.problems[0].text}") from None
         if contents.dropped:

@@ -1,35 +1,42 @@
 """Many zones as zone files, which take effect together."""
 
 import asyncio
+import contextlib
 import io
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import Any
+from itertools import islice
+from typing import Annotated, Any
 from uuid import uuid4
 
 import msgspec
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType
 from starlette.responses import Response
 
+from node.api.auth.authorization import require_allowed
+from node.api.auth.check_permissions import require_permitted_checks
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.field_types import Index
-from node.api.http.http_types import Parameter, Request, json_response
+from node.api.http.http_types import MissingAddresses, Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
-from node.api.v1.imported_services import ServicePlan, ServicePlanner
+from node.api.v1.import_conflicts import ClassConflicts
+from node.api.v1.imported_services import ServicePlan, ServicePlanner, iter_steps
 from node.api.v1.zone_files import ImportPlan, ImportReport
 from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.changes.staging import batch_parts
-from node.state.model.command import BatchCommand, StageImport, Step
+from node.state.host_explanation import describe_host, host_status
+from node.state.model.command import STEPS_MAX, BatchCommand, StageImport, Step
 from node.state.state import Refused, State
+from node.zone.class_map import CLASSES_MAX
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import ALIAS, type_to_text
@@ -39,6 +46,9 @@ DIFF_LINES_MAX = 10_000
 """Maximum number of lines of differences for all zones together. New zones have none."""
 FINDINGS_MAX = 20
 """Maximum number of findings that are shown for each zone."""
+FOLLOW_WAIT_S = 30.0
+"""Maximum seconds that the response waits for names that follow their targets in later commits."""
+_POLL_S = 0.1
 
 
 class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -48,11 +58,11 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     file: str
     if_serial: int | msgspec.UnsetType | None = msgspec.UNSET
     """The zone must have this serial; null: it must not exist."""
-    services: list[dict[str, Any]] = []
+    services: Annotated[list[dict[str, Any]], Meta(max_length=STEPS_MAX)] = []
     """In the form of ``[[services]]``. They replace those of an earlier import."""
-    classes: list[dict[str, Any]] = []
+    classes: Annotated[list[dict[str, Any]], Meta(max_length=CLASSES_MAX)] = []
     """The client classes that the zone needs, in the form of ``[[classes]]``."""
-    class_files: dict[str, str] = {}
+    class_files: Annotated[dict[str, str], Meta(max_length=CLASSES_MAX)] = {}
     """The records of each client class, as a zone file."""
 
 
@@ -74,6 +84,8 @@ class ImportReports(Struct):
     """Of a dry run: zones that cannot be imported, and why."""
     index: Index | UnsetType = UNSET
     changed: bool = False
+    missing_addresses: list[MissingAddresses] = []
+    """The host names in these zones that lack addresses afterwards. A dry run has none."""
 
 
 @Route(
@@ -111,14 +123,73 @@ async def _apply_all(
         plans = await asyncio.to_thread(_try_all, context, request, plans, refused)
     changed = _changed(plans)
     body = ImportReports(await asyncio.to_thread(_rows, plans), refused)
-    if is_dry_run or not changed:
+    if is_dry_run:
         return json_response(body, context.state().index)
+    zones = {plan.records.zone for plan in plans}
+    if not changed:
+        body.missing_addresses = await _find_missing_addresses(context, request, zones)
+        return json_response(body, context.state().index)
+    await asyncio.to_thread(_require_service_rights, context, request, changed)
     for command in _commands(context.state(), changed):
         result = await request.submit(request, command)
         if isinstance(result, Refused):
             raise refusal_problem(result)
     body.index, body.changed = result.index, True
-    return json_response(body, headers={"Qdns-Index": str(result.index)})
+    body.missing_addresses = await _find_missing_addresses(context, request, zones)
+    return json_response(body, headers={"Qdns-Index": str(max(result.index, context.state().index))})
+
+
+async def _find_missing_addresses(
+    context: ApiContext, request: Request, zones: set[Name]
+) -> list[MissingAddresses]:
+    """Wait until the names of these zones have followed their targets, and return those that lack addresses."""
+    deadline_s = time.monotonic() + FOLLOW_WAIT_S
+    while time.monotonic() < deadline_s:
+        if not await asyncio.to_thread(_awaits_addresses, context.state(), zones):
+            break
+        await asyncio.sleep(_POLL_S)
+    # The body lists all of them, so the header need not repeat the first few.
+    first_lookups, request.missing_addresses = request.missing_addresses, []
+    return await asyncio.to_thread(_list_missing_addresses, context.state(), zones, first_lookups)
+
+
+def _awaits_addresses(state: State, zones: set[Name]) -> bool:
+    """Return whether a name of these zones lacks addresses that a later commit may give it."""
+    for fqdn in state.whole.stale_services:
+        stored = state.services.get(fqdn)
+        if stored is None or stored.service.zone not in zones:
+            continue
+        if any(host.unresolved_ms or not host.addresses for host in stored.hosts.values()):
+            return True
+    return False
+
+
+def _list_missing_addresses(
+    state: State, zones: set[Name], first_lookups: list[MissingAddresses]
+) -> list[MissingAddresses]:
+    """The first lookups know why a name is pending, and whether only one of its families has failed."""
+    rows = {(row.fqdn, row.host): row for row in first_lookups}
+    for fqdn, stored in state.services.items():
+        # Clients look up the target of a CNAME themselves.
+        if stored.service.answer == "cname":
+            for name, host in stored.hosts.items():
+                rows.pop((plain(fqdn), host.lookup or name), None)
+        elif stored.service.zone in zones:
+            for name, host in stored.hosts.items():
+                status = host_status(host)
+                if status != "resolved":
+                    is_failure = status == "pending" or host.is_limited or fqdn in state.whole.stale_services
+                    row = MissingAddresses(plain(fqdn), name, f"{name} {describe_host(name, host)}", is_failure)
+                    rows.setdefault((row.fqdn, host.lookup or name), row)
+    return [rows[key] for key in sorted(rows)]
+
+
+def _require_service_rights(context: ApiContext, request: Request, plans: list[_ZonePlan]) -> None:
+    """Refuse early what the last entry would be refused for: staged zones stay until they expire. Raises ``Problem``."""
+    steps = _class_steps(context.state(), plans) + list(iter_steps([plan.services for plan in plans]))
+    command, state = BatchCommand(tuple(steps)), context.state().whole
+    require_allowed(request.identity, command, state)
+    require_permitted_checks(context, request.identity, command, state)
 
 
 def _changed(plans: list[_ZonePlan]) -> list[_ZonePlan]:
@@ -158,12 +229,13 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
     refused: dict[str, str] = {}
     generated = zone_files.GeneratedRecords(state, request.identity)
     planner = ServicePlanner(state)
+    service_names = _read_service_names(request.body)
     for number, line in enumerate(_iter_lines(request.body), 1):
         raise_if_cancelled()
         time.sleep(0)  # lets other threads run
         try:
             given = msgspec.json.decode(line, type=ZoneFile)
-        except (msgspec.DecodeError, ValueError) as error:
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise Problem("bad_request", f"line {number}: {error}") from None
         apex = read_name(given.zone)
         zone_files.require_any_scope(request.identity, apex)
@@ -172,18 +244,36 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
             raise Problem("invalid", f"line {number}: {given.zone} {why}")
         try:
             records = zone_files.plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
-            plan = _add_services(planner, records, given)
+            plan = _add_services(planner, records, given, service_names)
         except Problem as problem:
             refused[plain(apex)] = problem.detail
             continue
         if given.if_serial is not msgspec.UNSET and given.if_serial != plan.records.base_serial:
             raise Problem("precondition", f"{given.zone} changed meanwhile", "import again")
         plans[apex] = plan
+    # A client that is limited to some zones cannot change classes, and must not learn the networks of others.
+    if state is state.whole and any(plan.services.needed_classes for plan in plans.values()):
+        class_conflicts = ClassConflicts(state, plans.keys())
+        for plan in plans.values():
+            plan.services.conflicts += class_conflicts.find(plan.services.needed_classes)
     return [*plans.values()], refused
 
 
-def _add_services(planner: ServicePlanner, plan: ImportPlan, given: ZoneFile) -> _ZonePlan:
-    """Plan the services and classes of a zone. Raises ``Problem``."""
+def _read_service_names(body: bytes) -> set[Name]:
+    """Return the names of the services of all zones. Errors are reported when each zone is planned."""
+    names = set()
+    for line in islice(_iter_lines(body), IMPORTS_MAX):
+        raise_if_cancelled()
+        with contextlib.suppress(msgspec.DecodeError, ValueError, RecursionError, Problem):
+            for table in msgspec.json.decode(line, type=ZoneFile).services:
+                names.add(read_name(str(table.get("fqdn"))))
+    return names
+
+
+def _add_services(
+    planner: ServicePlanner, plan: ImportPlan, given: ZoneFile, service_names: set[Name]
+) -> _ZonePlan:
+    """Plan the services and classes of a zone; ``service_names`` are those of all zones. Raises ``Problem``."""
     services = planner.read_services(plan.zone, given.services)
     obsolete = planner.find_obsolete(plan.zone, services)
 
@@ -194,7 +284,7 @@ def _add_services(planner: ServicePlanner, plan: ImportPlan, given: ZoneFile) ->
         if difference.after is None or difference.after.type != ALIAS:
             return False
         target = difference.after.rdatas[0].lower()
-        return target in services or target in obsolete
+        return target in service_names or target in obsolete
 
     later = list(filter(must_wait, plan.differences))
     later += [RRsetDifference(None, rrset) for rrset in plan.shadowed if rrset.name in obsolete]
@@ -227,7 +317,7 @@ def _rows(plans: list[_ZonePlan]) -> list[ImportReport]:
     rows, left = [], DIFF_LINES_MAX
     for plan in plans:
         row = plan.records.row(0 if plan.records.create else left)
-        row.service_diff = plan.services.lines
+        row.service_diff, row.conflicts = plan.services.lines, plan.services.conflicts
         row.shadowed = [f"{plain(rrset.name)} {type_to_text(rrset.type)}" for rrset in plan.records.shadowed]
         left -= len(row.diff)
         del row.findings[FINDINGS_MAX:]
@@ -252,11 +342,14 @@ def _commands(state: State, plans: list[_ZonePlan]) -> Iterator[BatchCommand]:
     # ``stage`` fills ``commits`` while it is consumed, so the last batch is complete only afterwards.
     if staged:
         yield from batch_parts(state, stage())
-    steps: list[Step] = []
-    classes = {spec.name: spec for plan in plans for spec in plan.services.classes}
-    for name, spec in classes.items():
-        steps.append(CLASS.command(kinds.Change(CLASS, name, CLASS.find(state, name), spec), state))
-    steps += commits
-    for plan in plans:
-        steps += plan.services.steps
+    steps = _class_steps(state, plans) + commits
+    steps += iter_steps([plan.services for plan in plans])
     yield BatchCommand(tuple(steps))
+
+
+def _class_steps(state: State, plans: list[_ZonePlan]) -> list[Step]:
+    classes = {spec.name: spec for plan in plans for spec in plan.services.classes}
+    return [
+        CLASS.command(kinds.Change(CLASS, name, CLASS.find(state, name), spec), state)
+        for name, spec in classes.items()
+    ]

@@ -176,7 +176,11 @@ class ServicePlanner:
     def _plan_service(self, service: Service, *, is_deleted: bool) -> None:
         present = None if is_deleted else SERVICE.find(self._state, service.fqdn)
         if present is None:
-            addresses = " ".join(endpoint.address for endpoint in service.endpoints)
+            has_weights = len({endpoint.weight for endpoint in service.endpoints}) > 1
+            addresses = " ".join(
+                f"{endpoint.address} (weight {endpoint.weight})" if has_weights else endpoint.address
+                for endpoint in service.endpoints
+            )
             if service.fallback:
                 addresses += f", fallback {' '.join(service.fallback)}"
             text = f"{addresses}; {service.mode}, check {describe_check(service.check)}"

@@ -119,6 +119,8 @@ class ImportPlan:
     """How the cluster signs the zone."""
     shadowed: tuple[RRset, ...] = ()
     """The RRsets of the file that are left out, because services have their names."""
+    keeps_serial: bool = False
+    """Whether ``commit`` gives the zone the file's serial, whatever its policy."""
 
     def row(self, lines_max: int = DIFF_LINES_MAX) -> ImportReport:
         """Show what would change."""
@@ -176,7 +178,7 @@ class ImportPlan:
 
     def commit(self, import_id: str, parts: int) -> CommitImport:
         """Return the command that applies the staged changes."""
-        return CommitImport(self.zone, import_id, parts, self.serial)
+        return CommitImport(self.zone, import_id, parts, self.serial, self.keeps_serial)
 
 
 class GeneratedRecords:

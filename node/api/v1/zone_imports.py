@@ -32,7 +32,9 @@ from node.state.model.command import BatchCommand, StageImport, Step
 from node.state.state import Refused, State
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import ALIAS, type_to_text
+from node.zone.rrset import ALIAS, SOA, type_to_text
+from node.zone.serial import is_newer
+from node.zone.zone import soa_with_serial
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
 DIFF_LINES_MAX = 10_000
@@ -172,7 +174,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
             raise Problem("invalid", f"line {number}: {given.zone} {why}")
         try:
             records = zone_files.plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
-            plan = _add_services(planner, records, given)
+            plan = _add_services(planner, _follow_serial(state, records), given)
         except Problem as problem:
             refused[plain(apex)] = problem.detail
             continue
@@ -180,6 +182,22 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
             raise Problem("precondition", f"{given.zone} changed meanwhile", "import again")
         plans[apex] = plan
     return [*plans.values()], refused
+
+
+def _follow_serial(state: State, plan: ImportPlan) -> ImportPlan:
+    """Give an existing zone the serial of its file if that is newer, also if no record differs.
+
+    The old server counts on during a move, say from 2026010100 to 2026020100. Its secondaries would ignore 2026010101.
+    """
+    zone = state.zones.get(plan.zone)
+    if zone is None or plan.serial is None or not is_newer(plan.serial, zone.serial):
+        return plan
+    differences = plan.differences
+    if all(difference.place != (zone.name, SOA) for difference in differences):
+        soa = zone.get(zone.name, SOA)
+        assert soa is not None
+        differences = [*differences, RRsetDifference(soa, soa_with_serial(soa, plan.serial))]
+    return replace(plan, differences=differences, keeps_serial=True)
 
 
 def _add_services(planner: ServicePlanner, plan: ImportPlan, given: ZoneFile) -> _ZonePlan:

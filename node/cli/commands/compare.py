@@ -169,6 +169,12 @@ def compare(
     address = read_address(server)
     if address is None:
         raise usage(f"{server} is not the address of a server", "qdns compare 192.0.2.53")
+    zone_names = zones or tuple(
+        row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"]
+    )
+    if not zone_names:
+        hint = "import them first: qdns import SOURCE"
+        raise Failure("the cluster has no zones to compare", ExitCode.NOT_FOUND, hint=hint)
     status = session.client.get("/v1/status")
     own = find_node(status, status["node"])
     if not own.get("dns"):
@@ -179,9 +185,6 @@ def compare(
     tsig, left_out = read_key(key), {*map(_type, skipped), *GENERATED_TYPES}
     rows: list[Json] = []
     untransferred, question_count = [], 0
-    zone_names = zones or tuple(
-        row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"]
-    )
     services = _read_variations(session)
     for zone in zone_names:
         apex = dns.name.from_text(zone)

@@ -424,9 +424,10 @@ def _compare(session: Session, preview: _Preview) -> None:
         if row["shadowed"]:
             _add_shadowed(preview, row["zone"], row["shadowed"])
         for finding in row["findings"]:
-            # Without its names, a finding is a kind: "warning: NAME CNAME: NAME does not exist".
+            # Without its names, a finding is a kind: "warning: CNAME: NAME does not exist". Its owner is listed behind it.
             subject = next(iter(_FULL_NAME.findall(finding)), row["zone"])
-            preview.add_note(subject.removesuffix(".") or ".", _FULL_NAME.sub("NAME", finding))
+            kind = _FULL_NAME.sub("NAME", finding.replace(f": {subject} ", ": ", 1))
+            preview.add_note(subject.removesuffix(".") or ".", kind)
     if SIGNED in preview.notes:
         moved = {row["zone"] for row in session.client.items("/v1/dnssec")}
         signed = [zone for zone in preview.notes.pop(SIGNED) if plain_name(zone) not in moved]

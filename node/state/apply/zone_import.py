@@ -21,6 +21,7 @@ from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge, scan
 from node.zone.name import Name, to_text
 from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, type_to_text
+from node.zone.serial import is_newer
 from node.zone.zone import Delta, Replacement, Zone, new_zone, with_serial
 
 IMPORTS_MAX = 5_000
@@ -127,15 +128,20 @@ def _create(draft: Draft, command: CommitImport, staged: StagedImport) -> Result
 
 
 def _replace(draft: Draft, command: CommitImport, zone: Zone, copy: Zone) -> Result:
-    # With the same serial on both sides, equal digests mean that the import changes nothing.
-    if draft.with_serial(copy, zone.serial, ()).digest == zone.digest:
+    raises_serial = (
+        command.keeps_serial and command.serial is not None and is_newer(command.serial, zone.serial)
+    )
+    # With the same serial on both sides, equal digests mean that the import changes no records.
+    if not raises_serial and draft.with_serial(copy, zone.serial, ()).digest == zone.digest:
         return draft.accepted(zone.serial)
     for fqdn in sorted(services_in(draft, zone.name)):
         hidden_by = zones.find_hiding_rrset(copy, fqdn)
         if hidden_by is not None and (fqdn in copy.aliases or fqdn not in zone.aliases):
             what = f"{to_text(hidden_by.name)} {type_to_text(hidden_by.type)}"
             return draft.refused("conflict", f"{what} would hide {describe_owner(draft.state, fqdn)}")
-    serial = draft.next_serial(zone, command.serial, keep=is_signed_elsewhere(draft.state, copy))
+    serial = draft.next_serial(
+        zone, command.serial, keep=raises_serial or is_signed_elsewhere(draft.state, copy)
+    )
     # The history starts again here: IXFR from an older serial gets the whole zone.
     mark = Delta(serial, serial, draft.index, (), ())
     after = draft.with_serial(copy, serial, (mark,))

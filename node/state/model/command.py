@@ -191,6 +191,8 @@ class CommitImport(RecordsCommand, frozen=True):
     parts: int
     serial: int | None = None
     """The new serial, if it is newer and the zone's policy is ``keep``."""
+    keeps_serial: bool = False
+    """A newer ``serial`` is used whatever the policy, and also if nothing else changes."""
 
 
 class ExpireImports(BaseCommand, frozen=True):

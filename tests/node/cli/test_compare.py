@@ -8,6 +8,7 @@ import dns.name
 import pytest
 
 from node.cli.commands.compare import _Server
+from tests.node.cli.conftest import RunCommands
 from tests.support.ports import free_port
 
 
@@ -38,3 +39,10 @@ def test_every_question_gets_its_response(has_tcp: bool) -> None:
         responses = asyncio.run(_Server(address).ask([(name, 1) for name in names]))
         server.shutdown()
     assert names == [dns.name.from_wire(each, 12)[0] for each in responses]
+
+
+def test_cluster_without_zones_is_no_success(run_commands: RunCommands) -> None:
+    *_, compared = run_commands(
+        "service delete www.example.org --yes", "zone delete example.org --yes", "compare 192.0.2.53"
+    )
+    assert (6, True) == (compared.code, "the cluster has no zones to compare" in compared.err)

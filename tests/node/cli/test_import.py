@@ -254,3 +254,24 @@ def test_unusable_sources(run_commands: RunCommands) -> None:
     assert (2, True) == (missing.code, "is neither a file nor a folder nor the address" in missing.err)
     assert (2, True) == (empty.code, "has no zones" in empty.err)
     assert (3, True) == (server.code, "cannot be transferred: connection refused: example.net" in server.out)
+
+
+@pytest.mark.parametrize("added", ["", "new A 192.0.2.2\n"])
+def test_later_import_takes_a_newer_serial(run_commands: RunCommands, cluster: FakeCluster, added: str) -> None:
+    """Otherwise the secondaries of the old server would ignore the cluster."""
+    for folder, text in (("first", ZONE), ("later", ZONE.replace("2026010101", "2026020101") + added)):
+        Path(folder).mkdir()
+        Path(folder, "example.com.zone").write_text(text)
+    _, later, again, _ = run_commands(
+        *(f"import {folder} --yes" for folder in ("first", "later", "later", "first"))
+    )
+    assert "+ @ 3600 IN SOA ns1.old.example. host.example.com. 2026020101 " in later.out
+    assert "1 unchanged" in again.out
+    # The older file removes the added record, but does not take the serial back.
+    assert (2026020102 if added else 2026020101) == cluster.state.zones[from_text("example.com")].serial
+
+
+def test_warning_names_its_owner_once(run_commands: RunCommands) -> None:
+    Path("example.com.zone").write_text(ZONE)
+    (preview,) = run_commands("import example.com.zone --dry-run")
+    assert "# warning: NS: there is only one name server (RFC 1034 section 4.1): example.com\n" in preview.out

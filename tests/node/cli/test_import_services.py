@@ -111,3 +111,10 @@ def test_class_records(source: Source, run_commands: RunCommands, cluster: FakeC
     source("www A 192.0.2.1\n")
     assert 0 == run_commands(IMPORT)[0].code
     assert WWW not in cluster.state.class_rrsets
+
+
+def test_preview_shows_different_weights(source: Source, run_commands: RunCommands) -> None:
+    endpoints = [{"address": "192.0.2.1", "weight": 9}, {"address": "192.0.2.2", "weight": 0}]
+    source("", service(selection="weighted") | {"endpoints": endpoints})
+    (preview,) = run_commands("import source --dry-run")
+    assert "192.0.2.1 (weight 9) 192.0.2.2 (weight 0);" in preview.out

@@ -186,7 +186,7 @@ COMMANDS: tuple[Command, ...] = (
     RestorePieces("f11e", 3, (b"\x92\xa3end\xa0", b"\x00\xff")),
     RecordRefusal("conflict", "why", "hint"),
     StageImport("id", ZONE, 1, (PutRRset(_RRSET),), 7, _SETTINGS),
-    CommitImport(ZONE, "id", 2, 8, keeps_serial=True),
+    CommitImport(ZONE, "id", 2, 8),
     ExpireImports((("id", 9),)),
     SetOverrides((EndpointKey(WWW, "192.0.2.1"),), "drain", 5, allow_empty=True, automated=True),
     ClearOverrides((EndpointKey(WWW, "192.0.2.1"),)),

@@ -39,7 +39,9 @@ from node.state.state import Refused, State
 from node.zone.class_map import CLASSES_MAX
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import ALIAS, type_to_text
+from node.zone.rrset import ALIAS, SOA, type_to_text
+from node.zone.serial import is_newer
+from node.zone.zone import soa_with_serial
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
 DIFF_LINES_MAX = 10_000
@@ -244,7 +246,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
             raise Problem("invalid", f"line {number}: {given.zone} {why}")
         try:
             records = zone_files.plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
-            plan = _add_services(planner, records, given, service_names)
+            plan = _add_services(planner, _follow_serial(state, records), given, service_names)
         except Problem as problem:
             refused[plain(apex)] = problem.detail
             continue
@@ -257,6 +259,22 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
         for plan in plans.values():
             plan.services.conflicts += class_conflicts.find(plan.services.needed_classes)
     return [*plans.values()], refused
+
+
+def _follow_serial(state: State, plan: ImportPlan) -> ImportPlan:
+    """Give an existing zone the serial of its file if that is newer, also if no record differs.
+
+    The old server counts on during a move, say from 2026010100 to 2026020100. Its secondaries would ignore 2026010101.
+    """
+    zone = state.zones.get(plan.zone)
+    if zone is None or plan.serial is None or not is_newer(plan.serial, zone.serial):
+        return plan
+    differences = plan.differences
+    if all(difference.place != (zone.name, SOA) for difference in differences):
+        soa = zone.get(zone.name, SOA)
+        assert soa is not None
+        differences = [*differences, RRsetDifference(soa, soa_with_serial(soa, plan.serial))]
+    return replace(plan, differences=differences, keeps_serial=True)
 
 
 def _read_service_names(body: bytes) -> set[Name]:

@@ -132,6 +132,13 @@ def test_class_records(source: Source, run_commands: RunCommands, cluster: FakeC
     assert WWW not in cluster.state.class_rrsets
 
 
+def test_preview_shows_different_weights(source: Source, run_commands: RunCommands) -> None:
+    endpoints = [{"address": "192.0.2.1", "weight": 9}, {"address": "192.0.2.2", "weight": 0}]
+    source("", service(selection="weighted") | {"endpoints": endpoints})
+    (preview,) = run_commands("import source --dry-run")
+    assert "192.0.2.1 (weight 9) 192.0.2.2 (weight 0);" in preview.out
+
+
 def test_operators_service_is_not_replaced(
     source: Source, run_commands: RunCommands, cluster: FakeCluster
 ) -> None:

@@ -46,8 +46,8 @@ ALLOWED_IN = {
     "dns.monitor.warnings": {"monitoring/cluster_status.py"},
     "pusher.diff": {"v1/push.py"},
     "notifier.test": {"v1/notify.py"},
-    "tables.is_in_file": {"v1/sealed_tables.py"},
-    "tables.seal": {"v1/sealed_tables.py"},
+    "tables.is_in_file": {"v1/sealed_tables.py", "powerdns/tsigkeys.py"},
+    "tables.seal": {"v1/sealed_tables.py", "powerdns/tsigkeys.py"},
     "tables.push_target": {"v1/push.py"},
     "tables.test_tsig": {"v1/tsig.py", "dashboard/receivers.py"},
 }

@@ -189,7 +189,11 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
             hint = f"to replace only the key: qdns dnssec roll {plain(zone)}"
             raise Problem("conflict", f"{plain(zone)} has the algorithm {body.algorithm} already", hint)
         algorithm = ALGORITHMS[body.algorithm]
-    # Applying checks this, too. But an RSA key takes seconds, in threads that all clients share.
+    # An RSA key takes seconds, in threads that all clients share, and emergency roll-overs can be repeated at once.
+    if algorithm in RSA_ALGORITHMS and not request.identity.has_scope("cluster:admin"):
+        hint = f"ask an administrator, or change to P-256: qdns dnssec roll {plain(zone)} --algorithm p256"
+        raise Problem("forbidden", f"a new RSA key for {plain(zone)} needs the scope admin", hint)
+    # Applying checks this, too, but only after the key is made.
     if problem := roll_problem(zone, signing, is_emergency=body.emergency):
         raise Problem("conflict", problem, f"qdns dnssec status {plain(zone)}")
     with _usable_keyring(context, needs_all=False) as keyring:

@@ -9,13 +9,14 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from node.state.model.command import Member, Seed
-from node.zone.key_algorithms import RSASHA1
+from node.zone.key_algorithms import P256, RSASHA1, RSASHA256
 from node.zone.keys import Keyring
 from node.zone.name import from_text, to_text
 from node.zone.rrset import DNSKEY, NSEC3, NSEC3PARAM, make_rrset, rdata_to_text, type_to_text
 from node.zone.signer import Nsec3Settings, Signer
 from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
+from tests.support.api.authentication import bearer, with_token
 from tests.support.api.previews import commit
 
 PATH = "/v1/zones/example.org"
@@ -172,6 +173,20 @@ def test_a_refused_roll_over_makes_no_key(api: Api, monkeypatch: pytest.MonkeyPa
     assert api.call("POST", f"{PATH}/dnssec/roll", json={}).is_success
     monkeypatch.delattr(Keyring, "new_key")
     assert "wait for its end" in api.call("POST", f"{PATH}/dnssec/roll", json={}).json()["detail"]
+
+
+def test_only_administrators_make_rsa_keys(api: Api, cluster: FakeCluster) -> None:
+    import_file(api, ())
+    apex, keyring = from_text("example.org."), Keyring(bytes(32))
+    private = keyring.export_key(apex, keyring.new_key(apex, RSASHA256))[2]
+    assert api.put(f"{PATH}/dnssec", json={"keys": [{"private_key": private}]}).is_success
+    assert api.call("POST", f"{PATH}/dnssec/roll", json={}).is_success
+    tenant = with_token(cluster, "read", "records:write")
+    refused = tenant.call("POST", f"{PATH}/dnssec/roll", json={"emergency": True}, headers=bearer())
+    assert (refused.status_code, "--algorithm p256" in refused.json()["hint"]) == (403, True)
+    body = {"emergency": True, "algorithm": "p256"}
+    assert tenant.call("POST", f"{PATH}/dnssec/roll", json=body, headers=bearer()).is_success
+    assert [key.algorithm for key in cluster.state.signing[apex].keys] == [RSASHA256, RSASHA256, P256]
 
 
 def test_a_key_is_refused_if_a_node_forbids_its_algorithm(cluster: FakeCluster) -> None:

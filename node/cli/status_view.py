@@ -146,7 +146,7 @@ def _endpoint_state(service: Json, endpoint: Json) -> str:
         for host in service.get("hosts", ())
     ):
         return "unresolved"
-    # The mode is not the only cause of standbys: a CNAME, ``max_answers`` and the weight 0 also leave endpoints out.
+    # The mode is not the only cause of standbys: a CNAME, a limit on addresses and weight 0 also leave endpoints out.
     may_be_standby = service.get("mode") == "active-standby" or endpoint.get("reason") == "standby"
     is_held_back = may_be_standby and not endpoint["published"]
     return "standby" if endpoint["verdict"] == "up" and is_held_back else str(endpoint["verdict"])

@@ -33,6 +33,7 @@ from node.dns.worker.batch import SocketBatch
 from scripts.fuzz import mutated
 from tests.node.dns.tables import LOOPBACK, AnswerTable
 from tests.node.dns.zones import zones
+from tests.support.ports import needs_ipv6
 
 pytestmark = pytest.mark.usefixtures("reader")
 KEY = dns.tsig.Key("key", b"secret")
@@ -163,13 +164,10 @@ def test_clearing_frees_lost_places_once() -> None:
     assert NO_TICKET == backlog.admit(7)
 
 
+@needs_ipv6
 def test_ipv4_clients_stay_apart_on_a_socket_for_both_families() -> None:
     """systemd passes such sockets."""
-    try:
-        listener = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
-    except OSError:
-        pytest.skip("this machine has no IPv6")
-    with listener:
+    with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as listener:
         listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         listener.bind(("::ffff:127.0.0.1", 0))
         worker = Worker(listener)

@@ -14,15 +14,15 @@ _HEALTH_CODES = {"healthy": ExitCode.DONE, "degraded": ExitCode.DEGRADED, "criti
 
 
 @click.command(cls=Command, example="qdns status -w\nqdns status -q || page-somebody")
-@click.option("--exit-code", is_flag=True, help="Exit code 10 if degraded, 11 if critical.")
 @click.option("-q", "--quiet", is_flag=True, help="No output, only the exit code.")
 @click.option("--nagios", is_flag=True, help="One line for Nagios; exit code 0, 1, 2 or 3.")
 @watch_option
 @client_options
-def status(session: Session, exit_code: bool, quiet: bool, nagios: bool, watch_s: float | None) -> int:
+def status(session: Session, quiet: bool, nagios: bool, watch_s: float | None) -> int:
     """Show cluster health and problems.
 
     The star marks the node that answered. LAG is the number of log entries behind the leader.
+    The exit code is 0 if the cluster is healthy, 10 if it is degraded, and 11 if it is critical.
     """
     if nagios:
         return _nagios(session)
@@ -36,9 +36,7 @@ def status(session: Session, exit_code: bool, quiet: bool, nagios: bool, watch_s
     value = fetch()
     if not quiet:
         _write(value, session.out)
-    if exit_code or quiet:
-        return _HEALTH_CODES.get(value["health"], ExitCode.CRITICAL)
-    return ExitCode.DONE
+    return _HEALTH_CODES.get(value["health"], ExitCode.CRITICAL)
 
 
 def _write(value: status_view.Json, out: Printer) -> None:

@@ -21,6 +21,8 @@ from tests.support.wait import wait_until
 
 ROOT = Path(__file__).parent.parent.parent.parent
 NUMBERS = itertools.count()
+ANY_HEALTH = (0, 10, 11)
+"""The exit codes of a ``qdns status`` that has reached a node."""
 
 CONFIG = """
 [cluster]
@@ -110,7 +112,8 @@ class LocalCluster:
     def exit_code(self, name: str) -> int:
         return self._processes.pop(name).wait(60)
 
-    def qdns(self, *words: str, by: str = "", code: int = 0) -> str:
+    def qdns(self, *words: str, by: str = "", code: int | tuple[int, ...] = 0) -> str:
+        """Run a command that must end with this exit code, or one of these; return its output."""
         environ = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
         done = subprocess.run(
             [sys.executable, "-m", "node", *words, *(("--api", self.url(by)) if by else ())],
@@ -121,7 +124,7 @@ class LocalCluster:
             env=environ | {"PYTHONPATH": str(ROOT)},
             timeout=30,
         )
-        assert code == done.returncode, done.stdout + done.stderr
+        assert done.returncode in (code if isinstance(code, tuple) else (code,)), done.stdout + done.stderr
         return done.stdout + done.stderr
 
     def status(self, by: str, scope: str = "cluster") -> dict[str, Any]:

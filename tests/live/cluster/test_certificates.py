@@ -178,7 +178,7 @@ def test_node_of_another_ca_is_refused(cluster: TlsCluster, tmp_path: Path) -> N
         wait_until(lambda name=name: cluster.has_problem(name, "ns3", reason), f"the status of {name} says why")
     wait_until(lambda: cluster.has_problem("ns3", reason), "the status of ns3 says why")
     wait_until(lambda: all(reason in cluster.log(name) for name in ("ns1", "ns3")), "both logs say why")
-    shown = cluster.qdns("status", "--api", f"http://{cluster.address('ns2')}:7380")
+    shown = cluster.qdns("status", "--api", f"http://{cluster.address('ns2')}:7380", code=10)
     assert "ns3" in shown
     assert reason in shown
     cluster.write("ns2", "a.example.org", "192.0.2.1")

@@ -9,7 +9,7 @@ import dns.query
 import dns.rcode
 import pytest
 
-from tests.live.cluster.local_cluster import LocalCluster
+from tests.live.cluster.local_cluster import ANY_HEALTH, LocalCluster
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(180)]
@@ -57,7 +57,11 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     cluster.kill("ns3")
     shutil.rmtree(cluster.folder / "data" / "ns3")
     cluster.start("ns3")
-    wait_until(lambda: "another data directory" in cluster.qdns("status", by="ns2"), "the refusal", every_s=0.5)
+    wait_until(
+        lambda: "another data directory" in cluster.qdns("status", by="ns2", code=ANY_HEALTH),
+        "the refusal",
+        every_s=0.5,
+    )
     cluster.wait_for_api("ns3")
     assert dns.rcode.SERVFAIL == cluster.ask("ns3", "w0.example.org").rcode()
     assert "replaced  node ns3" in cluster.qdns("node", "replace", "ns3", by="ns2")

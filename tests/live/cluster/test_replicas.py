@@ -11,7 +11,7 @@ import pytest
 import requests
 
 from node.state.model.command import FORMAT
-from tests.live.cluster.local_cluster import LocalCluster
+from tests.live.cluster.local_cluster import ANY_HEALTH, LocalCluster
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
@@ -147,8 +147,8 @@ def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     restart(cluster, VOTER, NEXT_VERSION)
     assert_halted(cluster, "upgrade this node")
     assert {"present": FORMAT + 1, "newest": FORMAT + 1, "blocked_by": []} == cluster.status(VOTER)["format"]
-    assert f"{REPLICA} has halted at log index" in cluster.qdns("status", by=VOTER)
-    assert "THIS NODE HAS HALTED" in cluster.qdns("status", by=REPLICA)
+    assert f"{REPLICA} has halted at log index" in cluster.qdns("status", by=VOTER, code=ANY_HEALTH)
+    assert "THIS NODE HAS HALTED" in cluster.qdns("status", by=REPLICA, code=ANY_HEALTH)
     restart(cluster, REPLICA)
     assert_halted(cluster, "upgrade this node")
     restart(cluster, VOTER, NEXT_VERSION)
@@ -211,7 +211,7 @@ def test_status_of_replicas(cluster: LocalCluster) -> None:
         wait_state(cluster, by, OTHER_REPLICA, "connected")
         # A replica shares its problems every few seconds, so the first report may still say that it is starting.
         wait_until(partial(is_healthy, cluster, by), f"{by} reports no problems", PATIENCE_S)
-        assert "1 of 1 nodes, 2 of 2 replicas, quorum ok" in cluster.qdns("status", by=by)
+        assert "1 of 1 nodes, 2 of 2 replicas, quorum ok" in cluster.qdns("status", by=by, code=ANY_HEALTH)
     for path in ("/", "/cluster", "/zones", "/queries", "/v1/nodes"):
         assert get(cluster, VOTER, path).ok
     for by in (VOTER, REPLICA):

@@ -1,5 +1,6 @@
 """Run the commands of the README."""
 
+import re
 import shutil
 from pathlib import Path
 
@@ -21,10 +22,12 @@ def test_three_nodes_on_one_machine(tmp_path: Path) -> None:
     shell = user_shell(tmp_path)
     try:
         shell(up)
+        wait_until(lambda: "exit 0" in shell(f"{status} && echo exit 0 || true"), "the cluster is healthy")
         healthy = shell(status)
         assert (3, True) == (healthy.count("ready"), "healthy" in healthy), healthy
         shell(kill)
-        wait_until(lambda: "unreachable" in shell(status), "ns2 is reported")
+        reported = re.compile(r"unreachable.*exit 10", re.DOTALL)
+        wait_until(lambda: reported.search(shell(f"{status} || echo exit $?")), "ns2 is reported")
         assert shell("dig +short ns1.demo.test @127.0.0.3 -p 9000") == "127.0.0.1\n"
     finally:
         workers = read_state(tmp_path / ".dev-cluster/ns2/udp_workers")

@@ -110,8 +110,8 @@ def test_9_unknown_outcome(qdns: Qdns, serve: Serve) -> None:
 @pytest.mark.parametrize(("name", "code"), [("healthy", 0), ("degraded", 10), ("no_quorum", 11)])
 def test_10_and_11_health(name: str, code: int, qdns: Qdns, serve: Serve) -> None:
     serve(name)
-    assert 0 == qdns("status").code
-    assert code == qdns("status", "--exit-code").code
+    assert code == qdns("status").code
+    assert code == qdns("status", "--json").code
     quiet = qdns("status", "-q")
     assert (code, "", "") == (quiet.code, quiet.out, quiet.err)
 

@@ -115,7 +115,8 @@ def test_status_on_terminal(serve: Serve) -> None:
     parent, child = pty.openpty()
     os.set_inheritable(child, True)
     environ = {**os.environ, "QDNS_API": node.url, "TERM": "xterm", "COLUMNS": "70", "PYTHONPATH": str(ROOT)}
-    subprocess.run([sys.executable, "-m", "node", "status"], check=True, stdout=child, env=environ, timeout=30)
+    command = [sys.executable, "-m", "node", "status"]
+    assert 10 == subprocess.run(command, check=False, stdout=child, env=environ, timeout=30).returncode
     os.close(child)
     text = os.read(parent, 65_536).decode()
     os.close(parent)

@@ -6,12 +6,13 @@ Its value is never added to the saved time: when the clock is corrected, so is t
 """
 
 import contextlib
-import os
 import time
 from pathlib import Path
 
 import msgspec
 import structlog
+
+from node.util.files import replace_file
 
 logger = structlog.get_logger()
 
@@ -76,13 +77,8 @@ class LeaderContact:
             return
         now_s = time.monotonic()
         saved = _Saved(self._boot_id, now_s, now_s - self._monotonic_s, self._unix_s, self._spans_boots)
-        fresh = self._path.with_suffix(".new")
         try:
-            with fresh.open("wb") as file:
-                file.write(msgspec.json.encode(saved))
-                file.flush()
-                os.fdatasync(file.fileno())
-            fresh.replace(self._path)
+            replace_file(self._path, msgspec.json.encode(saved))
         except OSError as error:
             if not self._has_failed:
                 effect = "after a restart without a leader, serve_stale_for may count from another time"

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from itertools import chain
+from pathlib import Path
 
 import structlog
 
@@ -17,6 +18,7 @@ from node.api.monitoring.cluster_status import find_own_problems
 from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.replica_rows import read_replica_problems
 from node.api.peers import PeerAnswer, Peers
+from node.notify import alarm_file
 from node.notify.alarms import Alarms, ClusterView, Send
 from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem
 from node.push.pusher import desired_index
@@ -37,7 +39,9 @@ SHARED_PROBLEMS_MAX = 50
 class ProblemMonitor:
     """Runs on every node. Voters and learners read each other's status; the leader also asks a few replicas."""
 
-    def __init__(self, context: ApiContext, send: Send, ca: str | None = None) -> None:
+    def __init__(
+        self, context: ApiContext, send: Send, ca: str | None = None, data_dir: Path | None = None
+    ) -> None:
         """``ca`` is a file with CAs for the API certificates of other nodes; None for those of the system."""
         self._context = context
         self._peers = Peers(context.directory.urls_to_ask, context.directory.tokens, ca)
@@ -50,6 +54,7 @@ class ProblemMonitor:
             send,
             self._record_node,
             context.cluster.now_ms,
+            None if data_dir is None else data_dir / alarm_file.FILE_NAME,
         )
         context.findings.alarms = self.alarms
         self._pushes: list[PushProgress] = []

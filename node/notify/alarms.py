@@ -3,18 +3,23 @@
 The log cannot say who has notified whom: it stops without a quorum. So every node keeps a list of alarms, and reads the
 lists of the others with their status. The leader raises an alarm first. The other nodes wait, one longer than the
 other, and act only if no list shows that it was done. Nodes that cannot reach each other may both notify.
+
+A receiver that got a beginning must get the end, even if the sender stops right afterwards. So a node saves an alarm
+and lets another node read it before it sends it.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Literal
 
 import msgspec
 import structlog
 from msgspec.structs import replace
 
-from node.notify.problems import ROUND_S, ProblemKey, ProblemTracker, SeenProblem
+from node.notify.alarm_file import AlarmFile
+from node.notify.problems import ROUND_S, START_ROUNDS, ProblemKey, ProblemTracker, SeenProblem
 from node.notify.schedule import back_off_s, is_subscribed
 from node.notify.settings import Mail, NotifierSettings, Receiver
 from node.state.notification import Notification, NotificationError
@@ -27,6 +32,8 @@ logger = structlog.get_logger()
 
 ROUNDS_PER_RANK = 4
 """Rounds that each node waits longer than the one before it: time for one attempt, and to learn of it."""
+SHARING_ROUNDS_MAX = 2
+"""Rounds that a new alarm waits to appear in the list of another node: one to be read, and one to read it back."""
 ENDED_ROUNDS = 720
 """Rounds for which an ended alarm is shared and sent: an hour.
 
@@ -119,7 +126,9 @@ class Alarms:
         send: Send,
         record_node: RecordNode,
         wall_ms: Callable[[], int],
+        path: Path | None = None,
     ) -> None:
+        """``path`` is the file that keeps the alarms for the next process."""
         self._node = node
         self._tracker = tracker
         self._settings = settings
@@ -131,6 +140,11 @@ class Alarms:
         self._learned_in_round: dict[ProblemKey, int] = {}
         """The round in which this node learned of the present version of each alarm."""
         self._deliveries: dict[str, _Delivery] = {}
+        self._versions_of_peers: set[tuple[ProblemKey, int]] = set()
+        """The alarms that other nodes have listed in this round."""
+        self._file = AlarmFile(path)
+        self._restored = {alarm.key: alarm for alarm in _read_alarms(self._file.content)}
+        """Alarms of the former process whose end may still be due. They are not shared: they may be very old."""
 
     def is_raised(self, subject: str) -> bool:
         """Return whether an alarm about a subject has not ended."""
@@ -144,8 +158,10 @@ class Alarms:
     def update(self, view: ClusterView) -> None:
         """Act on the round that the tracker has just taken. Sending continues in tasks."""
         self._round += 1
+        self._versions_of_peers.clear()
         for shared in view.peers.values():
             for alarm in _read_alarms(shared):
+                self._versions_of_peers.add((alarm.key, alarm.version))
                 if not view.is_limited or alarm.subject == self._node:
                     self._merge(alarm)
         for tracked in self._tracker.tracked.values():
@@ -157,6 +173,8 @@ class Alarms:
                 del self._alarms[key], self._learned_in_round[key]
             elif self._should_end(alarm, view):
                 self._end(alarm, view)
+        self._settle_restored(view)
+        self._file.save([*self._restored.values(), *filter(self._is_end_due, self._recent())])
         self._start_deliveries(view)
 
     async def stop(self) -> None:
@@ -165,6 +183,7 @@ class Alarms:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        await self._file.wait()
 
     # --- the list ---------------------------------------------------------------------------------
 
@@ -204,10 +223,12 @@ class Alarms:
         return (alarm.severity, problem.severity) == ("warning", "critical")
 
     def _raise(self, problem: SeenProblem, view: ClusterView) -> None:
+        restored = self._restored.get(problem.key)
+        was_critical = restored is not None and restored.severity == "critical"
         alarm = Alarm(
             code=problem.code,
             subject=problem.subject,
-            severity=problem.severity,
+            severity="critical" if was_critical else problem.severity,
             text=one_line(problem.text, TEXT_CHARACTERS_MAX),
             command=problem.command,
             node=self._node,
@@ -248,6 +269,24 @@ class Alarms:
         )
         self._merge(ended)
 
+    def _is_end_due(self, alarm: Alarm) -> bool:
+        """Return whether a receiver still has to get the end of an alarm, now or later."""
+        receivers = self._settings().receivers
+        return not alarm.has_ended or any(_is_for(alarm, name, receivers[name]) for name in receivers)
+
+    def _settle_restored(self, view: ClusterView) -> None:
+        """End the alarms of the former process whose problem is gone, unless the running nodes know them."""
+        has_turn = self._round > START_ROUNDS + view.rank * ROUNDS_PER_RANK
+        for key, alarm in list(self._restored.items()):
+            stored = self._alarms.get(key)
+            if stored is not None and (not stored.has_ended or stored.version >= alarm.version):
+                del self._restored[key]
+            elif has_turn and key not in self._tracker.tracked and not self._tracker.is_hidden(key):
+                del self._restored[key]
+                self._merge(alarm)
+                if not alarm.has_ended:
+                    self._end(alarm, view)
+
     # --- sending ----------------------------------------------------------------------------------
 
     def _start_deliveries(self, view: ClusterView) -> None:
@@ -269,18 +308,25 @@ class Alarms:
                 delivery.task = start_task(work, "sends notifications of problems")
 
     def _may_send(self, alarm: Alarm, view: ClusterView) -> bool:
-        """The node that raised or ended an alarm sends it at once; the others wait in the order of their ranks."""
+        """The node that raised or ended an alarm sends it first; the others wait in the order of their ranks."""
         if not alarm.has_ended and alarm.key not in self._tracker.tracked:
             return False
-        return alarm.node == self._node or self._age(alarm) >= (view.rank + 1) * ROUNDS_PER_RANK
+        if alarm.node != self._node:
+            return self._age(alarm) >= (view.rank + 1) * ROUNDS_PER_RANK
+        if alarm.has_ended or view.is_limited or not view.peers:
+            return True
+        is_shared = (alarm.key, alarm.version) in self._versions_of_peers
+        return is_shared or self._age(alarm) >= SHARING_ROUNDS_MAX
 
     async def _record(self, alarms: list[Alarm]) -> None:
+        await self._file.wait()
         for alarm in alarms:
             if not await self._record_node(alarm.subject, alarm.has_ended, _describe(alarm)):
                 return
             self._note_delivered([alarm], _EVENT_LIST)
 
     async def _deliver(self, receiver: Receiver, alarms: list[Alarm], delivery: _Delivery) -> None:
+        await self._file.wait()
         settings = self._settings()
         size = settings.batch_max if isinstance(receiver.channel, Mail) else 1
         for start in range(0, len(alarms), size):
@@ -328,7 +374,7 @@ def _is_for(alarm: Alarm, name: str, receiver: Receiver | None) -> bool:
 
 
 def _read_alarms(shared: object) -> list[Alarm]:
-    """Return the alarms of another node; one of another version may send something else."""
+    """Return the alarms of another node or process; one of another version may have something else."""
     try:
         return msgspec.convert(shared, list[Alarm])[:SHARED_MAX]
     except msgspec.ValidationError:

@@ -23,7 +23,7 @@ from tests.support.nodes import API_PORT, API_TOKEN, DNS_PORT
 from tests.support.wait import wait_until
 
 PATIENCE_S = 150
-"""A notification takes 30 seconds, and 40 more if the third node has to send it."""
+"""A notification takes 40 seconds, and 40 more if the third node has to send it."""
 ADDRESS = "192.0.2.7"
 """Of all names that ``write`` creates."""
 

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import json
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -35,7 +36,9 @@ def _forget_failing_receivers() -> Iterator[None]:
 class Nodes:
     """Running nodes in the order of their ranks, and what their receivers got."""
 
-    def __init__(self, **subscriptions: Subscription) -> None:
+    def __init__(self, folder: Path | None = None, /, **subscriptions: Subscription) -> None:
+        """With a folder, the nodes keep their alarms across restarts."""
+        self._folder = folder
         subscriptions = subscriptions or {"ops": Subscription()}
         receivers = {name: Receiver(name, HOOK, wanted) for name, wanted in subscriptions.items()}
         self.settings = NotifierSettings("prod", receivers)
@@ -51,7 +54,10 @@ class Nodes:
 
     def start(self, name: str) -> None:
         tracker = ProblemTracker()
-        alarms = Alarms(name, tracker, lambda: self.settings, self._send, self._record, self._clock.__next__)
+        path = None if self._folder is None else self._folder / name
+        alarms = Alarms(
+            name, tracker, lambda: self.settings, self._send, self._record, self._clock.__next__, path
+        )
         self.running[name] = tracker, alarms
 
     async def _send(self, receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
@@ -158,6 +164,55 @@ def test_a_restarted_node_learns_what_it_has_sent() -> None:
     nodes.start("ns1")
     assert [] == nodes.run(LONG, SLOW)
     assert [("ns1", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+
+
+def test_the_end_is_sent_if_the_sender_stops_right_after_the_beginning() -> None:
+    nodes = Nodes()
+    while not nodes.received:
+        nodes.run(1, SLOW)
+    del nodes.running["ns1"]
+    assert [("ns2", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+
+
+@pytest.mark.parametrize("names", [("ns1",), ("ns1", "ns2", "ns3")])
+def test_a_problem_that_a_restart_of_all_nodes_solves_gets_one_end(names: tuple[str], tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.running = {name: nodes.running[name] for name in names}
+    while not nodes.received:
+        nodes.run(1, SLOW)
+    for expected in ([("ns1", "problem.ended", "table_failed ns2")], []):
+        for name in names:
+            nodes.start(name)
+        assert expected == nodes.run(LONG)
+
+
+def test_an_end_that_could_not_be_sent_survives_a_restart(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.run(LONG, SLOW)
+    nodes.cannot_send = {"ns1"}
+    assert [] == nodes.run(LONG)
+    nodes.cannot_send = set()
+    nodes.start("ns1")
+    assert [("ns1", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+
+
+def test_the_pager_gets_the_end_of_a_problem_that_is_a_warning_after_a_restart(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path, pager=Subscription(severity="critical"))
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.run(LONG, SeenProblem("signatures_end", "example.org", "critical", "tomorrow"))
+    nodes.start("ns1")
+    nodes.run(LONG, SeenProblem("signatures_end", "example.org", "warning", "in a week"))
+    assert [("ns1", "problem.ended", "signatures_end example.org")] == nodes.run(LONG)
+
+
+def test_a_damaged_file_and_a_full_disk_hold_back_no_alarm(tmp_path: Path) -> None:
+    (tmp_path / "ns1").write_bytes(b'["\xff')
+    (tmp_path / "ns1.new").symlink_to("/dev/full")
+    nodes = Nodes(tmp_path)
+    with capture_logs() as lines:
+        assert [("ns1", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW)
+    assert 1 == [line["event"] for line in lines].count("alarms.not_saved")
 
 
 def test_a_problem_that_one_follower_sees_does_not_flap() -> None:

@@ -1,0 +1,54 @@
+"""Keeps alarms across a restart, so that receivers get their end."""
+
+import asyncio
+import contextlib
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from node.util.files import replace_file
+from node.util.tasks import start_task
+
+logger = structlog.get_logger()
+
+FILE_NAME = "alarms.json"
+WAIT_S = 2.0
+"""Maximum seconds that a notification waits for the disk. It may be the one that says that the disk hangs."""
+
+
+class AlarmFile:
+    """A JSON list in the data directory. Without a path, nothing is kept."""
+
+    def __init__(self, path: Path | None) -> None:
+        self._path = path
+        self._has_failed = False
+        self._task: asyncio.Task[None] | None = None
+        self.content: object = []
+        """What the file holds; an empty list if it is missing or damaged."""
+        if path is not None:
+            with contextlib.suppress(OSError, ValueError, msgspec.DecodeError):
+                self.content = msgspec.json.decode(path.read_bytes())
+
+    def save(self, content: object) -> None:
+        """Start to write a changed content, unless a write is running. Call it regularly: that repeats failed writes."""
+        data = msgspec.json.encode(content, order="deterministic")
+        is_writing = self._task is not None and not self._task.done()
+        if self._path is not None and not is_writing and msgspec.json.decode(data) != self.content:
+            self._task = start_task(self._write(self._path, data), "saves alarms")
+
+    async def wait(self) -> None:
+        """Wait for the running write, for at most ``WAIT_S``."""
+        if self._task is not None and not self._task.done():
+            await asyncio.wait([self._task], timeout=WAIT_S)
+
+    async def _write(self, path: Path, data: bytes) -> None:
+        try:
+            await asyncio.to_thread(replace_file, path, data)
+        except OSError as error:
+            if not self._has_failed:
+                effect = "if all nodes restart, receivers may not get the end of a problem"
+                logger.warning("alarms.not_saved", file=str(path), detail=f"{error.strerror}; {effect}")
+            self._has_failed = True
+        else:
+            self.content, self._has_failed = msgspec.json.decode(data), False

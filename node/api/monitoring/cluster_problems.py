@@ -40,7 +40,7 @@ from node.api.monitoring.service_problems import find_service_problems, unsettle
 from node.api.monitoring.signing_problems import find_signing_problems
 from node.api.monitoring.trust_problems import find_token_problems, find_trust_problems
 from node.api.monitoring.zone_problems import find_record_faults
-from node.api.v1.rows import Row
+from node.api.v1.rows import Row, format_time
 from node.api.v1.service_rows import service_row
 from node.state.state import State, ZoneView
 from node.util.text import DIVERGED_TEXT
@@ -70,6 +70,8 @@ def find_problems(
     now_ms = context.cluster.now_ms()
     own = next(row for row in nodes if row.name == context.node)
     zone_problems = list(_find_zone_problems(context, state, now_ms))
+    if not replica.clock.is_agreed:
+        zone_problems = [_doubt_time(problem, context.node, now_ms) for problem in zone_problems]
     if isinstance(state, ZoneView):  # a client of some zones learns only what affects their answers
         if replica.is_diverged:
             zone_problems.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
@@ -125,6 +127,14 @@ def _find_zone_problems(context: ApiContext, state: State, now_ms: int) -> Itera
     for stored in unsettled_services(state):
         yield from find_service_problems(state, service_row(stored), stored, now_ms)
     yield from find_host_problems(state, now_ms)
+
+
+def _doubt_time(problem: StatusProblem, node: str, now_ms: int) -> StatusProblem:
+    """Name the time by which signatures were judged. After a power cut, the clock is more often wrong than they are."""
+    if problem.code not in ("signatures_end", "signatures_ahead"):
+        return problem
+    doubt = f"check the clock of {node} first: it says {format_time(now_ms)}, and no majority confirms that"
+    return replace(problem, text=f"{problem.text}; {doubt}")
 
 
 def _summarize(replica_problems: list[StatusProblem]) -> Iterator[StatusProblem]:

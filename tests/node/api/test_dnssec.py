@@ -1,5 +1,7 @@
 """Signed zones in /v1, the PowerDNS API, the status and the dashboard."""
 
+from dataclasses import replace
+
 import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -11,6 +13,7 @@ from node.state.model.command_types import KeepSignatures, PutRRset, SignZone
 from node.zone.name import from_text
 from node.zone.rrset import NS, A, RRset
 from node.zone.zone import Replacement, with_changes
+from raft.clocks import ClockStatus
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.node.api.described import Description
 from tests.support.api.authentication import bearer, with_token
@@ -206,6 +209,17 @@ def test_the_status_reports_signatures_from_the_future_until_all_are_replaced(ap
         cluster.do(KeepSignatures(ZONE, now_s, index, complete=is_complete, valid_until_s=now_s + 10**6))
     assert "signatures_ahead" not in problems(api)
     assert "note" == problems(api)["clock_went_back"]
+
+
+@pytest.mark.parametrize(("days", "code"), [(40, "signatures_end"), (-40, "signatures_ahead")])
+def test_the_status_doubts_a_clock_that_no_majority_confirms(api: Api, days: int, code: str) -> None:
+    cluster = api.cluster
+    sign(cluster)
+    cluster.now_ms += days * DAY_MS
+    for is_agreed in (True, False):
+        cluster.replica = replace(cluster.replica, clock=ClockStatus(is_agreed=is_agreed))
+        texts = {row["code"]: row["text"] for row in api.get("/v1/status").json()["problems"]}
+        assert ("check the clock of ns1 first" in texts[code]) is not is_agreed
 
 
 def test_the_status_warns_of_what_resolvers_refuse(api: Api) -> None:

@@ -325,8 +325,8 @@ def _service_metrics(services: Sequence[ServiceSummary]) -> Iterator[Metric]:
     yield _gauge("endpoint_verdict", text, verdicts, *labels, "verdict")
     yield _gauge("endpoint_published", "Whether an endpoint is published in DNS.", published, *labels)
     yield _gauge("endpoint_vote_up", "A node's health vote: 1 up, 0 down.", up, *labels, "node")
-    text = "Duration of the probe behind a node's health vote."
-    yield _gauge("endpoint_probe_seconds", text, times, *labels, "node")
+    text = "Duration of the probe that last changed a node's vote; it may be days old."
+    yield _gauge("endpoint_vote_probe_seconds", text, times, *labels, "node")
 
 
 def _host_metrics(state: State) -> Iterator[Metric]:

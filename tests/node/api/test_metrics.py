@@ -117,7 +117,7 @@ def test_state_metrics_equal_status(busy: Api) -> None:
             assert (each["verdict"] == verdict) == at(found, "endpoint_verdict", **one, verdict=verdict)
         for vote in each["votes"]:
             assert vote["up"] == at(found, "endpoint_vote_up", **one, node=vote["node"])
-            assert 0.012 == at(found, "endpoint_probe_seconds", **one, node=vote["node"])
+            assert 0.012 == at(found, "endpoint_vote_probe_seconds", **one, node=vote["node"])
     assert 5 == len([name for name, _ in found if name == "qdns_endpoint_vote_up"])
     assert service["fail_open"] == at(found, "service_fail_open", service=service["fqdn"])
     assert ("behind", 4, 2) == (push["state"], push["desired_index"], push["applied_index"])

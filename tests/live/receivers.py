@@ -17,4 +17,5 @@ def script_receiver(inbox: Path, more: str = "") -> str:
 def read_inbox(inbox: Path) -> list[dict[str, Any]]:
     """Return the notifications that have arrived completely, oldest first."""
     lines = inbox.read_text().split("\n")[:-1] if inbox.exists() else []
-    return [json.loads(line) for line in lines]
+    # A node that is killed after it has started the script leaves an empty line.
+    return [json.loads(line) for line in lines if line]

@@ -29,13 +29,16 @@ _FAMILIES = {"A": "ipv4", "AAAA": "ipv6"}
 
 TARGET_HEALTH = "only AWS knows the health for EvaluateTargetHealth: give the record set a health check instead"
 BAD_CHECK = "the health check has no equivalent: replace it by a check with HTTP, HTTPS or TCP"
+_LATENCY = "the cluster does not measure latency: clients would get the region on the nearest continent"
+_OTHER_SITES = (
+    "if all sites for a client's location are down, it would get those of other locations: "
+    "remove the health check of the default location, or accept this"
+)
+_MANY_VALUES = "the cluster would answer with all values of a multivalue name, where Route 53 picks eight"
 _COPIED = "an alias becomes a copy of its target's records, and does not follow later changes of them"
 _DELEGATED = "aliases and policies at or below a delegation are left out, as they are never answered"
 _POOLS = "services at new names such as _pool1.NAME hold parts of a routing policy"
-_LATENCY = "latency is not measured: clients get the region on the nearest continent"
-_OTHER_SITES = "if all sites for a client's location are down, it gets the other sites that are up"
 _HOST_HEADER = "health checks without a domain name send the name of the record as Host, not the address"
-_MANY_VALUES = "the cluster answers with all values of a multivalue name, where Route 53 picks eight"
 
 
 class Inexact(Exception):
@@ -183,9 +186,11 @@ class _Translator:
             return
         if any(record_set.policy == "other" for record_set in record_sets):
             raise Inexact("only failover, weighted, multivalue, geolocation and latency are translated")
+        for type_ in _FAMILIES if group[0].type in _FAMILIES else (group[0].type,):
+            values = [member for member in record_sets if (member.type, member.policy) == (type_, "multivalue")]
+            if len(values) > _MULTIVALUE_MAX:
+                self._add_loss(_MANY_VALUES, values[0], f"it has {len(values)} values")
         if all(map(_is_static, record_sets)):
-            if sum(record_set.policy == "multivalue" for record_set in record_sets) > _MULTIVALUE_MAX:
-                self._zone.notes.append(_MANY_VALUES)
             for record_set in record_sets:
                 self._add_records(record_set)
             return
@@ -204,8 +209,7 @@ class _Translator:
         if len(tables) > 1:
             self._zone.notes.append(_POOLS)
         if tables[0].get("prefer") == "nearest":
-            if record_sets[0].policy != "latency" and any(table["healthcheck"] != "none" for table in tables):
-                self._zone.notes.append(_OTHER_SITES)
+            self._report_other_sites(record_sets, tables[0])
             for table in geography.iter_classes(endpoint["site"] for endpoint in tables[0]["endpoints"]):
                 self._zone.classes[table["name"]] = table
 
@@ -328,19 +332,41 @@ class _Translator:
         return tables
 
     def _report_differences(self, record_sets: list[RecordSet], ttl: int) -> None:
+        has_regions = len({record_set.type for record_set in record_sets}) < len(record_sets)
         sites = set()
         for record_set in record_sets:
             if record_set.ttl != ttl:
                 self._add_loss(providers.ROUTING, record_set, f"a service has one TTL, which would be {ttl}")
             if record_set.alias and record_set.evaluates_target and not self._is_inside(record_set.alias):
                 self._add_loss(TARGET_HEALTH, record_set, f"alias for {record_set.alias}")
-            if record_set.policy == "latency":
-                self._zone.notes.append(_LATENCY)
+            if record_set.policy == "latency" and has_regions:
+                self._add_loss(_LATENCY, record_set, f"its site would be {record_set.site}")
                 if (record_set.type, record_set.site) in sites:
                     self._add_loss(
                         providers.ROUTING, record_set, "regions on one continent would share its clients"
                     )
                 sites.add((record_set.type, record_set.site))
+
+    def _report_other_sites(self, record_sets: list[RecordSet], service: Table) -> None:
+        """Add a loss if the default location can fail: it is the last site of every client.
+
+        Example: the default is down, and Germany is up. The cluster would send clients in Brazil to Germany.
+        Route 53 keeps the default for them, and octoDNS has the record's own values.
+        """
+        if len({endpoint["site"] for endpoint in service["endpoints"]}) == 1:
+            return
+        for record_set in record_sets:
+            if record_set.policy == "dynamic":
+                can_fail = service["healthcheck"] != "none"  # otherwise its sites are always up
+            else:
+                can_fail = record_set.site == geography.ELSEWHERE and self._can_fail(record_set)
+            if can_fail:
+                self._add_loss(_OTHER_SITES, record_set, "its default location has a health check")
+
+    def _can_fail(self, record_set: RecordSet) -> bool:
+        if record_set.alias and self._is_inside(record_set.alias):
+            return any(target.check or target.evaluates_target for target in self._targets(record_set))
+        return record_set.check is not None
 
     def _member(self, record_set: RecordSet) -> _Member:
         if record_set.alias and record_set.type == "CNAME":

@@ -286,17 +286,45 @@ def test_geolocation(run_commands: RunCommands, cluster: FakeCluster) -> None:
         rows("www", TWO, GeoLocation={"CountryCode": "*"}),
     )
     preview = import_twice(run_commands, ROUTE53)
-    assert "gets the other sites" in preview
     load_maps(run_commands, preview)
     assert ["country-de", "continent-eu", "elsewhere", "elsewhere"] == nearest(cluster)
     assert "continent-eu" == nearest(cluster, ONE)[0]
+
+
+def import_with_loss(run_commands: RunCommands, command: str, reason: str) -> str:
+    (refused,) = run_commands(f"{command} --yes")
+    assert (3, True, True) == (refused.code, reason in refused.out, "! refused" in refused.out), refused
+    return import_twice(run_commands, f"{command} --accept-loss")
+
+
+@pytest.mark.parametrize(
+    "default",
+    [
+        rows("www", TWO, check="two", GeoLocation={"CountryCode": "*"}),
+        alias("www", "pool.shop.test", evaluate=True, GeoLocation={"CountryCode": "*"}),
+    ],
+)
+def test_default_location_that_can_fail(
+    run_commands: RunCommands, cluster: FakeCluster, default: dict[str, Any]
+) -> None:
+    germany = rows("www", ONE, GeoLocation={"CountryCode": "DE"})
+    write_route53(germany, default, rows("pool", TWO, check="two", MultiValueAnswer=True))
+    import_with_loss(run_commands, ROUTE53, "those of other locations")
+    assert [ONE] == answer(cluster, down=(TWO,))
+
+
+@pytest.mark.parametrize("policy", [{"Region": "eu-west-1"}, {"GeoLocation": {"CountryCode": "*"}}])
+def test_single_site_is_exact(run_commands: RunCommands, cluster: FakeCluster, policy: dict[str, Any]) -> None:
+    write_route53(rows("www", ONE, check="one", **policy))
+    import_twice(run_commands, ROUTE53)
+    assert [ONE] == answer(cluster) == answer(cluster, down=(ONE,))
 
 
 def test_latency(run_commands: RunCommands, cluster: FakeCluster) -> None:
     write_route53(
         rows("www", ONE, check="one", Region="eu-west-1"), rows("www", TWO, check="two", Region="us-east-1")
     )
-    load_maps(run_commands, import_twice(run_commands, ROUTE53))
+    load_maps(run_commands, import_with_loss(run_commands, ROUTE53, "does not measure latency"))
     assert ["near-eu", "near-eu", "near-na", "near-na"] == nearest(cluster)
     assert {"near-na"} == set(nearest(cluster, ONE))
 
@@ -367,7 +395,7 @@ def test_dynamic_record_with_fallbacks(run_commands: RunCommands, cluster: FakeC
 def test_dynamic_record_with_locations(run_commands: RunCommands, cluster: FakeCluster) -> None:
     rules = [{"geos": ["EU-DE"], "pool": "de"}, {"pool": "rest"}]
     write_dynamic({"de": pool(ONE, TWO, fallback="rest"), "rest": pool(THREE)}, rules)
-    load_maps(run_commands, import_twice(run_commands, OCTODNS))
+    load_maps(run_commands, import_with_loss(run_commands, OCTODNS, "those of other locations"))
     assert ("country-de", "elsewhere") == (nearest(cluster, ONE)[0], nearest(cluster, ONE, TWO)[0])
     # Without the fallback, clients in Germany get the record's own value, and not that of the other pool.
     write_dynamic({"de": pool(ONE), "rest": pool(THREE)}, rules)
@@ -448,7 +476,7 @@ def test_alias_without_target(run_commands: RunCommands) -> None:
 
 def test_alias_for_many_values(run_commands: RunCommands, cluster: FakeCluster) -> None:
     write_route53(alias("www", "a.shop.test"), *(rows("a", ip, MultiValueAnswer=True) for ip in MANY))
-    import_twice(run_commands, ROUTE53)
+    import_with_loss(run_commands, ROUTE53, "picks eight")
     assert MANY == answer(cluster)
 
 

@@ -52,6 +52,7 @@ def geoip(geo_map: str, resource: str = SITES) -> str:
         (geoip("map => { NA => { US => { CA => b } } }"), "no regions"),
         (geoip("nets => { 10.0.0.0/8 => [] }"), "no address"),
         (geoip("nets => { 10.0.0.0/8 => b }", f"service_types => t, {SITES}"), "a client's list"),
+        (geoip("", f"service_types => t, {SITES}"), "the client's first one"),
         (geoip("", "dcmap => { a => 192.0.2.1, b => ::1 }"), "lacks IPv4 or IPv6"),
         (geoip("", "dcmap => { a => 192.0.2.1, b => 192.0.2.1 }"), "one site"),
     ],

@@ -35,7 +35,7 @@ _MISSING_FAMILY = "a datacenter lacks IPv4 or IPv6 addresses, so the cluster ans
 _NESTED = "sites cannot be combined with other failover: only the first datacenter is used"
 _SHORT_LIST = "if all datacenters of a client's list are down, the cluster also answers with the others"
 _UNDEFINED = "some clients have no datacenter in this resource, or another first one than in the map"
-_ALL_DOWN = "if all sites are down, answers have the addresses of all sites"
+_ALL_DOWN = "if all datacenters are down, gdnsd answers with the client's first one, the cluster with all"
 
 
 class UnknownPlugin(BadConfiguration):
@@ -230,7 +230,7 @@ class Plugins:
         if len(usable) == 1:
             return next(iter(usable.values()))
         if is_monitored:
-            resource.notes.append(_ALL_DOWN)
+            resource.losses.append(Loss(_ALL_DOWN, settings.place, f"map {geo_map.name}"))
         pools = []
         for name, datacenter in usable.items():
             if any(pool.site or pool.priority > 1 for pool in datacenter):

@@ -80,7 +80,7 @@ def install(home: Path, work: Path, python: str) -> None:
     )
     (wheel,) = work.glob("quorumdns-*.whl")
     pip = (sys.executable, "-m", "pip", "--python", str(home / "bin" / "python3"))
-    run(*pip, "install", "-q", "--no-compile", str(wheel))
+    run(*pip, "install", "-q", "--no-compile", f"{wheel}[octodns]")
     for path in (home / "bin").iterdir():
         if path.name not in ("qdns", "python", "python3") and not path.name.startswith("python3."):
             path.unlink()

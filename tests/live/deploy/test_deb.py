@@ -56,6 +56,7 @@ def test_package_contents(package: Path, tmp_path: Path) -> None:
     paths = [line.split()[5] for line in listed.splitlines()]
     for each in ("./usr/bin/qdns", "./lib/systemd/system/quorumdns.service", "./usr/share/man/man1/qdns.1.gz"):
         assert each in paths
+    assert any(path.endswith("/site-packages/octodns/manager.py") for path in paths)
     outside = [path for path in paths if not path.startswith(("./etc/", "./usr/", "./lib/"))]
     assert ["./"] == outside
     assert all("root/root" in line for line in listed.splitlines())

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import math
+import textwrap
 from collections import Counter
 from dataclasses import dataclass, replace
 from itertools import product
@@ -21,9 +22,10 @@ from node.cli.commands.node import dns_server, find_node
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import client_options
-from node.cli.output import Column, Json
+from node.cli.output import Column, Json, Output, table_lines
 from node.cli.session import Session
 from node.cli.sources.transfer import Address, iter_transfer, read_address, read_key, transfer_error
+from node.cli.terminal import Terminal, columns_of
 from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
@@ -49,6 +51,8 @@ UDP_TIMEOUT_S = 1.0
 UDP_ATTEMPTS = 3
 TCP_TIMEOUT_S = 5.0
 SHOWN_MAX = 100
+PIPE_COLUMNS = 200
+"""Maximum width of the table if the output is not a terminal."""
 QUESTIONS_MAX = 10_000
 """Maximum number of questions that are in memory with their answers."""
 SAMPLES = 2_000
@@ -362,9 +366,23 @@ def _answer(packet: bytes, question: Question) -> _Answer:
 COLUMNS = (
     Column("NAME", "name"),
     Column("TYPE", "type"),
-    Column("OTHER SERVER", "theirs", flexible=True),
+    Column("OTHER SERVER", "theirs"),
     Column("CLUSTER", "ours"),
 )
+
+
+def _show_differences(out: Output, rows: list[Json]) -> None:
+    """Print a table if it fits, or else one answer below the other. A cut could hide the part that differs."""
+    width = out.terminal.width
+    if max(map(columns_of, table_lines(rows, COLUMNS, Terminal()))) <= (width or PIPE_COLUMNS):
+        out.table(rows, COLUMNS)
+        return
+    for row in rows:
+        out.line(f"{row['name']} {row['type']}")
+        for label, answer in (("  other server  ", row["theirs"]), ("  cluster       ", row["ours"])):
+            lines = textwrap.wrap(answer, max(width - len(label), 1)) if width else [answer]
+            for number, line in enumerate(lines):
+                out.line((" " * len(label) if number else label) + line)
 
 
 def _show(session: Session, rows: list[Json], untransferred: list[str]) -> None:
@@ -372,7 +390,7 @@ def _show(session: Session, rows: list[Json], untransferred: list[str]) -> None:
         session.out.rows(rows, COLUMNS, lambda row: f"{row['name']} {row['type']}")
         return
     if rows:
-        session.out.table(rows[:SHOWN_MAX], COLUMNS)
+        _show_differences(session.out, rows[:SHOWN_MAX])
     if len(rows) > SHOWN_MAX:
         session.out.line(f"... {len(rows) - SHOWN_MAX} more: -o json")
     if untransferred:

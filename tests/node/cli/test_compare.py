@@ -1,13 +1,16 @@
 """How ``qdns compare`` asks a server."""
 
 import asyncio
+import io
 import socketserver
 import threading
 
 import dns.name
 import pytest
 
-from node.cli.commands.compare import _Server
+from node.cli.commands.compare import _Server, _show_differences
+from node.cli.output import Output
+from node.cli.terminal import Terminal
 from tests.node.cli.conftest import RunCommands
 from tests.support.ports import free_port
 
@@ -39,6 +42,19 @@ def test_every_question_gets_its_response(has_tcp: bool) -> None:
         responses = asyncio.run(_Server(address).ask([(name, 1) for name in names]))
         server.shutdown()
     assert names == [dns.name.from_wire(each, 12)[0] for each in responses]
+
+
+@pytest.mark.parametrize("key_length", [4, 400])
+def test_differences_fit_the_terminal(key_length: int) -> None:
+    theirs, ours = (f"300 257 3 8 {'A' * key_length}{end}" for end in "xy")
+    stream = io.StringIO()
+    row = {"name": "example.org.", "type": "DNSKEY", "theirs": theirs, "ours": ours}
+    _show_differences(Output(stream=stream, terminal=Terminal(width=80)), [row])
+    text = stream.getvalue()
+    assert max(map(len, text.splitlines())) <= 80
+    assert (key_length == 4) == text.startswith("NAME")
+    for answer in (theirs, ours):
+        assert "".join(answer.split()) in "".join(text.split())
 
 
 def test_cluster_without_zones_is_no_success(run_commands: RunCommands) -> None:

@@ -34,6 +34,8 @@ ALIAS = 65401
 
 A zone stores this record, but DNS never shows it; see ``node.state.apply.aliases``.
 """
+SIGNING_STATE = 65534
+"""At the apex, BIND records with this private type how far it has signed the zone (``sig-signing-type``)."""
 _APL = 42
 """The list in an APL record may be empty."""
 _KEY, _OPT, _NID, _L64 = 25, 41, 104, 106

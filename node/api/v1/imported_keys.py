@@ -13,7 +13,7 @@ from node.state.state import State
 from node.zone.key_algorithms import BadKey
 from node.zone.keys import KSK_FLAGS, Keyring, ZoneKey, key_tag
 from node.zone.name import Name, plain
-from node.zone.rrset import DNSKEY, NSEC3, RRSIG, SOA, RRset, make_rrset
+from node.zone.rrset import DNSKEY, NSEC3, RRSIG, SIGNING_STATE, SOA, RRset, make_rrset
 from node.zone.signer import SIGNING_TYPES, has_signed
 from node.zone.zone import Zone
 
@@ -118,6 +118,9 @@ def without_signatures(
     if any(rrset.type == RRSIG for rrset in rrsets):
         rrsets = tuple(rrset for rrset in rrsets if rrset.type not in SIGNING_TYPES)
         warnings.append("warning: the file's signatures are left out: this cluster signs the zone")
+        if SIGNING_STATE in at_apex:
+            rrsets = tuple(rrset for rrset in rrsets if rrset is not at_apex[SIGNING_STATE])
+            warnings.append("warning: BIND's records of its signing state (TYPE65534) are left out")
     elif keys is not None or not signing.is_imported:
         return rrsets, []
     present = find_own_rrset(state, zone, apex, DNSKEY)

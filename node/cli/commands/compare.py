@@ -37,6 +37,7 @@ from node.zone.rrset import (
     CNAME,
     GENERATED_TYPES,
     NS,
+    SIGNING_STATE,
     SOA,
     A,
     dnspython_name,
@@ -256,6 +257,7 @@ def _questions(
     except (dns.exception.DNSException, OSError, EOFError, ValueError) as error:
         names = {name for name, type_ in ours if type_ not in GENERATED_TYPES}
         return _with_alias_addresses(ours) | set(product(names, _COMMON_TYPES)), aliases, transfer_error(error)
+    transferred.discard((dns.name.from_text(zone), SIGNING_STATE))  # the import leaves it out
     return _with_alias_addresses(ours | transferred), aliases, ""
 
 

@@ -34,6 +34,11 @@ NAMES_SHOWN_MAX = 3
 RECORD_CHARACTERS_MAX = 100
 _OUTSIDE_GUESSED_ZONE = "records are outside the zone that the file is named for: confirm the zone with --zone"
 _NO_NAMESERVERS = "the source has no name servers, which a new zone needs: set them with --ns"
+_PROVIDER_SERVERS = (
+    "the NS or SOA record names a provider's server: before you switch, import with the cluster's name servers, "
+    "--ns NAME --ns NAME"
+)
+_SIGNING_STATE = "BIND's records of its signing state (TYPE65534) are left out"
 _FIREWALLS = "the voters now run the health checks: admit their addresses in the firewalls of the endpoints"
 _UNVERIFIED = "health checks accept any certificate, as the old ones did (verify = false)"
 _LOAD_MAPS = "until you load the networks of the locations, all clients get the addresses of all sites:"
@@ -317,9 +322,9 @@ def _parse(zone: "SourceZone", apex: "Name") -> "tuple[ZoneFileContents | None, 
 
 def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], preview: _Preview) -> str | None:
     """Return the zone file to send, None if the zone cannot be read. Adds its losses and notes to the preview."""
-    from node.cli.sources.source import SIGNED, Loss, Skipped
+    from node.cli.sources.source import Loss, Skipped
     from node.zone.name import plain
-    from node.zone.rrset import RRSIG, SOA
+    from node.zone.rrset import SOA
     from node.zone.zone_file import ProblemKind, format_zone_file
     from node.zone.zone_file_outline import iter_included_files, outline
 
@@ -354,13 +359,35 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
     if not rrsets and not zone.services:  # with --ns, it would replace all records of the zone
         preview.skipped.append(Skipped(name, "it has no records"))
         return None
-    if any(rrset.type == RRSIG for rrset in rrsets):
-        preview.add_note(name, SIGNED)
-    if not nameservers and not servers:
-        preview.add_note(name, _NO_NAMESERVERS)
-    for note in zone.notes:
+    rrsets, notes = _adapt_apex(rrsets, apex, nameservers)
+    for note in (*notes, *zone.notes):
         preview.add_note(name, note)
-    return format_zone_file(_with_nameservers(rrsets, apex, nameservers) if nameservers else rrsets, apex)
+    return format_zone_file(rrsets, apex)
+
+
+def _adapt_apex(
+    rrsets: "list[RRset]", apex: "Name", nameservers: tuple[str, ...]
+) -> "tuple[list[RRset], list[str]]":
+    """Return the RRsets with the new name servers and without BIND's signing state, and notes."""
+    from node.cli.sources.providers import is_provider_server
+    from node.cli.sources.source import SIGNED
+    from node.zone.rrset import NS, RRSIG, SIGNING_STATE, SOA
+
+    notes = []
+    at_apex = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
+    if any(rrset.type == RRSIG for rrset in rrsets):
+        # The signed NSEC record lists the signing state, so it must stay until the cluster signs the zone.
+        notes.append(SIGNED)
+    elif SIGNING_STATE in at_apex:
+        rrsets = [rrset for rrset in rrsets if rrset is not at_apex[SIGNING_STATE]]
+        notes.append(_SIGNING_STATE)
+    if nameservers:
+        return list(_with_nameservers(rrsets, apex, nameservers)), notes
+    if NS not in at_apex:
+        notes.append(_NO_NAMESERVERS)
+    elif any(is_provider_server(rdata) for type_ in at_apex.keys() & {NS, SOA} for rdata in at_apex[type_].rdatas):
+        notes.append(_PROVIDER_SERVERS)
+    return rrsets, notes
 
 
 def _iter_invalid_delegations(rrsets: "Sequence[RRset]", apex: "Name") -> "Iterator[tuple[RRset, str]]":

@@ -1,5 +1,7 @@
 """What the readers for Route 53, Cloudflare and octoDNS have in common."""
 
+import re
+
 import dns.exception
 import dns.name
 
@@ -20,6 +22,18 @@ _PRIVATE_PRIMARIES = (
     "ns-gcp-private.googledomains.com",
 )
 """Names in the SOA records of private zones at Route 53, Azure and Google Cloud."""
+_PROVIDER_SERVER = re.compile(
+    r"\.(awsdns-\d+\.(com|net|org|co\.uk)|azure-dns\.(com|net|org|info)"
+    r"|(ns\.cloudflare|googledomains|digitalocean|domaincontrol|registrar-servers|dnsimple|dnsmadeeasy|linode)\.com"
+    r"|(nsone|gandi|ovh|akam)\.net|ns\.hetzner\.(com|de))\.$"
+)
+"""The end of the name of a large provider's name server."""
+
+
+def is_provider_server(rdata: bytes) -> bool:
+    """Return whether the data of an NS or SOA record starts with a name server of a large provider."""
+    name, _ = dns.name.from_wire(rdata, 0)
+    return _PROVIDER_SERVER.search(name.to_text().lower()) is not None
 
 
 def is_private_soa(rdata: bytes) -> bool:

@@ -12,7 +12,7 @@ from node.state.model.command import Member, Seed
 from node.zone.key_algorithms import P256, RSASHA1, RSASHA256
 from node.zone.keys import Keyring
 from node.zone.name import from_text, to_text
-from node.zone.rrset import DNSKEY, NSEC3, NSEC3PARAM, make_rrset, rdata_to_text, type_to_text
+from node.zone.rrset import DNSKEY, NSEC3, NSEC3PARAM, SIGNING_STATE, make_rrset, rdata_to_text, type_to_text
 from node.zone.signer import Nsec3Settings, Signer
 from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
@@ -44,9 +44,9 @@ def _cluster() -> FakeCluster:
     return cluster
 
 
-def import_file(api: Api, keys: Sequence[Key]) -> str:
+def import_file(api: Api, keys: Sequence[Key], text: str = TEXT) -> str:
     """Import the zone, signed with these keys, and return the findings."""
-    zone = dns.zone.from_text(TEXT, "example.org.", relativize=False)
+    zone = dns.zone.from_text(text, "example.org.", relativize=False)
     if keys:
         pairs = [(key.private, key.dnskey) for key in keys]
         dns.dnssec.sign_zone(zone, keys=pairs, inception=NOW_MS // 1000 - 3600, lifetime=30 * 86_400)
@@ -79,6 +79,15 @@ def test_a_refusal_names_the_key_that_is_needed(api: Api) -> None:
         problem = api.put(f"{PATH}/dnssec", json={"keys": [key.file]}).json()
         assert text in problem["detail"]
         assert f"the tag {KSK.tag}" in problem["hint"]
+
+
+def test_signing_state_of_bind_stays_until_the_cluster_signs(api: Api) -> None:
+    text, apex = TEXT + "@ 0 TYPE65534 \\# 5 0d12340001\n", from_text("example.org")
+    import_file(api, (KSK, ZSK), text)
+    assert api.cluster.state.zones[apex].get(apex, SIGNING_STATE) is not None
+    assert api.put(f"{PATH}/dnssec", json={"keys": [KSK.file, ZSK.file]}).is_success
+    assert "TYPE65534" in import_file(api, (KSK, ZSK), text)
+    assert api.cluster.state.zones[apex].get(apex, SIGNING_STATE) is None
 
 
 def test_later_imports_follow_the_keys_of_the_old_server(api: Api) -> None:

@@ -271,6 +271,30 @@ def test_later_import_takes_a_newer_serial(run_commands: RunCommands, cluster: F
     assert (2026020102 if added else 2026020101) == cluster.state.zones[from_text("example.com")].serial
 
 
+@pytest.mark.parametrize(
+    ("primary", "server", "has_note"),
+    [
+        ("ns1.example.net", "ns-7.AWSDNS-07.co.uk", True),
+        ("ada.ns.cloudflare.com", "ns1.example.net", True),
+        ("ns1.example.net", "ns.cloudflare.com.example.net", False),
+    ],
+)
+def test_name_servers_of_a_provider(run_commands: RunCommands, primary: str, server: str, has_note: bool) -> None:
+    Path("example.com.zone").write_text(f"@ 60 SOA {primary}. host 1 3600 600 604800 60\n@ 60 NS {server}.\n")
+    kept, replaced = run_commands(*(f"import example.com.zone --yes {ns}" for ns in ("", "--ns ns.example.net")))
+    assert (0, 0) == (kept.code, replaced.code)
+    assert (has_note, False) == ("provider's server" in kept.out, "provider's server" in replaced.out)
+
+
+def test_signing_state_of_bind_is_left_out(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    records = "".join(f"{owner} 0 TYPE65534 \\# 5 0d12340001\n" for owner in ("@", "private"))
+    Path("example.com.zone").write_text(ZONE + records)
+    (done,) = run_commands("import example.com.zone --yes")
+    assert (0, True) == (done.code, "(TYPE65534) are left out: example.com" in done.out)
+    rrsets = cluster.state.zones[from_text("example.com")].iter_rrsets()
+    assert [from_text("private.example.com")] == [rrset.name for rrset in rrsets if rrset.type == 65534]
+
+
 def test_warning_names_its_owner_once(run_commands: RunCommands) -> None:
     Path("example.com.zone").write_text(ZONE)
     (preview,) = run_commands("import example.com.zone --dry-run")

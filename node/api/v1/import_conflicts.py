@@ -13,9 +13,27 @@ from node.state.apply.classes import CLASS, iter_class_rrsets, match_client
 from node.state.model.class_types import ClientClass
 from node.state.state import ServiceState, State
 from node.zone.name import Name, plain
+from node.zone.serial import MODULUS
 
 MARK = "imported"
 """The tag of the endpoints, and the comment of the class records, that an import has written."""
+SERIAL_LAG_MAX = 2**24
+"""How far a secondary's serial may be behind during an import: 194 days of ``unixtime``, or 16 years of ``date``."""
+
+
+def iter_serial_conflicts(present: int | None, wanted: int | None) -> Iterator[str]:
+    """Yield a conflict if the serial of a file is nearly 2^31 ahead of the zone's.
+
+    Only a serial that is less than 2^31 ahead counts as newer (RFC 1982 sections 3.2 and 7). After a step from 10 to
+    2^31 + 9, a secondary at 9 ignores the zone. So does one at 10, if the zone changes again before its transfer.
+    """
+    if present is None or wanted is None:
+        return
+    if MODULUS // 2 - SERIAL_LAG_MAX < (wanted - present) % MODULUS <= MODULUS // 2:
+        yield (
+            f"the serial {wanted} is so far ahead of {present} that secondaries may take it for an older one; "
+            f"first import the zone with the serial {(present + MODULUS // 4) % MODULUS}, and wait for their transfers"
+        )
 
 
 def iter_service_conflicts(

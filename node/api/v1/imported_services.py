@@ -43,6 +43,10 @@ class ServicePlan:
     """The client classes that are new or differ."""
     needed_classes: list[ClientClass] = field(default_factory=list)
     """All client classes of the zone, as they will be."""
+    services: Mapping[Name, Service] = field(default_factory=dict)
+    """All services of the source, as they will be."""
+    obsolete: set[Name] = field(default_factory=set)
+    """The services that are deleted."""
     conflicts: list[str] = field(default_factory=list)
     """What the import breaks in the cluster, for people."""
     first_steps: list[Step] = field(default_factory=list)
@@ -118,23 +122,25 @@ class ServicePlanner:
         class_files: Mapping[str, str],
     ) -> ServicePlan:
         """Plan one zone. ``records`` are the changes that must wait for those of the services."""
-        builder, plan = self._builder, ServicePlan()
+        builder, plan = (
+            self._builder,
+            ServicePlan(services=services, obsolete=self.find_obsolete(apex, services)),
+        )
         first_difference = len(builder.differences)
         builder.steps.clear()  # a refused zone may have left some
         try:
             for table in classes:
                 self._plan_class(self._read_class(table), plan)
             self._refuse_stale_networks([table["name"] for table in classes])
-            obsolete = self.find_obsolete(apex, services)
-            plan.conflicts += iter_service_conflicts(self._services.get(apex, ()), services, obsolete)
-            for fqdn in sorted(obsolete):
+            plan.conflicts += iter_service_conflicts(self._services.get(apex, ()), services, plan.obsolete)
+            for fqdn in sorted(plan.obsolete):
                 builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
             aliases = [change for change in records if change.after and change.after.type == ALIAS]
             others = [change for change in records if not change.after or change.after.type != ALIAS]
             builder.change_records(apex, [(change.before, change.after) for change in others])
             plan.first_steps = self._take_steps()
             for service in _sort_targets_first(services):
-                self._plan_service(service, is_deleted=service.fqdn in obsolete)
+                self._plan_service(service, is_deleted=service.fqdn in plan.obsolete)
                 plan.service_steps[service] = self._take_steps()
             builder.change_records(apex, [(change.before, change.after) for change in aliases])
             self._plan_class_rrsets(apex, class_files, plan)

@@ -97,7 +97,7 @@ class ImportReport(Struct):
     shadowed: list[str] | UnsetType = UNSET
     """Of several zone files: name and type of each RRset that is left out, because a service has its name."""
     conflicts: list[str] | UnsetType = UNSET
-    """Of several zone files: the services, overrides and client classes in the cluster that do not go with the zone."""
+    """Of several zone files: the serial, services, overrides and client classes in the cluster that do not go with the zone."""
     index: Index | UnsetType = UNSET
     serial: int | UnsetType | None = UNSET
     changed: bool | UnsetType = UNSET
@@ -599,4 +599,5 @@ def _import_response(plan: ImportPlan, result: Accepted | Refused) -> Response:
 def _pause() -> None:
     """Let other threads run; end when the client has disconnected."""
     raise_if_cancelled()
+    # Imports run outside the worker pools, where the call above neither sleeps nor raises.
     time.sleep(_PAUSE_S)

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import io
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Annotated, Any
@@ -17,7 +17,6 @@ from starlette.responses import Response
 from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.field_types import Index
 from node.api.http.http_types import MissingAddresses, Parameter, Request, json_response
 from node.api.http.names import read_name
@@ -26,7 +25,7 @@ from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
-from node.api.v1.import_conflicts import ClassConflicts
+from node.api.v1.import_conflicts import ClassConflicts, iter_serial_conflicts, iter_service_conflicts
 from node.api.v1.imported_services import ServicePlan, ServicePlanner, iter_steps
 from node.api.v1.zone_files import ImportPlan, ImportReport
 from node.state import kinds
@@ -35,7 +34,7 @@ from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.changes.staging import batch_parts
 from node.state.host_explanation import describe_host, host_status
 from node.state.model.command import STEPS_MAX, BatchCommand, StageImport, Step
-from node.state.state import Refused, State
+from node.state.state import Refused, State, is_service
 from node.zone.class_map import CLASSES_MAX
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, plain, to_text
@@ -60,6 +59,8 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     file: str
     if_serial: int | msgspec.UnsetType | None = msgspec.UNSET
     """The zone must have this serial; null: it must not exist."""
+    accepted_conflicts: list[str] | None = None
+    """The zone may have only these ``conflicts`` and ``shadowed`` RRsets, as a dry run returns them; null: any."""
     services: Annotated[list[dict[str, Any]], Meta(max_length=STEPS_MAX)] = []
     """In the form of ``[[services]]``. They replace those of an earlier import."""
     classes: Annotated[list[dict[str, Any]], Meta(max_length=CLASSES_MAX)] = []
@@ -72,6 +73,11 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class _ZonePlan:
     records: ImportPlan
     services: ServicePlan
+    accepted_conflicts: list[str] | None
+
+    @property
+    def shadowed(self) -> list[str]:
+        return [f"{plain(rrset.name)} {type_to_text(rrset.type)}" for rrset in self.records.shadowed]
 
     @property
     def changes_records(self) -> bool:
@@ -101,8 +107,9 @@ class ImportReports(Struct):
 async def put_files(context: ApiContext, request: Request) -> Response:
     """Replace many zones with zone files at once.
 
-    Each line is a JSON object with ``zone``, ``file`` and perhaps ``if_serial``, ``services``, ``classes`` and
-    ``class_files``. Services and class records of an earlier import are deleted if the line lacks them.
+    Each line is a JSON object with ``zone``, ``file`` and perhaps ``if_serial``, ``accepted_conflicts``,
+    ``services``, ``classes`` and ``class_files``. Services and class records of an earlier import are deleted if the
+    line lacks them.
     """
     async with zone_files.import_slot(context, request):
         is_dry_run = bool(read_flag(request, "dry_run"))
@@ -127,18 +134,46 @@ async def _apply_all(
     body = ImportReports(await asyncio.to_thread(_rows, plans), refused)
     if is_dry_run:
         return json_response(body, context.state().index)
+    for plan in plans:
+        _require_accepted(plan, (*plan.services.conflicts, *plan.shadowed))
     zones = {plan.records.zone for plan in plans}
     if not changed:
         body.missing_addresses = await _find_missing_addresses(context, request, zones)
         return json_response(body, context.state().index)
     await asyncio.to_thread(_require_service_rights, context, request, changed)
     for command in _commands(context.state(), changed):
+        if not isinstance(command.steps[0], StageImport):  # reading and staging may have taken minutes
+            await asyncio.to_thread(_require_no_new_conflicts, context.state(), plans)
         result = await request.submit(request, command)
         if isinstance(result, Refused):
             raise refusal_problem(result)
     body.index, body.changed = result.index, True
     body.missing_addresses = await _find_missing_addresses(context, request, zones)
     return json_response(body, headers={"Qdns-Index": str(max(result.index, context.state().index))})
+
+
+def _require_accepted(plan: _ZonePlan, conflicts: Iterable[str]) -> None:
+    """Raise ``Problem`` for a conflict that the client has not accepted."""
+    if plan.accepted_conflicts is not None and (new := set(conflicts).difference(plan.accepted_conflicts)):
+        detail = f"{plain(plan.records.zone)} has a new conflict with the cluster: {min(new)}"
+        raise Problem("precondition", detail, "import again")
+
+
+def _require_no_new_conflicts(state: State, plans: list[_ZonePlan]) -> None:
+    """Compare the plans with the services, overrides and classes of a later State. Raises ``Problem``."""
+    for plan, class_conflicts in zip(plans, _find_class_conflicts(state, plans), strict=True):
+        wanted, obsolete = plan.services.services, plan.services.obsolete
+        present = [state.services[fqdn] for fqdn in wanted.keys() | obsolete if is_service(state, fqdn)]
+        _require_accepted(plan, (*iter_service_conflicts(present, wanted, obsolete), *class_conflicts))
+
+
+def _find_class_conflicts(state: State, plans: Collection[_ZonePlan]) -> list[list[str]]:
+    """Return the conflicts of each plan's classes with the others."""
+    # A client that is limited to some zones cannot change classes, and must not learn the networks of others.
+    if state is not state.whole or not any(plan.services.needed_classes for plan in plans):
+        return [[] for _ in plans]
+    conflicts = ClassConflicts(state, {plan.records.zone for plan in plans})
+    return [conflicts.find(plan.services.needed_classes) for plan in plans]
 
 
 async def _find_missing_addresses(
@@ -233,7 +268,6 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
     planner = ServicePlanner(state)
     service_names = _read_service_names(request.body)
     for number, line in enumerate(_iter_lines(request.body), 1):
-        raise_if_cancelled()
         time.sleep(0)  # lets other threads run
         try:
             given = msgspec.json.decode(line, type=ZoneFile)
@@ -252,12 +286,10 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
             continue
         if given.if_serial is not msgspec.UNSET and given.if_serial != plan.records.base_serial:
             raise Problem("precondition", f"{given.zone} changed meanwhile", "import again")
+        plan.services.conflicts += iter_serial_conflicts(records.base_serial, records.serial)
         plans[apex] = plan
-    # A client that is limited to some zones cannot change classes, and must not learn the networks of others.
-    if state is state.whole and any(plan.services.needed_classes for plan in plans.values()):
-        class_conflicts = ClassConflicts(state, plans.keys())
-        for plan in plans.values():
-            plan.services.conflicts += class_conflicts.find(plan.services.needed_classes)
+    for plan, conflicts in zip(plans.values(), _find_class_conflicts(state, plans.values()), strict=True):
+        plan.services.conflicts += conflicts
     return [*plans.values()], refused
 
 
@@ -281,7 +313,6 @@ def _read_service_names(body: bytes) -> set[Name]:
     """Return the names of the services of all zones. Errors are reported when each zone is planned."""
     names = set()
     for line in islice(_iter_lines(body), IMPORTS_MAX):
-        raise_if_cancelled()
         with contextlib.suppress(msgspec.DecodeError, ValueError, RecursionError, Problem):
             for table in msgspec.json.decode(line, type=ZoneFile).services:
                 names.add(read_name(str(table.get("fqdn"))))
@@ -319,7 +350,8 @@ def _add_services(
             finding for finding in plan.findings if finding not in reported and not finding.endswith(unfounded)
         ),
     )
-    return _ZonePlan(plan, planner.plan(plan.zone, services, later, given.classes, given.class_files))
+    service_plan = planner.plan(plan.zone, services, later, given.classes, given.class_files)
+    return _ZonePlan(plan, service_plan, given.accepted_conflicts)
 
 
 def _iter_lines(body: bytes) -> Iterator[bytes]:
@@ -336,7 +368,7 @@ def _rows(plans: list[_ZonePlan]) -> list[ImportReport]:
     for plan in plans:
         row = plan.records.row(0 if plan.records.create else left)
         row.service_diff, row.conflicts = plan.services.lines, plan.services.conflicts
-        row.shadowed = [f"{plain(rrset.name)} {type_to_text(rrset.type)}" for rrset in plan.records.shadowed]
+        row.shadowed = plan.shadowed
         left -= len(row.diff)
         del row.findings[FINDINGS_MAX:]
         rows.append(row)

@@ -44,7 +44,7 @@ _UNVERIFIED = "health checks accept any certificate, as the old ones did (verify
 _LOAD_MAPS = "until you load the networks of the locations, all clients get the addresses of all sites:"
 _BAD_SERVICE = "the name needs a service that the cluster cannot have"
 _SHADOWED = "a service that no import created answers for this name: delete it, or accept that it stays"
-_CONFLICT = "the zone conflicts with services or client classes in the cluster: change them, or accept this"
+_CONFLICT = "the zone conflicts with what the cluster has: resolve the conflict, or accept it"
 _FULL_NAME = re.compile(r"(?<= )\S+\.(?=[ :,]|$)")
 _EXAMPLE = """\
 qdns import /etc/bind/named.conf --dry-run
@@ -156,12 +156,7 @@ def import_(
     _add_missing_zones(preview, zones)
     if not preview.files and not preview.skipped:
         raise usage(f"{source} has no zones", "for a server, name them: --zone ZONE")
-    if not accept_loss:
-        preview.refuse_zones_with_losses()
-    if preview.files:
-        _compare(session, preview)
-    if not accept_loss:  # the cluster may have found more
-        preview.refuse_zones_with_losses()
+    _compare(session, preview, accept_loss=accept_loss)
     _add_routing_advice(session, preview)
     _show(session, preview)
     changed = [row for row in preview.rows if _change(row) != "unchanged"]
@@ -169,20 +164,7 @@ def import_(
     if preview.rows and not dry_run:
         if changed and not yes:
             _confirm(len(changed))
-        # With the serials of the preview, the node refuses the import if one of the zones has changed since.
-        conditions = {row["zone"]: row["base_serial"] for row in changed}
-        # Unchanged zones are sent if they have host names, so that a repeated import reports those without addresses.
-        for row in preview.rows:
-            if preview.sources[row["zone"]].services or " IN ALIAS " in preview.files[row["zone"]]:
-                conditions[row["zone"]] = row["base_serial"]
-        if conditions:
-            reply = _send(session, preview, {}, reason, conditions)
-            missing = reply["missing_addresses"]
-            if reply["changed"] and session.out.is_for_people:
-                session.out.line(f"imported {pluralize(len(changed), 'zone')}   index {reply['index']}")
-    if missing:
-        lines = "".join(f"\n  {row['fqdn']}: {row['text']}" for row in missing)
-        session.warnings.append(f"these names lack addresses; compare them with the old server:{lines}")
+        missing = _commit(session, preview, len(changed), reason)
     _raise_if_incomplete(preview)
     _raise_if_lookups_failed(missing)
     return ExitCode.DIFFERENT if dry_run and changed else ExitCode.DONE
@@ -385,7 +367,9 @@ def _adapt_apex(
         return list(_with_nameservers(rrsets, apex, nameservers)), notes
     if NS not in at_apex:
         notes.append(_NO_NAMESERVERS)
-    elif any(is_provider_server(rdata) for type_ in at_apex.keys() & {NS, SOA} for rdata in at_apex[type_].rdatas):
+    elif any(
+        is_provider_server(rdata) for type_ in at_apex.keys() & {NS, SOA} for rdata in at_apex[type_].rdatas
+    ):
         notes.append(_PROVIDER_SERVERS)
     return rrsets, notes
 
@@ -463,24 +447,51 @@ def _with_nameservers(
     yield make_rrset(apex, NS, ttl, names)
 
 
-def _compare(session: Session, preview: _Preview) -> None:
-    """Add what the cluster would change, and which zones it refuses."""
-    from node.cli.sources.source import SIGNED, Loss, Skipped, plain_name
+def _compare(session: Session, preview: _Preview, *, accept_loss: bool) -> None:
+    """Add what the cluster would change, and leave out the zones that are refused."""
+    from node.cli.sources.source import Skipped
 
-    reply = _send(session, preview, {"dry_run": "true"}, "", None)
-    preview.rows = reply["zones"]
-    preview.skipped += [Skipped(zone, reason) for zone, reason in reply["refused"].items()]
+    if not accept_loss:
+        preview.refuse_zones_with_losses()
+    while preview.files:
+        zone_count = len(preview.files)
+        reply = _send(session, preview, {"dry_run": "true"}, "", None)
+        preview.rows = reply["zones"]
+        for zone, reason in reply["refused"].items():
+            preview.skipped.append(Skipped(zone, reason))
+        preview.files = {row["zone"]: preview.files[row["zone"]] for row in preview.rows}
+        if not accept_loss:
+            _add_conflicts(preview)
+            preview.refuse_zones_with_losses()
+        # A zone that is left out keeps its present services and class records. The classes of the others may now
+        # conflict with these, so they are compared again.
+        if len(preview.files) == zone_count or not any(preview.sources[zone].classes for zone in preview.files):
+            break
+    if accept_loss:
+        _add_conflicts(preview)
+    _add_findings(session, preview)
+
+
+def _add_conflicts(preview: _Preview) -> None:
+    from node.cli.sources.source import Loss
+
     for row in preview.rows:
         if row["shadowed"]:
             _add_shadowed(preview, row["zone"], row["shadowed"])
         for conflict in row["conflicts"]:
             preview.losses.setdefault(row["zone"], []).append(Loss(_CONFLICT, "the cluster", conflict))
+
+
+def _add_findings(session: Session, preview: _Preview) -> None:
+    from node.cli.sources.source import SIGNED, plain_name
+
+    for row in preview.rows:
         for finding in row["findings"]:
             # Without its names, a finding is a kind: "warning: CNAME: NAME does not exist". Its owner is listed behind it.
             subject = next(iter(_FULL_NAME.findall(finding)), row["zone"])
             kind = _FULL_NAME.sub("NAME", finding.replace(f": {subject} ", ": ", 1))
             preview.add_note(subject.removesuffix(".") or ".", kind)
-    if SIGNED in preview.notes:
+    if preview.rows and SIGNED in preview.notes:
         moved = {row["zone"] for row in session.client.items("/v1/dnssec")}
         signed = [zone for zone in preview.notes.pop(SIGNED) if plain_name(zone) not in moved]
         if signed:  # first, because it matters most
@@ -525,25 +536,49 @@ def _add_shadowed(preview: _Preview, name: str, shadowed: list[str]) -> None:
         preview.losses.setdefault(name, []).append(Loss(_SHADOWED, place, subject))
 
 
+def _commit(session: Session, preview: _Preview, changed_count: int, reason: str) -> list[Json]:
+    """Import the zones of the preview, and return the names that lack addresses. Raises ``Failure``."""
+    conditions = {}
+    for row in preview.rows:
+        zone = preview.sources[row["zone"]]
+        # With host names, a repeated import reports those without addresses. With classes, the zone would
+        # otherwise count as another user of them, and so as a conflict.
+        is_always_sent = zone.services or zone.classes or " IN ALIAS " in preview.files[row["zone"]]
+        if is_always_sent or _change(row) != "unchanged":
+            # The node refuses the import if a zone has changed since the preview, or has a new conflict.
+            accepted = row["conflicts"] + row["shadowed"]
+            conditions[row["zone"]] = {"if_serial": row["base_serial"], "accepted_conflicts": accepted}
+    if not conditions:
+        return []
+    reply = _send(session, preview, {}, reason, conditions)
+    if reply["changed"] and session.out.is_for_people:
+        session.out.line(f"imported {pluralize(changed_count, 'zone')}   index {reply['index']}")
+    missing: list[Json] = reply["missing_addresses"]
+    if missing:
+        lines = "".join(f"\n  {row['fqdn']}: {row['text']}" for row in missing)
+        session.warnings.append(f"these names lack addresses; compare them with the old server:{lines}")
+    return missing
+
+
 def _send(
     session: Session,
     preview: _Preview,
     params: dict[str, str],
     reason: str,
-    serials: dict[str, int | None] | None,
+    conditions: dict[str, Json] | None,
 ) -> Json:
-    """Send the zone files; with ``serials`` only those zones, each on condition of its serial. Raises ``Failure``."""
+    """Send the zone files; with ``conditions`` only those zones, each with these fields. Raises ``Failure``."""
     lines = []
     for zone, text in preview.files.items():
         row: Json = {"zone": zone, "file": text, **_routing_of(preview.sources[zone])}
-        if serials is not None:
-            if zone not in serials:
+        if conditions is not None:
+            if zone not in conditions:
                 continue
-            row["if_serial"] = serials[zone]
+            row |= conditions[zone]
         lines.append(json.dumps(row, ensure_ascii=False).encode() + b"\n")
     content = b"".join(lines)
     _, stream = terminal.standard_streams()
-    progress = Progress("comparing" if serials is None else "importing", stream)
+    progress = Progress("comparing" if conditions is None else "importing", stream)
     try:
         return session.client.upload(
             "/v1/zone-files", content, "application/jsonl", params=params, reason=reason, sent=progress.add

@@ -279,9 +279,13 @@ def test_later_import_takes_a_newer_serial(run_commands: RunCommands, cluster: F
         ("ns1.example.net", "ns.cloudflare.com.example.net", False),
     ],
 )
-def test_name_servers_of_a_provider(run_commands: RunCommands, primary: str, server: str, has_note: bool) -> None:
+def test_name_servers_of_a_provider(
+    run_commands: RunCommands, primary: str, server: str, has_note: bool
+) -> None:
     Path("example.com.zone").write_text(f"@ 60 SOA {primary}. host 1 3600 600 604800 60\n@ 60 NS {server}.\n")
-    kept, replaced = run_commands(*(f"import example.com.zone --yes {ns}" for ns in ("", "--ns ns.example.net")))
+    kept, replaced = run_commands(
+        *(f"import example.com.zone --yes {ns}" for ns in ("", "--ns ns.example.net"))
+    )
     assert (0, 0) == (kept.code, replaced.code)
     assert (has_note, False) == ("provider's server" in kept.out, "provider's server" in replaced.out)
 
@@ -293,6 +297,24 @@ def test_signing_state_of_bind_is_left_out(run_commands: RunCommands, cluster: F
     assert (0, True) == (done.code, "(TYPE65534) are left out: example.com" in done.out)
     rrsets = cluster.state.zones[from_text("example.com")].iter_rrsets()
     assert [from_text("private.example.com")] == [rrset.name for rrset in rrsets if rrset.type == 65534]
+
+
+@pytest.mark.parametrize(("step", "is_loss"), [(2026010100, False), (2**31 - 1, True), (2**31, True)])
+def test_serial_that_secondaries_may_ignore(
+    run_commands: RunCommands, cluster: FakeCluster, step: int, is_loss: bool
+) -> None:
+    def import_serial(serial: int) -> tuple[int, str]:
+        Path("example.com.zone").write_text(ZONE.replace("2026010101", str(serial)))
+        (result,) = run_commands("import example.com.zone --yes")
+        return cluster.state.zones[from_text("example.com")].serial, result.out
+
+    import_serial(10)
+    serial, output = import_serial(10 + step)
+    assert (10 if is_loss else 10 + step, is_loss) == (serial, "! refused" in output)
+    if is_loss:
+        assert f"first import the zone with the serial {10 + 2**30}" in output
+        import_serial(10 + 2**30)
+        assert 10 + step == import_serial(10 + step)[0]
 
 
 def test_warning_names_its_owner_once(run_commands: RunCommands) -> None:

@@ -7,8 +7,13 @@ from typing import Any
 
 import pytest
 
+from node.api.v1 import zone_imports
+from node.cli.commands import import_zones
 from node.cli.sources import detect
 from node.cli.sources.source import SourceService, SourceZone
+from node.state import kinds
+from node.state.apply.classes import CLASS
+from node.state.model.class_types import ClientClass
 from node.state.state import is_service
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, SOA, TXT, A, rdata_to_text
@@ -208,6 +213,47 @@ def test_classes_that_compete_for_clients(
     assert {0} == {step.code for step in setup}, setup
     assert (3 if is_loss else 0, is_loss) == (result.code, "class office" in result.out), result
     assert is_loss == (from_text("shop.test") not in cluster.state.zones)
+
+
+@pytest.mark.parametrize(
+    ("module", "step"), [(import_zones, "_show"), (zone_imports, "_require_service_rights")]
+)
+def test_conflict_after_the_preview(
+    source: Source,
+    run_commands: RunCommands,
+    cluster: FakeCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    module: object,
+    step: str,
+) -> None:
+    """The rival class appears while the operator reads the preview, or after the node has planned the import."""
+
+    def add_rival(*_: object) -> None:
+        rival = ClientClass("office", networks=("10.1.0.0/16",))
+        cluster.do(CLASS.command(kinds.Change(CLASS, "office", None, rival), cluster.state))
+
+    monkeypatch.setattr(module, step, add_rival)
+    source("www A 192.0.2.1\n", classes=({"name": "new", "networks": ["10.0.0.0/8"]},))
+    (result,) = run_commands(IMPORT)
+    assert (True, True) == (result.code != 0, "new conflict with the cluster: the class office" in result.err)
+    assert (False, False) == (from_text("shop.test") in cluster.state.zones, "new" in cluster.state.classes)
+
+
+def test_refused_zone_keeps_its_class(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def zone(name: str, network: str, text: str = "") -> SourceZone:
+        classes = ({"name": "office", "networks": [network]},)
+        return SourceZone(name, HEAD + text, "zone", classes=classes, class_files={"office": "in A 10.0.0.1"})
+
+    zones = [zone("example.org", "10.1.0.0/16")]
+    monkeypatch.setattr(detect, "read_source", lambda *_: zones)
+    assert 0 == run_commands(IMPORT)[0].code
+    # A service has the name www.example.org, so only the cluster finds the loss of this zone.
+    zones[:] = zone("example.org", "10.2.0.0/16", "www A 192.0.2.1\n"), zone("shop.test", "10.2.0.0/16")
+    (result,) = run_commands(IMPORT)
+    assert (3, True) == (result.code, "! refused: example.org, shop.test" in result.out), result
+    assert ("10.1.0.0/16",) == cluster.state.classes["office"].spec.networks
 
 
 def test_second_import_changes_its_own_class(

@@ -22,7 +22,7 @@ from node.cli.commands.node import dns_server, find_node
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import client_options
-from node.cli.output import Column, Json, Output, table_lines
+from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
 from node.cli.sources.transfer import Address, iter_transfer, read_address, read_key, transfer_error
 from node.cli.terminal import Terminal, columns_of
@@ -373,7 +373,7 @@ COLUMNS = (
 )
 
 
-def _show_differences(out: Output, rows: list[Json]) -> None:
+def _show_differences(out: Printer, rows: list[Json]) -> None:
     """Print a table if it fits, or else one answer below the other. A cut could hide the part that differs."""
     width = out.terminal.width
     if max(map(columns_of, table_lines(rows, COLUMNS, Terminal()))) <= (width or PIPE_COLUMNS):

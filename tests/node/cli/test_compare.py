@@ -1,7 +1,6 @@
 """How ``qdns compare`` asks a server."""
 
 import asyncio
-import io
 import socketserver
 import threading
 
@@ -9,7 +8,7 @@ import dns.name
 import pytest
 
 from node.cli.commands.compare import _Server, _show_differences
-from node.cli.output import Output
+from node.cli.output import Printer
 from node.cli.terminal import Terminal
 from tests.node.cli.conftest import RunCommands
 from tests.support.ports import free_port
@@ -47,11 +46,11 @@ def test_every_question_gets_its_response(has_tcp: bool) -> None:
 @pytest.mark.parametrize("key_length", [4, 400])
 def test_differences_fit_the_terminal(key_length: int) -> None:
     theirs, ours = (f"300 257 3 8 {'A' * key_length}{end}" for end in "xy")
-    stream = io.StringIO()
+    lines: list[str] = []
     row = {"name": "example.org.", "type": "DNSKEY", "theirs": theirs, "ours": ours}
-    _show_differences(Output(stream=stream, terminal=Terminal(width=80)), [row])
-    text = stream.getvalue()
-    assert max(map(len, text.splitlines())) <= 80
+    _show_differences(Printer(Terminal(width=80), write=lines.append), [row])
+    text = "\n".join(lines)
+    assert max(map(len, lines)) <= 80
     assert (key_length == 4) == text.startswith("NAME")
     for answer in (theirs, ours):
         assert "".join(answer.split()) in "".join(text.split())

@@ -39,6 +39,11 @@ class _NewNames(NamedTuple):
     """For ``PutEndpoint``, the service with only that endpoint. For records, the service of one ALIAS."""
     names: tuple[str, ...]
 
+    @property
+    def is_limited(self) -> bool:
+        """Whether the step itself limits its host names, even if an administrator sends it."""
+        return self.step.is_limited or (not isinstance(self.step, PutEndpoint) and bool(self.step.limited))
+
 
 async def add_first_addresses(
     context: ApiContext, identity: Identity, command: Command
@@ -63,37 +68,16 @@ async def add_first_addresses(
     missing: list[MissingAddresses] = []
     refusals = []
     first: dict[int, dict[str, tuple[str, ...]]] = {}
-    for position, step, service, names in changes:
-        is_limited = (
-            not is_admin or step.is_limited or (not isinstance(step, PutEndpoint) and bool(step.limited))
-        )
-        results = {
-            name: context.prober.lookups.derive_result(
-                lookups[name],
-                service.fqdn,
-                family=service.family,
-                is_limited=is_limited,
-                is_redirected=name not in host_names(service),
-            )
-            for name in names
-        }
-        first.setdefault(position, {}).update(
+    for change in changes:
+        is_limited = not is_admin or change.is_limited
+        results = _derive_results(context, change, lookups, is_limited=is_limited)
+        first.setdefault(change.position, {}).update(
             (name, result.addresses) for name, result in results.items() if result.addresses
         )
-        failures = []
-        for name, result in results.items():
-            # A service of one family does not need the lookup of the other one.
-            error = lookups[name].error if service.family == "both" or result.addresses is None else ""
-            if (error or not result.addresses) and new_zones.isdisjoint(iter_ancestors(from_text(name))):
-                failures.append(_describe_failure(service, name, result, error, is_limited=is_limited))
+        failures = list(_iter_failures(change.service, results, lookups, new_zones, is_limited=is_limited))
         missing += failures
-        if loop_name := next((name for name, result in results.items() if result.loop), None):
-            detail = f"{plain(service.fqdn)} cannot point at {loop_name}: {results[loop_name].loop}"
-            refusals.append(Problem("conflict", detail, "point at a name that has addresses of its own"))
-        elif failures and not isinstance(step, PutEndpoint) and _leaves_gap(state, service, results, own_zones):
-            hint = "correct the name, or try again when it resolves"
-            detail = f"{failures[0].fqdn}: {failures[0].text}, so the present addresses would be lost"
-            refusals.append(Problem("conflict", detail, hint))
+        if refusal := _find_refusal(state, change, results, failures, own_zones):
+            refusals.append(refusal)
     if not is_admin and (missing or refusals):
         # An internal name is answered sooner than one that does not exist. The client must not see that.
         await asyncio.sleep(deadline_s - loop.time())
@@ -171,6 +155,60 @@ async def _look_up_all(
                 *(context.prober.lookups.run(lookup, TIMEOUT_S) for lookup in lookups.values())
             )
     return lookups
+
+
+def _derive_results(
+    context: ApiContext, change: _NewNames, lookups: Mapping[str, HostLookup], *, is_limited: bool
+) -> dict[str, HostResult]:
+    """Return what the service of a change may use of each lookup."""
+    return {
+        name: context.prober.lookups.derive_result(
+            lookups[name],
+            change.service.fqdn,
+            family=change.service.family,
+            is_limited=is_limited,
+            is_redirected=name not in host_names(change.service),
+        )
+        for name in change.names
+    }
+
+
+def _iter_failures(
+    service: Service,
+    results: Mapping[str, HostResult],
+    lookups: Mapping[str, HostLookup],
+    new_zones: set[Name],
+    *,
+    is_limited: bool,
+) -> Iterator[MissingAddresses]:
+    for name, result in results.items():
+        # A service of one family does not need the lookup of the other one.
+        error = lookups[name].error if service.family == "both" or result.addresses is None else ""
+        if (error or not result.addresses) and new_zones.isdisjoint(iter_ancestors(from_text(name))):
+            yield _describe_failure(service, name, result, error, is_limited=is_limited)
+
+
+def _find_refusal(
+    state: State,
+    change: _NewNames,
+    results: Mapping[str, HostResult],
+    failures: list[MissingAddresses],
+    own_zones: tuple[Name, ...] | None,
+) -> Problem | None:
+    """Return the error for a change that makes a loop, or loses the present addresses."""
+    service = change.service
+    for name, result in results.items():
+        if result.loop:
+            detail = f"{plain(service.fqdn)} cannot point at {name}: {result.loop}"
+            return Problem("conflict", detail, "point at a name that has addresses of its own")
+    if (
+        failures
+        and not isinstance(change.step, PutEndpoint)
+        and _leaves_gap(state, service, results, own_zones)
+    ):
+        detail = f"{failures[0].fqdn}: {failures[0].text}, so the present addresses would be lost"
+        return Problem("conflict", detail, "correct the name, or try again when it resolves")
+    return None
 
 
 def _describe_failure(

@@ -207,7 +207,9 @@ def test_endpoints_up_and_down(node: Process, tmp_path: Path) -> None:
         ["shop.test"], "@ pair x.pair pool tcp tiers sorry near near2 next split", "A AAAA"
     )
     with web_servers(port, failing), gdnsd(tmp_path, files, "shop.test") as old:
-        done = run_import(node, tmp_path)
+        # The monitored geoip resource differs only while all its datacenters are down.
+        assert 3 == run_import(node, tmp_path, "--dry-run").code
+        done = run_import(node, tmp_path, "--accept-loss")
         assert (0, {"shop.test", "cdn.test"}) == (done.code, done.zones), done
 
         def wait_for_answers(**expected: str) -> None:

@@ -17,8 +17,8 @@ from octodns.manager import Manager
 from octodns.zone import Zone
 
 from node.cli import sources
-from node.cli.commands.import_zones import _read
 from node.cli.errors import Failure
+from node.cli.import_preview import read_zones
 from node.cli.sources import providers
 from node.cli.sources.detect import read_source
 from node.cli.sources.source import SourceOptions
@@ -41,7 +41,7 @@ class Import:
     """What the command reads from a source."""
 
     def __init__(self, source: str) -> None:
-        self.preview = _read(read_source(source, SourceOptions()), ())
+        self.preview = read_zones(read_source(source, SourceOptions()), ())
         self.losses = [loss for losses in self.preview.losses.values() for loss in losses]
         self.errors = {skipped.name: skipped.reason for skipped in self.preview.skipped if skipped.is_error}
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.commands.import_zones import _Preview, _read
 from node.cli.errors import Failure
+from node.cli.import_preview import Preview, read_zones
 from node.cli.sources import source as sources
 from node.cli.sources.detect import read_source
 from node.cli.sources.source import SIGNED, Skipped, SourceOptions
@@ -122,9 +122,9 @@ CASES = {
 }  # fmt: skip
 
 
-def read(source: str) -> tuple[_Preview, str]:
+def read(source: str) -> tuple[Preview, str]:
     """Return the preview before the cluster is asked, and all that is said of what is not taken over."""
-    preview = _read(read_source(source, SourceOptions()), ())
+    preview = read_zones(read_source(source, SourceOptions()), ())
     lines = [*preview.notes, *(f"{zone.name}: {zone.reason}" for zone in preview.skipped)]
     for losses in preview.losses.values():
         lines += [f"loss: {loss.kind}: {loss.place}: {loss.detail}" for loss in losses]
@@ -280,7 +280,7 @@ def test_folder_with_other_files(monkeypatch: pytest.MonkeyPatch) -> None:
         Path("zones", name).write_text(text)
     Path("zones/large.jnl").write_bytes(bytes(1_001))
     monkeypatch.setattr(sources, "FILE_BYTES_MAX", 1_000)
-    preview = _read(read_source("zones", SourceOptions()), ("ns1.example.org",))
+    preview = read_zones(read_source("zones", SourceOptions()), ("ns1.example.org",))
     assert ["example.org"] == [*preview.files]
     assert "0 3600 IN A 192.0.2.1" in preview.files["example.org"]
     assert ["compose.yml", "date.test.yaml", "large.jnl"] == sorted(each.name for each in preview.skipped)

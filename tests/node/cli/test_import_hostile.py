@@ -10,8 +10,8 @@ from pathlib import Path
 import dns.tsig
 import pytest
 
-from node.cli.commands.import_zones import _Preview, _read
 from node.cli.errors import Failure
+from node.cli.import_preview import Preview, read_zones
 from node.cli.sources.detect import read_source
 from node.cli.sources.source import RESTRICTED, SourceOptions
 from node.cli.sources.transfer import parse_key
@@ -27,8 +27,8 @@ CONFIGURATIONS = {
 SECRET = "c2VjcmV0c2VjcmV0"
 
 
-def read(source: str, options: SourceOptions | None = None) -> _Preview:
-    preview = _read(read_source(source, options or SourceOptions()), ())
+def read(source: str, options: SourceOptions | None = None) -> Preview:
+    preview = read_zones(read_source(source, options or SourceOptions()), ())
     preview.refuse_zones_with_losses()
     return preview
 
@@ -68,7 +68,7 @@ def test_interrupted_transfer_of_dig(end: str) -> None:
 )
 def test_invalid_delegation_is_a_loss_with_its_line(line: str) -> None:
     write({"a.test.zone": f"{HEAD}{line}\n"})
-    preview = _read(read_source("a.test.zone", SourceOptions()), ())
+    preview = read_zones(read_source("a.test.zone", SourceOptions()), ())
     assert ["a.test.zone, line 4"] == [loss.place for loss in preview.losses["a.test"]]
     assert ["SOA", "NS"] == [line.split()[3] for line in preview.files["a.test"].splitlines()[1:]]
 

@@ -216,7 +216,7 @@ def test_classes_that_compete_for_clients(
 
 
 @pytest.mark.parametrize(
-    ("module", "step"), [(import_zones, "_show"), (zone_imports, "_require_service_rights")]
+    ("module", "step"), [(import_zones, "show_preview"), (zone_imports, "_require_service_rights")]
 )
 def test_conflict_after_the_preview(
     source: Source,

@@ -183,7 +183,8 @@ class Voter:
         if self._isolation.is_isolated:
             return self._drop_votes(state)
         epoch = state.vote_epochs.get(self._node, 0)
-        stale = new_withdrawals(state, self._node, self._pending)[:VOTES_MAX]
+        limit = _EntryLimit(state)
+        stale = [vote for vote in new_withdrawals(state, self._node, self._pending) if limit.take(vote.fqdn)]
         if stale:
             return WithdrawVotes(self._node, tuple(stale), epoch)
         votes = self._health_votes(state)

@@ -96,6 +96,23 @@ def test_slow_keys_count_for_the_size_of_an_entry():
     assert other.fqdn in [vote.fqdn for vote in applied()[0]]
 
 
+def test_slow_keys_count_for_withdrawals():
+    """A withdrawal can change a verdict, and then costs as many signatures as a vote."""
+    world = World(*(service(f"s{number}", ONE, **OPTIONS) for number in range(40)))
+    world.state = with_slow_key(world.state, ZONE)
+    world.answers["ns1"] = UNTRIED
+    world.outcomes = [RuntimeError("no leader")] * 7  # meanwhile all withdrawals become due
+
+    def sizes():
+        return [len(command.votes) for command in world.log if isinstance(command, WithdrawVotes)]
+
+    async def script(_):
+        await until(lambda: sum(sizes()) == 40, 130)
+
+    run_probers(world, script)
+    assert max(sizes()) == 5
+
+
 def test_explain_has_reason_for_missing_vote():
     world = World(service("www", ONE, TWO, interval_ms=60_000))
     world.answers["ns1"] = UNTRIED

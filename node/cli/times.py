@@ -2,6 +2,7 @@
 
 import re
 from datetime import UTC, datetime, timedelta
+from math import ceil
 from time import time
 
 _UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400}
@@ -84,6 +85,16 @@ def clock(text: str | None) -> str:
         return text
     today = datetime.fromtimestamp(now_s()).astimezone().date()
     return f"{local:%H:%M:%S}" if local.date() == today else f"{local:%Y-%m-%d %H:%M:%S}"
+
+
+def utc_minute(text: str) -> str:
+    """Format the time until which somebody must wait, ``02:51 UTC``, with the date if it is not today.
+
+    It is rounded up, so that the wait is over at that minute.
+    """
+    moment = datetime.fromtimestamp(60 * ceil(parse(text).timestamp() / 60), UTC)
+    is_today = moment.date() == datetime.fromtimestamp(now_s(), UTC).date()
+    return f"{moment:%H:%M} UTC" if is_today else f"{moment:%Y-%m-%d %H:%M} UTC"
 
 
 def duration_s(text: str) -> float:

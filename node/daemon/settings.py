@@ -35,7 +35,6 @@ from node.state.node_tags import NodeTags
 from node.util.faults import Fault, faults
 from node.util.tls import CertificateFiles
 from node.util.version import version
-from node.zone.key_algorithms import forbids_sha1
 from node.zone.keys import Keyring
 from raft.identity import NodeIdentity
 from raft.secret import derive_key
@@ -106,7 +105,6 @@ class NodeSettings:
             api_token=token or "",
             secret_id=self.keyring.secret_id,
             api_url=self.api_url,
-            forbids_sha1=forbids_sha1(),
         )
 
 

@@ -59,6 +59,7 @@ from node.zone.rrset import (
     RRset,
     make_rrset,
     served_rrset,
+    type_to_text,
 )
 from node.zone.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.zone import Delta, Replacement, Zone, with_changes, with_serial
@@ -512,9 +513,18 @@ class Draft:
         own = {} if signing is None else signing.own_records(name)
         if type_ not in own:
             return replacement
-        others = () if rrset is None or type_ == NSEC3PARAM else rrset.rdatas
-        rdatas = (*own[type_], *others)
-        return Replacement(name, type_, make_rrset(name, type_, KEY_TTL, rdatas) if rdatas else None)
+        if rrset is None or type_ == NSEC3PARAM or set(rrset.rdatas) <= set(own[type_]):
+            return Replacement(
+                name, type_, make_rrset(name, type_, KEY_TTL, own[type_]) if own[type_] else None
+            )
+        if rrset.disabled or rrset.disabled_rdatas:
+            detail = f"{to_text(name)} is signed: its {type_to_text(type_)} records cannot be disabled"
+            self._refusal = self.refused("invalid", detail, "remove them instead")
+        # The comment is about the other operator's records, and goes with the last of them.
+        merged = make_rrset(name, type_, KEY_TTL, (*own[type_], *rrset.rdatas))
+        return Replacement(
+            name, type_, msgspec.structs.replace(merged, comment=rrset.comment, written=rrset.written)
+        )
 
     def signer(self, zone: Name) -> Signer | None:
         """Return the signer of a zone, or None if the cluster does not sign it. Raises ``CannotSign``."""

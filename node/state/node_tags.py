@@ -27,8 +27,6 @@ class NodeTags:
     """ID of the [encryption] secret; empty if the node cannot sign zones."""
     api_url: str = ""
     """URL of its API, from its own configuration. Nobody has checked it."""
-    forbids_sha1: bool = False
-    """Whether its OpenSSL refuses the DNSSEC algorithms 5 and 7."""
 
     def encode(self) -> dict[str, str]:
         """Return the tags for ``raft``."""
@@ -39,7 +37,6 @@ class NodeTags:
             "api_token": self.api_token,
             "secret_id": self.secret_id,
             "api_url": self.api_url if len(self.api_url) <= _TAG_CHARACTERS_MAX else "",
-            "forbids_sha1": "yes" if self.forbids_sha1 else "",
         }
 
 
@@ -56,7 +53,6 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
         tags.get("api_token", ""),
         tags.get("secret_id", ""),
         tags.get("api_url", ""),
-        bool(tags.get("forbids_sha1")),
     )
 
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa
-from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_dss_signature
+from cryptography.hazmat.primitives.asymmetric.utils import NoDigestInfo, Prehashed, encode_dss_signature
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 RSASHA1, RSASHA1_NSEC3, RSASHA256, RSASHA512, P256, P384, ED25519, ED448 = 5, 7, 8, 10, 13, 14, 15, 16
@@ -49,11 +49,10 @@ BY_NUMBER: Final = {
     ED448: Algorithm("ed448", "ED448", 57, 57, 300),
 }
 RSA_ALGORITHMS: Final = (RSASHA1, RSASHA1_NSEC3, RSASHA256, RSASHA512)
-SHA1_ALGORITHMS: Final = (RSASHA1, RSASHA1_NSEC3)
+_SHA1_ALGORITHMS: Final = (RSASHA1, RSASHA1_NSEC3)
+_SHA1_PREFIX: Final = bytes.fromhex("3021300906052b0e03021a05000414")
 CURVES: Final[dict[int, ec.EllipticCurve]] = {P256: ec.SECP256R1(), P384: ec.SECP384R1()}
 _HASHES: Final[dict[int, hashes.HashAlgorithm]] = {
-    RSASHA1: hashes.SHA1(),  # noqa: S303 - the DS of an imported zone names this algorithm
-    RSASHA1_NSEC3: hashes.SHA1(),  # noqa: S303
     RSASHA256: hashes.SHA256(),
     RSASHA512: hashes.SHA512(),
     P256: hashes.SHA256(),
@@ -190,9 +189,20 @@ def decode_private(algorithm: int, secret: bytes, public: bytes = b"") -> Privat
     return private.private_key(unsafe_skip_rsa_key_validation=True)
 
 
+def _sha1_digest_info(data: bytes) -> bytes:
+    """Return what an RSA key signs with the algorithms 5 and 7 (RFC 3110 section 3).
+
+    Some builds of OpenSSL, such as Red Hat's, refuse to sign or verify when they are asked for SHA-1. A node with one
+    could not follow the others. So OpenSSL gets these bytes, and only pads them.
+    """
+    return _SHA1_PREFIX + hashlib.sha1(data, usedforsecurity=False).digest()
+
+
 def sign_function(algorithm: int, private: PrivateKey) -> Sign:
     """Return the function that makes the signature field of an RRSIG."""
     if isinstance(private, rsa.RSAPrivateKey):
+        if algorithm in _SHA1_ALGORITHMS:
+            return lambda data: private.sign(_sha1_digest_info(data), padding.PKCS1v15(), NoDigestInfo())
         return lambda data: private.sign(data, padding.PKCS1v15(), _HASHES[algorithm])
     if not isinstance(private, ec.EllipticCurvePrivateKey):
         return private.sign
@@ -215,6 +225,9 @@ def is_signature(algorithm: int, public: bytes, signature: bytes, data: bytes) -
     try:
         if algorithm in RSA_ALGORITHMS:
             rsa_key = _decode_rsa_public(public).public_key()
+            if algorithm in _SHA1_ALGORITHMS:
+                signed = rsa_key.recover_data_from_signature(signature, padding.PKCS1v15(), NoDigestInfo())
+                return signed == _sha1_digest_info(data) and len(signature) == (rsa_key.key_size + 7) // 8
             rsa_key.verify(signature, data, padding.PKCS1v15(), _HASHES[algorithm])
         elif algorithm in CURVES:
             point = ec.EllipticCurvePublicKey.from_encoded_point(CURVES[algorithm], b"\x04" + public)
@@ -239,14 +252,3 @@ def signs_correctly(private: PrivateKey) -> bool:
     sign, public = sign_function(RSASHA256, private), encode_public(private)
     texts = (ChaCha20Poly1305.generate_key() for _ in range(_TRIAL_SIGNATURES))  # random bytes
     return all(is_signature(RSASHA256, public, sign(text), text) for text in texts)
-
-
-def forbids_sha1() -> bool:
-    """Return whether this system's OpenSSL refuses to sign with SHA-1, as that of Red Hat does."""
-    p, q = 2**607 - 1, 2**521 - 1  # known primes: making a key would delay the start
-    try:
-        private = decode_private(RSASHA1, integer_bytes(p), encode_rsa_public(65_537, p * q))
-        sign_function(RSASHA1, private)(b"")
-    except (UnsupportedAlgorithm, ValueError):
-        return True
-    return False

@@ -289,7 +289,7 @@ def _cached_signature(sign: Sign, data: bytes) -> bytes:
 
 
 def _checked_sign_function(algorithm: int, private: PrivateKey) -> Sign:
-    """Raise ``CannotSign`` if this system forbids the algorithm, as Red Hat does with SHA-1."""
+    """Raise ``CannotSign`` if this system forbids the key, as FIPS mode does with short RSA keys."""
     sign = sign_function(algorithm, private)
     try:
         sign(b"")

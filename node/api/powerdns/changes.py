@@ -25,6 +25,7 @@ from node.zone.name import Name, is_within, plain, to_text
 from node.zone.rrset import (
     AAAA,
     ANY,
+    KEY_TYPES,
     NS,
     SOA,
     A,
@@ -78,7 +79,10 @@ def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identi
                 raise Problem(
                     "invalid", f"{where}: change only the comments before EXTEND and PRUNE, not after them"
                 )
-            rdatas = () if stored_rrset is None else stored_rrset.rdatas
+            # At the apex of a signed zone, the RRset also has the cluster's keys, which this API does not show.
+            is_key = type_ in KEY_TYPES
+            compared = state.zones[zone].get(name, type_) if is_key else stored_rrset
+            rdatas = () if compared is None else compared.rdatas
             required.append(Prerequisite("rrset-equals" if rdatas else "rrset-absent", name, type_, rdatas))
         change = _change(state, zone, rrset_change, present, where)
         if isinstance(change, DeleteRRset) and name == zone and type_ in (SOA, NS) and stored_rrset is not None:
@@ -149,7 +153,11 @@ def _change(state: State, zone: Name, rrset_change: RRsetChange, present: RRset 
         if rrset_change.records is None and present is not None:
             return PutRRset(_with_comments(present, rrset_change, present))
         if any(comment.content for comment in rrset_change.comments or ()):
-            raise Problem("invalid", f"{_title(rrset_change)}: an RRset without records cannot have comments")
+            is_own_key = type_ in KEY_TYPES and name == zone and zone in state.signing
+            hint = "the zone's own keys are cryptokeys, which take no comments" if is_own_key else ""
+            raise Problem(
+                "invalid", f"{_title(rrset_change)}: an RRset without records cannot have comments", hint
+            )
         return DeleteRRset(name, type_)
     ttl = rrset_change.ttl
     if ttl is None:

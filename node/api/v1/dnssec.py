@@ -18,14 +18,20 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_page, read_flag
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route
-from node.api.v1.imported_keys import KEY_FILES_MAX, KeyFile, choose_keys, require_one_nsec3_chain
+from node.api.v1.imported_keys import (
+    KEY_FILES_MAX,
+    KeyFile,
+    choose_keys,
+    opt_out_flags,
+    require_one_nsec3_chain,
+)
 from node.api.v1.responses import write_response
 from node.api.v1.signed_zones import SignedZone, replica_warnings, signing_row
 from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.zone.check import iter_signing_findings
-from node.zone.key_algorithms import RSA_ALGORITHMS, SHA1_ALGORITHMS
+from node.zone.key_algorithms import RSA_ALGORITHMS
 from node.zone.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import NSEC3PARAM
@@ -136,16 +142,12 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     present = named_zone(state, plain(zone))
     with _usable_keyring(context) as keyring:
         ksk, zsk, warnings = choose_keys(keyring, present, body.keys)
-    if ksk.algorithm in SHA1_ALGORITHMS and (nodes := context.cluster.nodes_without_sha1()):
-        detail = (
-            f"the OpenSSL of {', '.join(nodes)} forbids signatures with SHA-1, which the key {ksk.tag} makes"
-        )
-        raise Problem(
-            "conflict", detail, "allow SHA-1 there and restart, or change the algorithm on the old server"
-        )
     require_one_nsec3_chain(present)
     nsec3 = body.nsec3 or (present.is_signed and present.get(zone, NSEC3PARAM) is not None)
-    return SignZone(zone, ksk, _now_s(context), nsec3, zsk), warnings
+    flags = opt_out_flags(present)
+    if len(flags) > 1:
+        warnings.append("only some NSEC3 records have the opt-out flag; all new and changed ones will have it")
+    return SignZone(zone, ksk, _now_s(context), nsec3, zsk, has_opt_out=True in flags), warnings
 
 
 @Route("DELETE", _DNSSEC, "records:write", query=(_FORCE,))

@@ -90,13 +90,20 @@ def require_one_nsec3_chain(zone: Zone) -> None:
     for owner in zone.nsec3_owners:
         denial = zone.get(owner, NSEC3)
         for rdata in denial.rdatas if denial else ():
-            first_owners.setdefault(rdata[: 5 + rdata[4]], owner)  # algorithm, flags, iterations and salt
+            # Algorithm, iterations and salt. The flags between them may differ (RFC 5155 section 6).
+            first_owners.setdefault(rdata[:1] + rdata[2 : 5 + rdata[4]], owner)
         if len(first_owners) > 1:
             first, second, *_ = map(plain, first_owners.values())
             detail = f"the NSEC3 record {first} has other settings than {second}, as while a chain is replaced"
             raise Problem(
                 "conflict", detail, "let the old server finish that change, then import the zone again"
             )
+
+
+def opt_out_flags(zone: Zone) -> set[bool]:
+    """Return the values that the opt-out flag has in the NSEC3 records. Too slow for applying: it reads them all."""
+    denials = (zone.get(owner, NSEC3) for owner in zone.nsec3_owners)
+    return {bool(denial.rdatas[0][1] & 1) for denial in denials if denial is not None}
 
 
 def _is_signing(zone: Zone, key: ZoneKey, type_: int) -> bool:

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from node.api.http.field_types import Index, Timestamp, doc
 from node.api.v1.rows import format_time
-from node.state.apply.signing import find_own_rrset, zone_for_ds
+from node.state.apply.signing import find_own_rrset, format_minute, zone_for_ds
 from node.state.state import SigningStep, State, ZoneSigning
 from node.zone.key_algorithms import BY_NUMBER
 from node.zone.keys import ZoneKey, key_tag
@@ -94,8 +94,13 @@ def _describe(state: State, zone: Zone) -> str:
         return f"{describe_step(signing)}: {done:,} of {total:,} names are done"
     is_waiting = signing.step == "signed" and signing.next_s and not signing.ds_tags
     if is_waiting and above is not None:
-        return f"signed; the nodes add the DS to {plain(above.name)} at the next step"
+        return f"signed; the nodes add the DS to {plain(above.name)} after {_minute_after(signing.next_s)}"
     return describe_step(signing)
+
+
+def _minute_after(time_s: int) -> str:
+    """Format the end of a wait, rounded up so that the wait is over at that minute."""
+    return format_minute(time_s + 59)
 
 
 def _key_row(signing: ZoneSigning, key: ZoneKey) -> DnssecKey:
@@ -146,7 +151,9 @@ def describe_step(signing: ZoneSigning) -> str:
         case "signing":
             return "the nodes are signing the zone"
         case "signed" if signing.next_s and not signing.ds_tags:
-            return "signed; add the DS to the parent zone at the next step, when resolvers have forgotten unsigned answers"
+            # Until the leader has asked the parent zone, that may have the DS of an imported key.
+            condition = "" if signing.ds_s else ", unless it is there already"
+            return f"signed; add the DS at your registrar after {_minute_after(signing.next_s)}{condition}"
         case "signed" if not signing.ds_tags:
             return "signed, but resolvers verify it only when the parent zone has the DS"
         case "signed":

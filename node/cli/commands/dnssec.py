@@ -11,7 +11,7 @@ from node.cli.main import Group
 from node.cli.options import client_options, complete_signed_zones, complete_zones, reason_option, yes_option
 from node.cli.output import Column, Json, Printer, confirm, report
 from node.cli.session import Session
-from node.cli.times import until
+from node.cli.times import until, utc_minute
 
 KEY_BYTES_MAX = 10_000
 _PUBLIC_SUFFIX, _PRIVATE_SUFFIX = ".key", ".private"
@@ -23,19 +23,19 @@ def _tags(row: Json) -> str:
     return " ".join(str(key["tag"]) for key in row["keys"])
 
 
-def _time_left(row: Json, key: str) -> str:
-    return until(row[key]) if row[key] else "-"
-
-
 COLUMNS = (
     Column("ZONE", "zone"),
     Column("KEYS", _tags),
     Column("STEP", "step"),
-    Column("NEXT", lambda row: _time_left(row, "next_at"), raw=lambda row: row["next_at"]),
+    Column(
+        "NEXT",
+        lambda row: utc_minute(row["next_at"]) if row["next_at"] else "-",
+        raw=lambda row: row["next_at"],
+    ),
     Column("DS SEEN", "ds_seen"),
     Column(
         "SIGNATURES END",
-        lambda row: _time_left(row, "signatures_end_at"),
+        lambda row: until(row["signatures_end_at"]) if row["signatures_end_at"] else "-",
         raw=lambda row: row["signatures_end_at"],
     ),
     Column("STATE", "text", flexible=True),
@@ -112,7 +112,7 @@ def _show(row: Json, out: Printer) -> None:
             ),
             *(("other key", f"{tag}   of another server") for tag in row["other_keys"]),
             ("denial", "NSEC3" if row["nsec3"] else "NSEC"),
-            ("next step", row["next_at"] and f"{until(row['next_at'])}, at {row['next_at'][:16]}Z"),
+            ("next step", row["next_at"] and utc_minute(row["next_at"])),
             *(("wanted DS", text) for text in row["ds"]),
             ("DS seen", f"{seen}, at {row['ds_seen_at'][:16]}Z" if row["ds_seen_at"] else "not yet"),
             (
@@ -155,7 +155,7 @@ def show_ds(session: Session, zone: str) -> None:
         when = "yet" if row["step"] == "signing" else "now"
         raise usage(f"{row['zone']} should have no DS {when}: {row['text']}", f"qdns dnssec status {zone}")
     if row["step"] == "signed" and row["next_at"] and not row["ds_seen"]:
-        click.echo(f"warning: add it after {row['next_at'][:16]}Z: {_UNSIGNED}", err=True)
+        click.echo(f"warning: {row['zone']} is {row['text']}; {_UNSIGNED}", err=True)
     for text in row["ds"]:
         session.out.line(f"{row['zone'].removesuffix('.')}. IN DS {text}")
 

@@ -195,7 +195,7 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
         # The cluster writes both RRsets with KEY_TTL from now on, but caches still have them with these TTLs.
         former_key_ttl=_cached_s(zone.get(zone.name, DNSKEY)) if zone.is_signed else 0,
         former_ds_ttl=0 if above is None else _cached_s(above.get(zone.name, DS)),
-        nsec3_settings=_present_nsec3(zone) or RECOMMENDED_NSEC3,
+        nsec3_settings=_present_nsec3(zone, command) or RECOMMENDED_NSEC3,
         nsec3=command.nsec3,
         time_s=command.now_s,
         step="signing",
@@ -338,7 +338,7 @@ def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | 
     if any(dnskey[3] != command.key.algorithm for dnskey in dnskeys):
         return draft.refused("conflict", f"{text} has keys of several algorithms, as in a roll-over", again)
     is_hashed = zone.get(zone.name, NSEC3PARAM) is not None
-    if (is_hashed and (zone.nsec_owners or _present_nsec3(zone) is None)) or (
+    if (is_hashed and (zone.nsec_owners or _present_nsec3(zone, command) is None)) or (
         zone.nsec3_owners and not is_hashed
     ):
         detail = f"{text} does not have exactly one NSEC or NSEC3 chain, as during a change of its settings"
@@ -350,7 +350,7 @@ def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | 
     return None
 
 
-def _present_nsec3(zone: Zone) -> Nsec3Settings | None:
+def _present_nsec3(zone: Zone, command: SignZone) -> Nsec3Settings | None:
     """Return the settings of the NSEC3 chain that another signer made; None unless the apex has exactly one."""
     rrset = zone.get(zone.name, NSEC3PARAM)
     parameters = read_parameters(rrset)
@@ -361,7 +361,7 @@ def _present_nsec3(zone: Zone) -> Nsec3Settings | None:
     if denial is None:
         return None
     # The flag must stay: without it, a new record would deny the delegations that the chain leaves out.
-    return Nsec3Settings(*parameters, opt_out=bool(denial.rdatas[0][1] & 1))
+    return Nsec3Settings(*parameters, opt_out=command.has_opt_out or bool(denial.rdatas[0][1] & 1))
 
 
 @applies(RollKey)
@@ -523,7 +523,7 @@ def _set_time_back(draft: Draft, zone: Zone, signing: ZoneSigning, now_s: int) -
     draft.update(signing=draft.state.signing.set(zone.name, set_back(signing, now_s, draft.index)))
     draft.change_zone(zone, [], renewed=_first_names(zone, signing))
     text = to_text(zone.name)
-    sentence = f"the clock went back from {_date(signing.time_s)} to {_date(now_s)}; signatures from the future are replaced"
+    sentence = f"the clock went back from {format_minute(signing.time_s)} to {format_minute(now_s)}; signatures from the future are replaced"
     draft.add_event("dnssec.time_set_back", text, sentence, zone=text)
 
 
@@ -652,6 +652,8 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
             others = [rdata for rdata in others if rdata[3] not in gone]
         rdatas = [*own, *others]
         rrset = make_rrset(zone.name, type_, KEY_TTL, rdatas) if rdatas else None
+        if rrset is not None and present is not None and others:
+            rrset = msgspec.structs.replace(rrset, comment=present.comment, written=present.written)
         changes.append(Replacement(zone.name, type_, rrset))
     draft.change_zone(zone, changes, renewed=names)
     if signing.step == "unsign":
@@ -659,7 +661,7 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
     text = to_text(zone.name)
     sentence, until = _STEP_TEXTS[signing.step], ""
     if signing.next_s:
-        until = _date(signing.next_s)
+        until = format_minute(signing.next_s)
         sentence += f"; next step on {until}"
     if signing.step == "resign" and signing.ds_tags and signing.ds_key.tag not in signing.ds_tags:
         sentence += f"; resolvers reject it until the parent zone has a DS for the key {signing.ds_key.tag}"
@@ -711,7 +713,8 @@ def _remove_signatures(draft: Draft, zone: Zone, names: tuple[Name, ...]) -> Non
     draft.change_zone(zone, changes, renewed=names)
 
 
-def _date(time_s: int) -> str:
+def format_minute(time_s: int) -> str:
+    """Format seconds since 1970 as ``2026-01-02 02:51 UTC``."""
     # ``datetime`` ends with the year 9999, and no time in a command may make applying raise.
     return f"{datetime.fromtimestamp(min(time_s, 253_402_300_799), UTC):%Y-%m-%d %H:%M} UTC"
 

@@ -539,6 +539,8 @@ class SignZone(ZoneCommand, frozen=True):
     now_s: SigningTime
     nsec3: bool = False
     zsk: ZoneKey | None = None
+    has_opt_out: bool = False
+    """Whether any NSEC3 record of the other signer has the opt-out flag. Applying reads only that of the apex."""
 
 
 class RollKey(ZoneCommand, frozen=True):

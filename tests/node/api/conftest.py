@@ -187,7 +187,6 @@ class _ClusterStub:
         self.digest = lambda: (fake.state.index, digest(fake.state))
         self.keyring = KEYRING
         self.signing_problem = lambda **_: ""
-        self.nodes_without_sha1: Callable[[], list[str]] = list
         self.skipped_index = lambda: None
         self.change_nodes = returning(NotCommitted("refused", "the nodes of this cluster cannot change"))
 

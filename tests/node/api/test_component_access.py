@@ -20,7 +20,6 @@ ALLOWED = {
     "cluster.digest",
     "cluster.skipped_index",
     "cluster.signing_problem",
-    "cluster.nodes_without_sha1",
     "cluster.keyring",
     "cluster.read_index",
     "cluster.wait_applied",

@@ -69,7 +69,7 @@ def test_status_says_who_adds_the_ds(api: Api) -> None:
     sign(api.cluster)
     api.cluster.do(PutZone(child, SETTINGS))
     sign(api.cluster, child)
-    assert "add the DS to the parent zone" in api.get(PATH).json()["text"]
+    assert "add the DS at your registrar after 20" in api.get(PATH).json()["text"]
     assert "the nodes add the DS to example.org" in api.get("/v1/zones/sub.example.org/dnssec").json()["text"]
 
 
@@ -78,7 +78,7 @@ def test_status_promises_no_ds_without_a_delegation(api: Api) -> None:
     api.cluster.do(ChangeZone(ZONE, (PutRRset(RRset(child, NS, 60, (ZONE,), disabled=True)),)))
     api.cluster.do(PutZone(child, SETTINGS))
     sign(api.cluster, child)
-    assert "add the DS to the parent zone" in api.get("/v1/zones/sub.example.org/dnssec").json()["text"]
+    assert "add the DS at your registrar after 20" in api.get("/v1/zones/sub.example.org/dnssec").json()["text"]
 
 
 def test_times_that_do_not_suit_a_signed_zone(api: Api) -> None:

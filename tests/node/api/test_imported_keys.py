@@ -1,6 +1,6 @@
 """A zone moves here with the keys of another server, which goes on signing meanwhile."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import dns.dnssec
 import dns.zone
@@ -9,17 +9,19 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from node.state.model.command import Member, Seed
-from node.zone.key_algorithms import P256, RSASHA1, RSASHA256
+from node.state.model.command_types import NoteDs
+from node.zone.key_algorithms import P256, RSASHA256
 from node.zone.keys import Keyring
 from node.zone.name import from_text, to_text
-from node.zone.rrset import DNSKEY, NSEC3, NSEC3PARAM, make_rrset, rdata_to_text, type_to_text
-from node.zone.signer import Nsec3Settings, Signer
-from node.zone.zone import Replacement, with_changes
+from node.zone.rrset import DNSKEY, NSEC3, NSEC3PARAM, RRSIG, RRset, make_rrset, rdata_to_text, type_to_text
+from node.zone.signer import Nsec3Settings, Signer, hashed_owner
+from node.zone.zone import Replacement, Zone, with_changes
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
 from tests.support.api.authentication import bearer, with_token
+from tests.support.api.powerdns import ZONE_PATH, change, patch
 from tests.support.api.previews import commit
 
-PATH = "/v1/zones/example.org"
+PATH, APEX = "/v1/zones/example.org", from_text("example.org.")
 TEXT = "$TTL 300\n@ SOA ns1 host 1 3600 600 604800 60\n@ NS ns1\nns1 A 192.0.2.1\n"
 
 
@@ -138,33 +140,83 @@ def test_a_later_import_leaves_out_keys_of_another_algorithm(api: Api) -> None:
     assert api.get(f"{PATH}/dnssec").json()["other_keys"] == [ZSK.tag]
 
 
-@pytest.mark.parametrize("other", [None, Nsec3Settings(salt=b"new"), Nsec3Settings(opt_out=True)])
-def test_a_zone_needs_nsec3_records_with_equal_settings(
-    api: Api, cluster: FakeCluster, other: Nsec3Settings | None
-) -> None:
-    """BIND builds a second chain before it publishes its NSEC3PARAM. Signing would link both into one."""
-    apex, keyring = from_text("example.org."), Keyring(bytes(32))
-    key = keyring.import_key(apex, KSK.file["private_key"])
-    keys = [(key, keyring.signer(apex, key))]
+def import_with_nsec3(api: Api, make_denial: Callable[[Zone], RRset]) -> None:
+    """Import a zone whose NSEC3 records have no opt-out flag, with one record added or replaced."""
+    keyring = Keyring(bytes(32))
+    key = keyring.import_key(APEX, KSK.file["private_key"])
+    keys = [(key, keyring.signer(APEX, key))]
     assert api.call("PUT", f"{PATH}/file", content=TEXT.encode()).is_success
-    own = [make_rrset(apex, DNSKEY, 300, [key.dnskey]), make_rrset(apex, NSEC3PARAM, 300, [b"\1\0\0\0\0"])]
-    zone = cluster.state.zones[apex]
-    zone = Signer(apex, keys, keys, NOW_MS // 1000, is_hashed=True).with_changes(
-        zone, [Replacement(apex, rrset.type, rrset) for rrset in own], 9, renewed=sorted(zone.nodes)
+    own = [make_rrset(APEX, DNSKEY, 300, [key.dnskey]), make_rrset(APEX, NSEC3PARAM, 300, [b"\1\0\0\0\0"])]
+    zone, signer = api.cluster.state.zones[APEX], Signer(APEX, keys, keys, NOW_MS // 1000, is_hashed=True)
+    zone = signer.with_changes(
+        zone, [Replacement(APEX, rrset.type, rrset) for rrset in own], 9, renewed=sorted(zone.nodes)
     )
-    if other is not None:
-        stray = make_rrset(
-            from_text("0" * 32, apex), NSEC3, 60, [other.encode(other.opt_out) + b"\x14" + bytes(20)]
-        )
-        zone = with_changes(zone, [Replacement(stray.name, NSEC3, stray)], 10)
+    denial = make_denial(zone)
+    changes = [Replacement(denial.name, NSEC3, denial), Replacement(denial.name, RRSIG, signer.sign(denial))]
     lines = [
         f"{to_text(rrset.name)} {rrset.ttl} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}\n"
-        for rrset in zone.iter_rrsets()
+        for rrset in with_changes(zone, changes, 10).iter_rrsets()
         for rdata in rrset.rdatas
     ]
     assert api.call("PUT", f"{PATH}/file", content="".join(lines).encode()).is_success
+
+
+@pytest.mark.parametrize("other", [Nsec3Settings(salt=b"new"), Nsec3Settings(iterations=1)])
+def test_a_zone_needs_nsec3_records_with_equal_settings(api: Api, other: Nsec3Settings) -> None:
+    """BIND builds a second chain before it publishes its NSEC3PARAM. Signing would link both into one."""
+    stray = make_rrset(from_text("0" * 32, APEX), NSEC3, 60, [other.encode() + b"\x14" + bytes(20)])
+    import_with_nsec3(api, lambda _zone: stray)
     response = api.call("PUT", f"{PATH}/dnssec", json={"keys": [KSK.file]})
-    assert (response.is_success, "other settings" in response.text) == (other is None, other is not None)
+    assert (response.status_code, "other settings" in response.text) == (409, True)
+
+
+@pytest.mark.parametrize(("flagged", "flag"), [("@", 0), ("@", 1), ("ns1", 1)])
+def test_nsec3_records_may_differ_in_opt_out(api: Api, flagged: str, flag: int) -> None:
+    """A span with the flag may cover unsigned delegations, so each record that divides it needs the flag, too."""
+
+    def set_flag(zone: Zone) -> RRset:
+        owner = hashed_owner(APEX if flagged == "@" else from_text(flagged, APEX), APEX, 0, b"")
+        assert owner is not None
+        denial = zone.get(owner, NSEC3)
+        assert denial is not None
+        return make_rrset(owner, NSEC3, denial.ttl, [bytes((1, flag)) + denial.rdatas[0][2:]])
+
+    import_with_nsec3(api, set_flag)
+    warnings = api.put(f"{PATH}/dnssec", json={"keys": [KSK.file]}).json()["warnings"]
+    assert any("opt-out" in warning for warning in warnings) == bool(flag)
+    for number in range(20):
+        assert patch(api, change("REPLACE", f"h{number}.example.org.", "A", "192.0.2.1")).status_code == 204
+    denials = [rrset for rrset in api.cluster.state.zones[APEX].iter_rrsets() if rrset.type == NSEC3]
+    assert [denial.rdatas[0][1] for denial in denials] == [flag] * 22
+
+
+def test_status_does_not_ask_for_a_ds_that_the_parent_may_have(api: Api) -> None:
+    import_file(api, ())
+    api.put(f"{PATH}/dnssec", json={"keys": [KSK.file]})
+    assert "unless it is there already" in api.get(f"{PATH}/dnssec").json()["text"]
+    api.cluster.do(NoteDs(APEX, NOW_MS // 1000, (), 0))
+    assert "unless" not in api.get(f"{PATH}/dnssec").json()["text"]
+    api.cluster.do(NoteDs(APEX, NOW_MS // 1000, (KSK.tag,), 60))
+    assert api.get(f"{PATH}/dnssec").json()["text"] == "signed, and the parent zone has the DS"
+
+
+def test_powerdns_clients_comment_on_the_keys_of_another_server(api: Api) -> None:
+    def shown() -> tuple[int, list[str]]:
+        (row,) = api.get(f"{ZONE_PATH}?rrset_name=example.org.&rrset_type=DNSKEY").json()["rrsets"]
+        return len(row["records"]), [comment["content"] for comment in row["comments"]]
+
+    move(api, KSK)
+    comment = {"changetype": "REPLACE", "name": "example.org.", "type": "DNSKEY"}
+    response = patch(api, comment | {"comments": [{"content": "old ZSK", "account": "ann"}]})
+    assert response.status_code == 204, response.text
+    assert shown() == (1, ["old ZSK"])
+    assert api.call("POST", f"{PATH}/dnssec/roll", json={}).is_success
+    assert shown() == (1, ["old ZSK"])
+    disabled = comment | {"records": [{"content": NEXT_ZSK.dnskey.to_text(), "disabled": True}]}
+    assert patch(api, disabled).status_code == 422
+    assert patch(api, comment | {"changetype": "DELETE"}).status_code == 204
+    assert patch(api, comment | {"comments": []}).status_code == 204
+    assert "cryptokeys" in patch(api, comment | {"comments": [{"content": "ours"}]}).text
 
 
 def test_a_refused_roll_over_makes_no_key(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -187,14 +239,3 @@ def test_only_administrators_make_rsa_keys(api: Api, cluster: FakeCluster) -> No
     body = {"emergency": True, "algorithm": "p256"}
     assert tenant.call("POST", f"{PATH}/dnssec/roll", json=body, headers=bearer()).is_success
     assert [key.algorithm for key in cluster.state.signing[apex].keys] == [RSASHA256, RSASHA256, P256]
-
-
-def test_a_key_is_refused_if_a_node_forbids_its_algorithm(cluster: FakeCluster) -> None:
-    """That node would stop."""
-    api = Api(cluster, cluster__nodes_without_sha1=lambda: ["ns2"])
-    import_file(api, ())
-    apex, keyring = from_text("example.org."), Keyring(bytes(32))
-    private = keyring.export_key(apex, keyring.new_key(apex, RSASHA1))[2]
-    refused = api.call("PUT", f"{PATH}/dnssec", json={"keys": [{"private_key": private}]})
-    assert "ns2 forbids signatures with SHA-1" in refused.json()["detail"]
-    assert api.call("PUT", f"{PATH}/dnssec", json={"keys": [KSK.file]}).is_success

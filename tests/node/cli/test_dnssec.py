@@ -71,6 +71,21 @@ def test_status_says_how_to_go_on_if_the_nodes_cannot_query_the_parent_zone(
     assert (command in qdns("dnssec", "status", "example.org").out) is not is_seen
 
 
+@pytest.mark.parametrize(
+    ("next_at", "shown"),
+    [("1970-01-01T02:50:01.000Z", "  02:51 UTC"), ("1970-01-02T02:51:00.000Z", "  1970-01-02 02:51 UTC")],
+)
+def test_status_gives_the_time_of_the_next_step(
+    qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch, next_at: str, shown: str
+) -> None:
+    monkeypatch.setattr("node.cli.times.time", lambda: 60.0)
+    row = {"zone": "example.org", "step": "signed", "text": "", "nsec3": False, "signatures_end_at": None}
+    row |= {"keys": [], "other_keys": [], "ds": [], "ds_seen": [], "ds_seen_at": None, "next_at": next_at}
+    serve({f"GET {PATH}": row, "GET /v1/dnssec": {"items": [row], "next": None}})
+    assert shown in qdns("dnssec", "status", "example.org").out
+    assert shown in qdns("dnssec", "status").out
+
+
 def test_records_of_the_parent_zone_at_a_delegation(run_commands: RunCommands) -> None:
     """Both zones have records at this name. Without --zone the commands mean the zone below."""
     *changes, above, below, removed, gone = run_commands(

@@ -5,7 +5,9 @@ import hashlib
 from functools import cache
 
 import pytest
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from msgspec.structs import replace
 
 from node.state.apply.signing import SLACK_S, signing_work
@@ -21,18 +23,20 @@ from node.state.model.command_types import (
     SignZone,
     UnsignZone,
 )
-from node.state.node_tags import NodeTags, decode
 from node.state.state import Accepted, Refused
-from node.zone import key_algorithms
 from node.zone.key_algorithms import (
     BY_NUMBER,
     ED25519,
     P256,
     RSASHA1,
+    RSASHA1_NSEC3,
     RSASHA256,
     BadKey,
-    forbids_sha1,
+    encode_public,
+    generate,
     integer_bytes,
+    is_signature,
+    sign_function,
 )
 from node.zone.keys import ZSK_FLAGS, Keyring, ZoneKey
 from node.zone.name import from_text
@@ -292,7 +296,19 @@ def test_a_schedule_signs_fewer_services_with_slow_keys() -> None:
         assert sum(len(cluster.state.services[fqdn].published) == 2 for fqdn in fqdns) == expected
 
 
-def test_a_system_that_forbids_sha1_tells_the_other_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert not forbids_sha1()
-    monkeypatch.setitem(key_algorithms._HASHES, RSASHA1, hashes.BLAKE2b(64))  # OpenSSL refuses this one for RSA
-    assert decode(NodeTags(forbids_sha1=forbids_sha1()).encode()).forbids_sha1
+@pytest.mark.parametrize("algorithm", [RSASHA1, RSASHA1_NSEC3])
+def test_sha1_signatures_do_not_depend_on_the_policy_of_openssl(
+    algorithm: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Red Hat's OpenSSL refuses to sign and verify when it is asked for SHA-1. All nodes must make the same bytes."""
+    private = generate(algorithm)
+    assert isinstance(private, rsa.RSAPrivateKey)
+    public, expected = encode_public(private), private.sign(b"data", padding.PKCS1v15(), hashes.SHA1())
+    monkeypatch.setattr(hashes.SHA1, "name", "forbidden")
+    with pytest.raises(UnsupportedAlgorithm):
+        private.sign(b"data", padding.PKCS1v15(), hashes.SHA1())
+    assert sign_function(algorithm, private)(b"data") == expected
+    assert is_signature(algorithm, public, expected, b"data")
+    assert not is_signature(algorithm, public, expected, b"other")
+    for wrong in (b"", expected[1:], b"\0" + expected, sign_function(RSASHA256, private)(b"data")):
+        assert not is_signature(algorithm, public, wrong, b"data")

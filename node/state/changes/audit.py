@@ -65,6 +65,7 @@ _AUDITED_KINDS: dict[str, BaseKind[Any]] = {kind.name: kind for kind in _SERVICE
 """The kinds by name, in the order in which an entry shows their changes."""
 
 RecordPair = tuple[Name, RRset | None, RRset | None]
+Values = tuple[str, ...]
 
 
 class _EncodedChange(msgspec.Struct, frozen=True, array_like=True):
@@ -94,6 +95,8 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     objects: tuple[_EncodedChange, ...] = ()
     limited: tuple[tuple[Name, bool, tuple[str, ...]], ...] = ()
     """The former ``has_limited_check`` and ``limited`` of changed services that had any."""
+    metadata: tuple[tuple[Name, str, Values, Values], ...] = ()
+    """Zone, key, and the values before and after. New zones are left out: undo deletes them as a whole."""
 
 
 _NO_CHANGES = AuditedChanges()
@@ -196,6 +199,7 @@ def _find_changes(draft: Draft, changed: Changed) -> AuditedChanges:
         class_maps=tuple(_find_class_maps(draft)),
         objects=tuple(_find_objects(draft)),
         limited=tuple(_find_limited(draft)),
+        metadata=tuple(_find_metadata(draft)),
     )
 
 
@@ -211,6 +215,14 @@ def _find_zones(draft: Draft) -> Iterator[tuple[Name, PutZone | None, PutZone | 
             was = msgspec.structs.replace(was, settings=now.settings)
         if was != now:
             yield name, was, now
+
+
+def _find_metadata(draft: Draft) -> Iterator[tuple[Name, str, Values, Values]]:
+    for zone in sorted(draft.touched_keys("zone_metadata")):
+        if zone in draft.base.zones:
+            old, new = draft.base.zone_metadata.get(zone, ()), draft.state.zone_metadata.get(zone, ())
+            for key, was, now in _differences(dict(old), dict(new)):
+                yield zone, key, was or (), now or ()
 
 
 def _find_limited(draft: Draft) -> Iterator[tuple[Name, bool, tuple[str, ...]]]:

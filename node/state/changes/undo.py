@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from node.health.selection import SERVICE_TYPES
 from node.health.service import Endpoint, Service, find_endpoint
 from node.state.all_kinds import KINDS
+from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS, describe_key, find_class_rrset, iter_class_rrsets
 from node.state.apply.health_evaluation import describe_changes
 from node.state.apply.push_targets import TARGET
@@ -27,17 +28,26 @@ from node.state.apply.secondary_zones import SECONDARY_ZONE, catalog_of
 from node.state.apply.signing import is_kept
 from node.state.changes.audit import (
     AuditedChanges,
+    Values,
     object_changes,
     read_changes,
     zone_definition,
 )
 from node.state.changes.plan import Plan, TooManyDifferences, record_name
-from node.state.changes.plan_difference import PlanDifference
+from node.state.changes.plan_difference import PlanDifference, change_word
 from node.state.changes.record_changes import Pair, RecordPlanBuilder
 from node.state.changes.service_kinds import DEFAULTS, MAINTENANCE, OVERRIDE, SERVICE
 from node.state.kinds import Change
 from node.state.model.class_types import ChangeClassRRset
-from node.state.model.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
+from node.state.model.command import (
+    ChangeZone,
+    DeleteService,
+    DeleteZone,
+    PutService,
+    PutZone,
+    SetZoneMetadata,
+    Step,
+)
 from node.state.model.command_types import (
     ClearOverrides,
     Delete,
@@ -85,6 +95,12 @@ class _ChangeBuilder(RecordPlanBuilder):
         else:
             self.steps.append(replace(after, if_index=0 if before is None else None))
 
+    def change_metadata(self, zone: Name, key: str, before: Values, after: Values) -> None:
+        text = " -> ".join(", ".join(values) for values in (before, after) if values)
+        word = change_word(before or None, after or None)
+        self.append(PlanDifference(word, "zone", _metadata_name(zone, key), text))
+        self.steps.append(SetZoneMetadata(zone, ((key, after),)))
+
     def add_change(self, change: Change[Any]) -> None:
         """Add the change of an object. The token of a push target comes and goes with its target, and is not shown."""
         if change.kind is not PUSH_TOKEN or None not in (change.before, change.after):
@@ -96,6 +112,10 @@ class _ChangeBuilder(RecordPlanBuilder):
         """Return the plan, with its steps in an order in which they are possible."""
         self.steps = sorted(_join_overrides(self.steps), key=_rank)
         return super().finish()
+
+
+def _metadata_name(zone: Name, key: str) -> str:
+    return f"{plain(zone)} metadata {key}"
 
 
 def _join_overrides(steps: list[Step]) -> list[Step]:
@@ -149,6 +169,8 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.add_change(change)
         for rrset in changes.class_rrsets:
             builder.change_class_rrset(*rrset)
+        for metadata in changes.metadata:
+            builder.change_metadata(*metadata)
         _keep_missing(builder, entry, changes)
     return tuple(builder.differences)
 
@@ -190,6 +212,7 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     _undo_zones(builder, changes, entry.index, {service.zone for service in services.values()})
     _undo_plain_objects(builder, [change for change in objects if change.kind.name in KINDS])
     _undo_class_rrsets(builder, changes)
+    _undo_metadata(builder, changes)
     for change in objects:
         if change.kind is DEFAULTS:
             _undo_object(builder, change)
@@ -222,6 +245,23 @@ def _undo_class_rrsets(builder: _ChangeBuilder, changes: AuditedChanges) -> None
             _undo(builder, "record", describe_key(key), was, became, row.rrset if row else None, change)
         else:
             builder.keep("record", describe_key(key), "its zone was deleted")
+
+
+def _undo_metadata(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
+    """Undo each key by itself. Call this after the steps that bring back zones, which must come first."""
+    state = builder.state
+    restored = {step.zone for step in builder.steps if isinstance(step, PutZone)}
+    for step in builder.steps:
+        if isinstance(step, Put) and step.kind in (SECONDARY_ZONE.name, CATALOG.name):
+            restored.add(KINDS[step.kind].decode_spec(step.spec).name)
+    deleted = {zone for zone, _, after in changes.zones if after is None}
+    for zone, key, was, became in changes.metadata:
+        name = _metadata_name(zone, key)
+        present = dict(state.zone_metadata.get(zone, ())).get(key, ())
+        if zone in restored or (zone in state.zones and zone not in deleted):
+            _undo(builder, "zone", name, was, became, present, partial(builder.change_metadata, zone, key))
+        elif present != was:
+            builder.keep("zone", name, "its zone was deleted")
 
 
 def _undo_plain_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> None:
@@ -280,7 +320,7 @@ def _present(state: State, change: Change[Any]) -> Any:
 def _undo(
     builder: _ChangeBuilder, kind: str, name: str, old: T, new: T, present: T, change: Callable[[T, T], None]
 ) -> None:
-    """Merge a zone or an RRset of a class, and call ``change(present, undone)`` if it must change."""
+    """Merge a zone, its metadata or an RRset of a class, and call ``change(present, undone)`` if it must change."""
     try:
         undone = _undone(old, new, present)
     except _ChangedSince as error:

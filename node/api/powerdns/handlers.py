@@ -30,7 +30,7 @@ from node.state.model.command import (
 from node.state.model.secondary_types import RequestRefresh
 from node.state.state import Accepted, Refused, State
 from node.zone.name import Name, to_text
-from node.zone.rrset import type_to_text
+from node.zone.rrset import NS, SOA, type_to_text
 from node.zone.zone import Zone, new_zone, sort_names, zone_at
 from node.zone.zone_file import format_zone_file
 
@@ -150,10 +150,11 @@ def _propose_zone(context: ApiContext, body: ZoneCreation) -> Proposal:
             return Problem("exists", "Conflict")
         return Problem("invalid", refused.detail, refused.hint)
 
-    return Proposal(_as_command(steps), answer, refuse)
+    return Proposal(as_command(steps), answer, refuse)
 
 
-def _as_command(steps: list[Step]) -> Command:
+def as_command(steps: list[Step]) -> Command:
+    """Return one command for one or more steps."""
     return BatchCommand(tuple(steps)) if len(steps) > 1 else steps[0]
 
 
@@ -167,7 +168,17 @@ def patch_zone(context: ApiContext, request: Request) -> Proposal | Response:
         if value:  # Go clients send empty values for what they do not set
             raise Problem("invalid", f"PATCH changes only rrsets, not {key}", "change settings with PUT")
     command = build_command(state, zone.name, body.rrsets, request.identity)
-    return Response(status_code=204) if command is None else Proposal(command, no_content, can_replan=True)
+
+    def answer(after: State, accepted: Accepted) -> Response:
+        changed = after.zones.get(zone.name)  # None: another client has deleted it since
+        for type_ in (SOA, NS):
+            rrset = None if changed is None else changed.get(zone.name, type_)
+            if rrset is not None and rrset.is_marked_deleted:
+                what = f"the {type_to_text(type_)} records of {to_text(zone.name)}"
+                request.warnings.append(f"{what} are served until they are replaced: a zone needs them")
+        return no_content(after, accepted)
+
+    return Response(status_code=204) if command is None else Proposal(command, answer, can_replan=True)
 
 
 @powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}", "records:write")
@@ -179,7 +190,7 @@ def put_zone(context: ApiContext, request: Request) -> Response | Proposal:
     if body.rrsets:
         raise Problem("invalid", "PUT changes only settings, not rrsets", "change records with PATCH")
     steps = settings_steps(context, zone.name, changed_settings(zone_row(state, zone), body))
-    return Proposal(_as_command(steps), no_content) if steps else Response(status_code=204)
+    return Proposal(as_command(steps), no_content) if steps else Response(status_code=204)
 
 
 @powerdns_route("DELETE", "/api/v1/servers/localhost/zones/{id}", "records:write")

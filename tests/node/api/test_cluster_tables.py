@@ -66,6 +66,19 @@ def test_tsig_key(cluster: FakeCluster) -> None:
     assert ({}, {}) == (second.dns.settings.respond.keys, second.pusher.settings.tsig)
 
 
+def test_powerdns_metadata_names_the_key_of_a_secondary_zone(cluster: FakeCluster) -> None:
+    api, server = Node(cluster).api(cluster), "/api/v1/servers/localhost"
+    path, body = f"{server}/zones/new.example./metadata/AXFR-MASTER-TSIG", {"metadata": ["key"]}
+    api.call(
+        "POST", f"{server}/zones", json={"name": "new.example.", "kind": "Slave", "masters": ["192.0.2.1"]}
+    )
+    assert "no TSIG key" in api.call("PUT", path, json=body).text
+    assert api.call("POST", f"{server}/tsigkeys", json={"name": "key", "algorithm": "hmac-sha256"}).is_success
+    assert "kind Slave" in api.call("PUT", path.replace("new.example", "example.org"), json=body).text
+    assert api.call("PUT", path, json=body).is_success
+    assert [row.spec.tsig for row in cluster.state.secondary_zones.values()] == ["key"]
+
+
 def test_powerdns_tsigkeys(cluster: FakeCluster) -> None:
     """A generated secret is shown once and works. A new secret keeps the key's permissions."""
     node, path = Node(cluster), "/api/v1/servers/localhost/tsigkeys"

@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+import httpx
 import pytest
 
 from node.api.http.http_types import Compute
@@ -35,7 +36,8 @@ def warnings(api: Api) -> list[str]:
 
 @pytest.mark.parametrize("type_", ["NS", "SOA"])
 def test_operator_sees_a_deleted_apex_rrset(api: Api, type_: str) -> None:
-    assert 204 == patch(api, change("DELETE", APEX, type_)).status_code
+    deleted = patch(api, change("DELETE", APEX, type_))
+    assert (204, True) == (deleted.status_code, f"{type_} records" in deleted.headers["Qdns-Warning"])
     assert ["apex_deleted"] == problems(api)
     assert 1 == len(warnings(api))
     path = f"/v1/zones/example.org/rrsets/@/{type_}"
@@ -48,7 +50,8 @@ def test_operator_sees_a_deleted_apex_rrset(api: Api, type_: str) -> None:
 
 def test_deleted_name_servers_do_not_come_back(api: Api) -> None:
     delete, extend = change("DELETE", APEX, "NS"), change("EXTEND", APEX, "NS", "new.example.net.")
-    assert 204 == patch(api, delete, extend).status_code
+    replaced = patch(api, delete, extend)
+    assert (204, False) == (replaced.status_code, "Qdns-Warning" in replaced.headers)
     assert ["new.example.net."] == records(api, APEX, "NS")
     assert 204 == patch(api, delete).status_code
     assert 204 == patch(api, change("PRUNE", APEX, "NS", "other.example.net.")).status_code
@@ -123,3 +126,77 @@ def test_bad_request_is_refused(api: Api, method: str, path: str, body: Any) -> 
     response = api.call(method, path, content=json.dumps(body), headers={"Content-Type": "application/json"})
     assert response.status_code in (400, 404, 422), response.text
     assert zones is api.cluster.state.zones
+
+
+def metadata(api: Api, path: str = ZONE_PATH) -> dict[str, list[str]]:
+    return {row["kind"]: row["metadata"] for row in api.get(f"{path}/metadata").json()}
+
+
+def undo(api: Api, index: int) -> httpx.Response:
+    return api.call("POST", f"/v1/audit/{index}/undo", json={})
+
+
+def test_undo_restores_metadata(api: Api) -> None:
+    api.put(f"{ZONE_PATH}/metadata/X-A", json={"metadata": ["one"]})
+    api.put(f"{ZONE_PATH}/metadata/X-A", json={"metadata": ["two"]})
+    index = api.cluster.state.index
+    api.put(f"{ZONE_PATH}/metadata/X-B", json={"metadata": ["later"]})
+    assert "one -> two" in api.get("/v1/audit").text
+    assert undo(api, index).status_code == 200
+    assert (metadata(api)["X-A"], metadata(api)["X-B"]) == (["one"], ["later"])
+    api.put(f"{ZONE_PATH}/metadata/X-A", json={"metadata": ["three"]})
+    assert "metadata X-A: it was changed since" in undo(api, index).text
+
+
+def test_undo_restores_settings(api: Api) -> None:
+    before = api.get(ZONE_PATH).json()
+    api.put(ZONE_PATH, json={"kind": "Master", "account": "acme", "soa_edit_api": "EPOCH"})
+    assert api.get(ZONE_PATH).json() != before
+    assert undo(api, api.cluster.state.index).status_code == 200
+    assert api.get(ZONE_PATH).json() == before
+
+
+@pytest.mark.parametrize("fields", [{"kind": "Master"}, {"kind": "Slave", "masters": ["192.0.2.1"]}])
+def test_deleted_zone_comes_back_with_its_metadata(api: Api, fields: dict[str, Any]) -> None:
+    path = f"{SERVER}/zones/new.example."
+    api.call("POST", f"{SERVER}/zones", json={"name": "new.example.", "account": "acme"} | fields)
+    api.put(f"{path}/metadata/X-A", json={"metadata": ["one"]})
+    assert api.call("DELETE", path).status_code == 204
+    response = undo(api, api.cluster.state.index)
+    assert response.status_code == 200, response.text
+    row = api.get(path).json()
+    assert (row["kind"], row["account"], metadata(api, path)["X-A"]) == (fields["kind"], "acme", ["one"])
+
+
+def test_metadata_changes_the_settings_of_the_zone(api: Api) -> None:
+    path = f"{ZONE_PATH}/metadata"
+    api.put(f"{path}/SOA-EDIT-API", json={"metadata": ["EPOCH"]})
+    assert (api.cluster.state.serial_policies[ZONE], metadata(api)["SOA-EDIT-API"]) == ("unixtime", ["EPOCH"])
+    assert (
+        "only one value" in api.call("POST", path, json={"kind": "SOA-EDIT-API", "metadata": ["DEFAULT"]}).text
+    )
+    assert api.call("PUT", f"{path}/SOA-EDIT-API", json={"metadata": ["WEEKLY"]}).status_code == 422
+    assert api.call("DELETE", f"{path}/SOA-EDIT-API").status_code == 204
+    assert api.cluster.state.serial_policies[ZONE] == "keep"
+    assert api.call("POST", path, json={"kind": "API-RECTIFY", "metadata": ["1"]}).status_code == 201
+    assert api.get(ZONE_PATH).json()["api_rectify"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "reason"),
+    [
+        ("ALLOW-AXFR-FROM", "allow_transfer"),
+        ("ALSO-NOTIFY", "also_notify"),
+        ("TSIG-ALLOW-AXFR", "--transfer"),
+        ("TSIG-ALLOW-DNSUPDATE", "--grant"),
+        ("ALLOW-DNSUPDATE-FROM", "allow_update"),
+        ("SOA-EDIT", "soa_edit_api"),
+        ("PUBLISH-CDS", "by itself"),
+    ],
+)
+def test_metadata_without_an_equivalent_is_refused(api: Api, kind: str, reason: str) -> None:
+    path, body = f"{ZONE_PATH}/metadata", {"kind": kind, "metadata": ["a"]}
+    for method, url in (("POST", path), ("PUT", f"{path}/{kind}"), ("DELETE", f"{path}/{kind}")):
+        response = api.call(method, url, json=None if method == "DELETE" else body)
+        assert (response.status_code, reason in response.text) == (422, True)
+    assert api.get(f"{path}/{kind}").json()["metadata"] == []

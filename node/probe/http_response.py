@@ -17,12 +17,14 @@ _ENCODED_BYTES_MAX = 4 * BODY_BYTES_MAX
 _GZIP_MEMBERS_MAX = 1024
 _CHUNKS_MAX = 8192
 """Maximum number of chunks that are read: a body in chunks of one byte would take a second of the event loop."""
+_CHUNK_LINE_BYTES_MAX = 4096
 _HEAD_LINES_MAX = 1000
 _REDIRECTS = (301, 302, 303, 307, 308)
 _FIELDS_USED = frozenset((b"location", b"content-length", b"content-encoding", b"transfer-encoding"))
 
 _HEAD_END = re.compile(rb"\n\r?\n")
 _FOLD = re.compile(rb"\r?\n[ \t]+")
+_CHUNK_LINE = re.compile(rb"0*([0-9A-Fa-f]{1,16})[ \t]*(?:;.*)?\r?\n")
 _STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) +([1-5][0-9][0-9])(?: [^\r]*)?\r?")
 
 
@@ -45,6 +47,7 @@ class HttpReader:
         self._interim_bytes = 0
         self._encoded_bytes = 0
         self._ends_with_connection = False
+        self._chunks: _ChunkDecoder | None = None
         self._inflater: _Inflater | None = None
         self._parser: httptools.HttpResponseParser
         self._message: _Message
@@ -70,19 +73,10 @@ class HttpReader:
             raise ProbeFailed(
                 "answer ended within its header" if self._buffer else "connection closed unanswered"
             )
-        if not self._ends_with_connection and not self._has_last_chunk():
+        if not self._ends_with_connection:
             raise ProbeFailed("answer ended within its body")
         if self._inflater is not None:
             self._inflater.finish()
-
-    def _has_last_chunk(self) -> bool:
-        """Return whether the last chunk has come, although the empty line after it has not."""
-        if not self._message.is_after_chunk_size:
-            return False
-        # httptools does not tell the size of a chunk. Any but the last one takes these bytes as its data.
-        with contextlib.suppress(httptools.HttpParserError):
-            self._parser.feed_data(b"\r\n")
-        return self._message.is_after_chunk_size
 
     def _find_head_end(self) -> int | None:
         """Return the length of the header with its empty line, or None if more must come."""
@@ -116,7 +110,6 @@ class HttpReader:
             lenient_headers=True,
             lenient_chunked_length=True,
             lenient_optional_cr_before_lf=True,
-            lenient_spaces_after_chunk_size=True,
         )
         try:
             self._parser.feed_data(head)
@@ -138,6 +131,8 @@ class HttpReader:
         if not self._wants_body:
             return True
         self._ends_with_connection = b"transfer-encoding" not in fields and b"content-length" not in fields
+        if b"transfer-encoding" in fields:
+            self._chunks = _ChunkDecoder()
         encoding = fields.get(b"content-encoding", b"").lower()
         if encoding not in (b"", b"identity"):
             self._inflater = _Inflater(encoding)
@@ -146,26 +141,84 @@ class HttpReader:
         return self._feed_body(rest)
 
     def _feed_body(self, data: bytes) -> bool:
-        message = self._message
         self._encoded_bytes += len(data)
-        try:
-            self._parser.feed_data(data)
-        except httptools.HttpParserError:
-            if message.is_after_chunk_size and not message.has_too_many_parts:
-                message.is_complete = True  # a chunk may hold any bytes, so the fault is in the trailer
-            if not message.is_complete and not message.has_too_many_parts:
-                raise ProbeFailed("body has a bad chunk") from None
-        data = b"".join(message.pieces)
-        message.pieces.clear()
+        is_too_costly = self._encoded_bytes > _ENCODED_BYTES_MAX
+        if self._chunks is None:
+            data, is_complete = self._parse_body(data), self._message.is_complete
+        else:
+            data, is_complete = self._chunks.feed(data), self._chunks.is_complete
+            is_too_costly |= self._chunks.count > _CHUNKS_MAX
         space = BODY_BYTES_MAX - len(self.body)
         if self._inflater is not None:
             data = self._inflater.feed(data, space + 1)  # one byte more shows that the body is too long
         self.body += data[:space]
-        is_too_costly = self._encoded_bytes > _ENCODED_BYTES_MAX or message.has_too_many_parts
-        self.is_cut = len(data) > space or (is_too_costly and not message.is_complete)
-        if message.is_complete and not self.is_cut and self._inflater is not None:
+        self.is_cut = len(data) > space or (is_too_costly and not is_complete)
+        if is_complete and not self.is_cut and self._inflater is not None:
             self._inflater.finish()
-        return message.is_complete or self.is_cut
+        return is_complete or self.is_cut
+
+    def _parse_body(self, data: bytes) -> bytes:
+        """Return the part of the data that belongs to a body without chunks."""
+        # Such a body may hold any bytes, so only what follows it can cause an error.
+        with contextlib.suppress(httptools.HttpParserError):
+            self._parser.feed_data(data)
+        body = b"".join(self._message.pieces)
+        self._message.pieces.clear()
+        return body
+
+
+class _ChunkDecoder:
+    """Decodes a chunked body (RFC 9112 section 7.1). Extensions and the trailer are ignored.
+
+    httptools cannot do this: it refuses legal white space in extensions, as in ``2; a=b``.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        """Number of chunks that have begun."""
+        self.is_complete = False
+        self._buffer = bytearray()
+        self._missing_bytes = 0
+        """Data of the current chunk that has not come yet."""
+        self._needs_line_end = False
+
+    def feed(self, data: bytes) -> bytes:
+        """Return the data of the chunks; stop after ``_CHUNKS_MAX``. Raises ``ProbeFailed``."""
+        self._buffer += data
+        body = bytearray()
+        while self._buffer and not self.is_complete and self.count <= _CHUNKS_MAX:
+            if self._missing_bytes:
+                piece = self._buffer[: self._missing_bytes]
+                del self._buffer[: len(piece)]
+                self._missing_bytes -= len(piece)
+                body += piece
+            elif line := self._take_line():
+                self._parse_line(line)
+            else:
+                break
+        return bytes(body)
+
+    def _take_line(self) -> bytes:
+        """Return the next line with its end, or nothing if more must come."""
+        bytes_max = len(b"\r\n") if self._needs_line_end else _CHUNK_LINE_BYTES_MAX
+        end = self._buffer.find(b"\n", 0, bytes_max) + 1
+        if not end and len(self._buffer) >= bytes_max:
+            raise ProbeFailed("body has a bad chunk")
+        line = bytes(self._buffer[:end])
+        del self._buffer[:end]
+        return line
+
+    def _parse_line(self, line: bytes) -> None:
+        if self._needs_line_end and line in (b"\r\n", b"\n"):
+            self._needs_line_end = False
+            return
+        size = _CHUNK_LINE.fullmatch(line)
+        if size is None or self._needs_line_end:
+            raise ProbeFailed("body has a bad chunk")
+        self.count += 1
+        self._missing_bytes = int(size[1], 16)
+        self._needs_line_end = True
+        self.is_complete = self._missing_bytes == 0
 
 
 class _StopParsing(Exception):
@@ -181,21 +234,12 @@ class _Message:
         self.pieces: list[bytes] = []
         """Parts of the body that the reader has not taken yet."""
         self.is_complete = False
-        self.has_too_many_parts = False
-        self.is_after_chunk_size = False
-        """Whether no data has followed the size of the latest chunk."""
-        self._chunk_count = 0
-        self._field_count = 0
 
     def on_message_begin(self) -> None:
         if self.is_complete:  # what follows the response is not part of it
             raise _StopParsing
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        self._field_count += 1
-        if self._field_count > _HEAD_LINES_MAX:  # trailer fields arrive here, too
-            self.has_too_many_parts = True
-            raise _StopParsing
         name = name.lower()
         if name.strip() not in _FIELDS_USED:
             return
@@ -206,17 +250,8 @@ class _Message:
         else:
             self.fields[name] = value.strip()
 
-    def on_chunk_header(self) -> None:
-        self.is_after_chunk_size = True
-        self._chunk_count += 1
-        if self._chunk_count > _CHUNKS_MAX:
-            self.has_too_many_parts = True
-            raise _StopParsing
-
     def on_body(self, piece: bytes) -> None:
-        if piece:
-            self.is_after_chunk_size = False
-            self.pieces.append(piece)
+        self.pieces.append(piece)
 
     def on_message_complete(self) -> None:
         self.is_complete = True

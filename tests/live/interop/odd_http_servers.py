@@ -140,6 +140,9 @@ CASES = {
     # --- chunks
     "text across chunks": Case(responds(CHUNKED + b"3\r\nhea\r\n4\r\nlthy\r\n0\r\n\r\n"), "up", WORD),
     "chunk extension and trailer": Case(responds(CHUNKED + b"7;a=b\r\nhealthy\r\n0\r\nA: b\r\n\r\n"), "up", WORD),
+    "space in a chunk extension": Case(responds(CHUNKED + b"2; a=b\r\nhe\r\n5; c = d\r\nalthy\r\n0; e\r\n\r\n"), "up", WORD),
+    "empty chunk extension": Case(responds(CHUNKED + b"7;\r\nhealthy\r\n0\r\n\r\n"), "up", WORD),
+    "chunk longer than its size": Case(responds(CHUNKED + b"7\r\nhealthy!\r\n0\r\n\r\n"), "down", WORD),
     "chunks and a length": Case(responds(OK + b"Content-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n7\r\nhealthy\r\n0\r\n\r\n"), "up", WORD),
     "bad chunk size": Case(responds(CHUNKED + b"zz\r\nhealthy\r\n0\r\n\r\n"), "down", WORD),
     "chunks cut short": Case(responds(CHUNKED + b"7\r\nheal"), "down", WORD),

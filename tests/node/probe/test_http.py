@@ -479,10 +479,17 @@ def test_tiny_chunks_end_the_reading_early():
     assert (True, 8192) == (reader.is_cut, len(reader.body))
 
 
-def test_endless_trailer_ends_the_reading():
+def test_endless_trailer_is_not_read():
     reader = HttpReader(wants_body=True)
     assert reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n" + b"A: b\r\n" * 2000)
-    assert (True, b"ok") == (reader.is_cut, reader.body)
+    assert (False, b"ok") == (reader.is_cut, reader.body)
+
+
+@pytest.mark.parametrize("extension", [b"; a=b", b" ; a = b", b";\ta", b';a="b; c"; d=e', b";", b" "])
+def test_white_space_in_chunk_extensions(extension):
+    """RFC 9112 section 7.1.1."""
+    chunks = b"4%s\r\n1; a\r\n0%s\r\n\r\n" % (extension, extension)
+    assert (200, b"1; a") == read(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + chunks)
 
 
 def test_header_lines_are_limited():

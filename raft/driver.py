@@ -86,7 +86,6 @@ class Driver:
         """Whether the next turn needs no timer. ``run`` makes the first."""
         self._timer: asyncio.TimerHandle | None = None
         self._stop_at_s: float | None = None
-        self._transfer_requested = False
         self._refusals: dict[str, str] = {}
         self._is_checked = True
         """Whether ``_require_member`` has run since the last applied membership."""
@@ -268,8 +267,8 @@ class Driver:
         core = self.core
         if core.engine.role != LEADER or not core.members.voters & core.halts.working_peers:
             return True
-        if not self._transfer_requested:
-            self._transfer_requested = core.leadership.transfer()
+        if not core.leadership.is_transferring:  # also after a request that was lost or ignored
+            core.leadership.transfer()
         return False
 
     async def close(self) -> None:

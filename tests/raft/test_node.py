@@ -5,6 +5,7 @@ import threading
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -13,6 +14,7 @@ import raft.disk
 from raft import compaction
 from raft.errors import RaftError
 from raft.node import RaftNode
+from raft.outbox import Outbox
 from raft.proposal import Committed, NotCommitted, Unknown
 from raft.settings import RaftSettings
 from tests.raft.nodes import (
@@ -137,6 +139,23 @@ def test_cluster_accepts_writes_after_the_leader_stops(cluster: ThreeNodes) -> N
     cluster.stop(leader)
     (follower, _) = list(cluster.nodes)
     assert isinstance(cluster.propose(follower, "after"), Committed)
+
+
+def test_stopping_leader_repeats_a_lost_transfer(cluster: ThreeNodes) -> None:
+    leader = cluster.leader()
+    assert isinstance(cluster.propose(leader, "before"), Committed)
+    send, transfers = Outbox.send, []
+
+    def lose_first_transfer(outbox: Outbox, node: Any, message: Any) -> bool:
+        if message["type"] == "timeout_now":
+            transfers.append(message)
+            if len(transfers) == 1:
+                return True
+        return send(outbox, node, message)
+
+    with patch.object(Outbox, "send", lose_first_transfer):
+        cluster.nodes.pop(cluster.leader()).stop(timeout_s=60)
+    assert len(transfers) >= 2
 
 
 def test_proposal_without_quorum_is_not_committed(cluster: ThreeNodes) -> None:

@@ -58,6 +58,11 @@ class HostResult(NamedTuple):
     """Seconds for which there has been an ``error``."""
 
 
+class _Outage(NamedTuple):
+    error: str
+    since_s: float
+
+
 @dataclass(slots=True)
 class HostLookup:
     """A name that is looked up, and its answers so far."""
@@ -77,8 +82,8 @@ class HostLookup:
     """Why the last lookup failed in one family or both."""
     failures: int = 0
     """Number of lookups in a row with an ``error``."""
-    failing_since_s: float | None = None
-    """Since when they have also found no address."""
+    outages: dict[Family, _Outage] = field(default_factory=dict)
+    """For each ``family`` of a service whose lookups fail and find no address."""
 
     @property
     def queue(self) -> _Queue:
@@ -105,12 +110,17 @@ class HostLookup:
         if not (ipv4.error and ipv6.error):
             self.cnames = (*ipv4.cnames, *ipv6.cnames)
             self.is_loop = ipv4.is_loop or ipv6.is_loop
-        self.error = ipv4.error or (ipv6.error and f"AAAA: {ipv6.error}")
+        ipv6_error = ipv6.error and f"AAAA: {ipv6.error}"
+        self.error = ipv4.error or ipv6_error
         self.failures = self.failures + 1 if self.error else 0
-        if not self.error or ipv4.addresses or ipv6.addresses:
-            self.failing_since_s = None
-        elif self.failing_since_s is None:
-            self.failing_since_s = now_s
+        self._update_outage("both", "" if ipv4.addresses or ipv6.addresses else self.error, now_s)
+        self._update_outage("ipv4", ipv4.error, now_s)
+        self._update_outage("ipv6", ipv6_error, now_s)
+
+    def _update_outage(self, family: Family, error: str, now_s: float) -> None:
+        before = self.outages.pop(family, None)
+        if error:
+            self.outages[family] = _Outage(error, now_s if before is None else before.since_s)
 
 
 def _hides_failures(stored: HostState) -> bool:
@@ -324,9 +334,10 @@ class HostLookups:
             result = HostResult((), "its CNAME records form a loop or too long a chain")
         else:
             result = HostResult(limit_addresses(addresses) if is_conclusive else None)
-        if host.failing_since_s is None:
+        outage = host.outages.get(family)
+        if outage is None:
             return result
-        return result._replace(error=host.error, failing_s=self._clock_s() - host.failing_since_s)
+        return result._replace(error=outage.error, failing_s=self._clock_s() - outage.since_s)
 
     def _leads_back(self, host: HostLookup, fqdn: Name) -> bool:
         """Return whether a name gets its addresses from the service itself, perhaps through other services.

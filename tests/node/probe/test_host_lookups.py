@@ -88,6 +88,28 @@ def test_service_of_one_family_reports_and_probes_only_that_one():
     assert ("2001:db8::1" in str(world.probed), "192.0.2.1" in str(world.probed)) == (True, False)
 
 
+@pytest.mark.parametrize(
+    ("family", "address", "other_type"), [("ipv4", "192.0.2.1", AAAA), ("ipv6", "2001:db8::1", A)]
+)
+def test_service_of_one_family_ignores_failures_of_the_other(family, address, other_type):
+    world, resolver = World(replace(alias(), family=family), nodes=ONE), resolving(address)
+    run_for(5, world, resolver)
+    resolver.put(LB)
+    resolver.answers[LB, other_type] = SERVFAIL
+    run_for(300, world, resolver)
+    assert [(address,), ()] == reports(world)
+    assert world.state.services[WWW].hosts[LB].unresolved_ms
+
+
+def test_service_of_one_family_withdraws_its_report_if_only_that_family_fails():
+    world, resolver = World(replace(alias(), family="ipv6"), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
+    run_for(5, world, resolver)
+    resolver.answers[LB, AAAA] = SERVFAIL
+    run_for(300, world, resolver)
+    assert [("2001:db8::1",), None] == reports(world)
+    assert ("2001:db8::1",) == addresses(world)
+
+
 def test_interval_has_limits_and_ignores_a_missing_family():
     world, resolver = World(alias("a", "short.test"), alias("b", "long.test")), StubResolver()
     resolver.put("short.test", "192.0.2.1", ttl_s=0)

@@ -53,7 +53,11 @@ def find_host_problems(state: State, now_ms: int) -> Iterator[StatusProblem]:
 def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[StatusProblem]:
     fqdn, name, host, stored = use
     since_ms = host.unresolved_ms or entry_time_ms(state, stored.index)
-    if not host.unresolved_ms and now_ms - since_ms < PENDING_MS_MAX and not is_in_future(since_ms, now_ms):
+    is_new = (
+        not host.unresolved_ms and now_ms - since_ms < PENDING_MS_MAX and not is_in_future(since_ms, now_ms)
+    )
+    # A service from the configuration file has no first lookup, so its clients get no address at first.
+    if is_new and (stored.service.answer == "cname" or published_addresses(stored)):
         return
     if stored.maintenance is not None and stored.maintenance.active:
         return
@@ -67,7 +71,7 @@ def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[Statu
         failing = (key for key, other in stored.hosts.items() if host_status(other) != "resolved")
         is_empty = name == next(failing) and not published_addresses(stored)  # once for each service
     has_own_problem = stored.is_down and alias_target(stored.service) is None  # service_down
-    if is_empty and not has_own_problem:
+    if is_empty and not is_new and not has_own_problem:
         text = f"{fqdn} has no address for its clients, because {name} has none"
         yield problem_row("no_address", "critical", text, "qdns explain", fqdn, since_at=since_at)
 

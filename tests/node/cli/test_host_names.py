@@ -87,6 +87,15 @@ def test_name_that_nobody_looked_up(run_commands: RunCommands, cluster: FakeClus
     assert 1 == problems(cluster, PENDING_MS_MAX).count(("no_address", "critical", NAME))
 
 
+def test_service_without_a_first_lookup_is_not_healthy(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(f"service create {NAME} {LB} --check none")
+    assert () == cluster.state.services[FQDN].hosts[LB].addresses
+    assert [("host_pending", "warning", NAME)] == problems(cluster)
+    assert ("no_address", "critical", NAME) in problems(cluster, PENDING_MS_MAX)
+    report(cluster, ns1="192.0.2.7", ns2="192.0.2.7")
+    assert [] == problems(cluster)
+
+
 @pytest.mark.usefixtures("created")
 def test_resolver_that_denies_a_name(cluster: FakeCluster) -> None:
     report(cluster, ns1="192.0.2.7", ns2="192.0.2.7", ns3="")

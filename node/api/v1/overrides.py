@@ -244,6 +244,11 @@ def delete_force(context: ApiContext, request: Request) -> Proposal:
 def post_overrides(context: ApiContext, request: Request) -> Proposal:
     """Drain, force or release many endpoints, all or nothing."""
     body = read_model(OverridesBody, request)
+    if body.action in ("release", "failback") and (
+        body.for_s is not None or body.allow_empty or body.automated
+    ):
+        detail = f"for_s, allow_empty and automated have no effect with the action {body.action}"
+        raise Problem("invalid", detail, "leave them out")
     keys = find_endpoints(context.state(), body.endpoints)
     if body.action == "failback":
         return _overrides_proposal(EndHolds(keys), keys)

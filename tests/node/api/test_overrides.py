@@ -82,6 +82,16 @@ def test_patterns(api: Api) -> None:
     assert [ONE, TWO, SIX] == in_dns(api)
 
 
+@pytest.mark.parametrize("field", [{"for_s": 60}, {"allow_empty": True}, {"automated": True}])
+def test_release_refuses_fields_without_effect(api: Api, field: dict[str, Any]) -> None:
+    body = {"endpoints": [f"*/{ONE}"]}
+    api.call("POST", "/v1/overrides", json=body | {"action": "drain"})
+    refused = api.call("POST", "/v1/overrides", json=body | {"action": "release"} | field)
+    assert 422 == refused.status_code
+    assert "no effect with the action release" in refused.json()["detail"]
+    assert [TWO, SIX] == in_dns(api)
+
+
 @pytest.mark.parametrize(
     ("body", "status", "sentence"),
     [

@@ -1,10 +1,11 @@
 """Commands that override endpoints: requests and output."""
 
+import json
 from typing import Any
 
 import pytest
 
-from tests.node.cli.conftest import Qdns, Serve
+from tests.node.cli.conftest import Qdns, RunCommands, Serve
 from tests.node.cli.fake import problem, scene
 
 WWW = "/v1/services/www.example.com"
@@ -154,3 +155,17 @@ def test_status_has_one_line_for_many_replicas(qdns: Qdns, serve: Serve) -> None
     assert "edge7" not in status
     assert "edge7" in qdns("node", "list").out
     assert "edge7" not in qdns("service", "show", "api.example.com").out
+
+
+def test_active_standby_publishes_only_the_first_address(run_commands: RunCommands) -> None:
+    _, shown = run_commands(
+        "service create app.example.org --mode active-standby 192.0.2.9 192.0.2.1 --check tcp://{}:80",
+        "service show app.example.org --json",
+    )
+    assert ["192.0.2.9"] == json.loads(shown.out)["published"]
+
+
+def test_push_diff_says_what_is_left_out(qdns: Qdns, serve: Serve) -> None:
+    note = "the NS records of the apex are not pushed"
+    serve({"GET /v1/push/far/diff": {"target": "far", "changes": [], "note": note}})
+    assert f"note: {note}\nfar has no differences\n" == qdns("push", "diff", "far").out

@@ -151,6 +151,8 @@ def force(
 
     The votes are ignored until you use auto.
     """
+    if verdict == "auto" and (for_s is not None or allow_empty):
+        raise usage("--for and --allow-empty cannot be used with auto", "remove the option")
     if verdict == "auto":
         action, word, undo = "release", "released", ""
     else:

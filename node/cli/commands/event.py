@@ -143,18 +143,25 @@ _AUDIT_LINES_MAX = 10
     "-n",
     "--limit",
     type=click.IntRange(1),
-    default=AUDIT_LIMIT,
     help=f"Maximum number of changes ({AUDIT_LIMIT}).",
 )
 @click.option("--all", "is_all", is_flag=True, help="All changes, for an export.")
 @client_options
 def list_audit(
-    session: Session, since: str | None, until: str | None, limit: int, is_all: bool, **filters: str | None
+    session: Session,
+    since: str | None,
+    until: str | None,
+    limit: int | None,
+    is_all: bool,
+    **filters: str | None,
 ) -> None:
     """List who changed what, when and why.
 
     Votes, pushes and other work of the nodes are not listed. qdns undo INDEX undoes a change.
     """
+    if is_all and limit is not None:
+        raise usage("--all cannot be combined with --limit", "leave out one of them")
+    limit = limit or AUDIT_LIMIT
     params = _params(**filters, since=_audit_time(since), until=_audit_time(until))
     entries: list[Json] = []
     after: str | None = None

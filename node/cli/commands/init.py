@@ -286,6 +286,9 @@ def init(
     reload changed certificates automatically.
     """
     actions = [key for key in ("issue", "renew", "revoke", "new_ca", "drop_old_ca") if options[key]]
+    for key in ("issue", "renew", "revoke"):
+        if options[key] == "":  # such as an unset shell variable; it must not create a cluster
+            raise usage(f"--{key} needs the name of a node")
     if len(actions) > 1 or (actions and (options["cluster"] or options["nodes"] or options["zones"])):
         raise usage(
             "these options cannot be combined; use one of --issue, --renew, --revoke, --new-ca and --drop-old-ca, or create a new cluster"
@@ -293,6 +296,10 @@ def init(
     hosts = tuple(map(check_host, hosts))
     if hosts and actions not in (["issue"], ["renew"]):
         raise usage("--host needs --issue or --renew")
+    if replica and actions != ["issue"]:
+        raise usage("--replica needs --issue", "qdns init --issue NODE --replica")
+    if ca_key is not None and actions in ([], ["revoke"]):
+        raise usage("--ca-key needs --issue, --renew, --new-ca or --drop-old-ca", "remove the option")
     if actions:
         ca = CaDirectory(_load(out), ca_key)
         if actions == ["issue"]:

@@ -194,6 +194,8 @@ def query(
     --from sends EDNS Client Subnet. If that is off, the node's API gives the answer for this client.
     """
     type_, node_name = _read_words(words)
+    if asks_all and node_name is not None:
+        raise usage(f"--all cannot be combined with @{node_name}", "leave out one of them")
     status = session.client.get("/v1/status", scope="all" if asks_all else None)
     nodes = status["nodes"] if asks_all else [ask_node(session, status, node_name or status["node"])]
     rows = [_query_node(session, node, name, type_, client, tcp=tcp) for node in nodes]

@@ -91,6 +91,10 @@ def failover(
     """
     if auto == (target is not None):
         raise usage("use --to ADDRESS or --auto", f"qdns service failover {fqdn} --auto")
+    if auto and (for_s is not None or allow_empty):
+        raise usage(
+            "--for and --allow-empty can only be used with --to", f"qdns service failover {fqdn} --auto"
+        )
     path = f"{_path(fqdn)}/failover"
     if target is None:
         reply = session.client.write("DELETE", path, reason=reason)

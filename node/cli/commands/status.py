@@ -3,7 +3,7 @@
 import click
 
 from node.cli import status_view
-from node.cli.errors import ExitCode, Failure
+from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import client_options, watch_option
 from node.cli.output import Printer
@@ -24,6 +24,10 @@ def status(session: Session, exit_code: bool, quiet: bool, nagios: bool, watch_s
 
     The star marks the node that answered. LAG is the number of log entries behind the leader.
     """
+    if nagios and (exit_code or quiet or watch_s is not None or session.settings.output):
+        raise usage("--nagios cannot be combined with --exit-code, --quiet, --watch or --output")
+    if watch_s is not None and (exit_code or quiet):
+        raise usage("--watch does not end, so it cannot be combined with --exit-code or --quiet")
     if nagios:
         return _nagios(session)
 

@@ -82,6 +82,11 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, reason: s
         secret = read_secret(secret_file, "--secret-file", "Secret")
         if "{" in secret:
             algorithm, secret = _read_clause(secret, secret_file, name)
+            if options["algorithm"] not in (None, algorithm):
+                raise usage(
+                    f"the key in {secret_file} has the algorithm {algorithm}, not {options['algorithm']}",
+                    "remove --algorithm",
+                )
     body = given_keys(options) | {"secret": secret, "algorithm": algorithm}
     hint = f"qdns tsig delete {name}   or choose another name"
     reply = create(session, TSIG_KEY, name, body, reason=reason, hint=hint)

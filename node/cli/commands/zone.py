@@ -203,6 +203,8 @@ def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> Non
     addresses, names without a final dot, records hidden by a delegation, unusual SOA times and invalid signatures. Files
     are checked without a node. Exit code 3: the file cannot be read; 10: there are errors.
     """
+    if zone is not None and not any(Path(name).exists() for name in what):
+        raise usage("--zone names the zone of a file, but no such file is given", f"qdns zone check {zone}")
 
     def check(path: Path, given: str | None) -> None:
         name = str(path)

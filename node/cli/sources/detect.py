@@ -63,14 +63,15 @@ def read_source(source: str, options: SourceOptions) -> Found:
     path = Path(source)
     try:
         if gdnsd.is_gdnsd_folder(path):
-            _require_effect(options)
+            _require_effect(options, has_root=True)
             return _read_all(source, partial(gdnsd.read_gdnsd, path / "config", options))
         if path.is_dir():
             path = next((path / name for name in _CONFIGURATIONS if (path / name).is_file()), path)
         if path.is_dir():
             path = _find_octodns_configuration(path, options) or path
         if path.is_dir():
-            _require_effect(options)
+            has_yaml = any(file.suffix in exports.YAML_SUFFIXES for file in path.iterdir())
+            _require_effect(options, has_root=has_yaml)
             return _read_folder(path, options)
         if path.is_file():
             return _read_all(source, partial(_read_any_file, path, options))
@@ -87,17 +88,28 @@ def read_source(source: str, options: SourceOptions) -> Found:
     return read_transfers(address, options)
 
 
-def _require_effect(options: SourceOptions, *, has_views: bool = False, has_key: bool = False) -> None:
+def _require_effect(
+    options: SourceOptions, *, has_views: bool = False, has_key: bool = False, has_root: bool = False
+) -> None:
     """Refuse options that the source would ignore. Raises ``Failure``."""
     if options.view is not None and not has_views:
         raise usage("--view is only for named.conf", "import named.conf, or remove the option")
     if options.key is not None and not has_key:
         raise usage("--key is only for the address or URL of a server", "remove the option")
+    if options.root is not None and not has_root:
+        raise usage("--root is only for the configuration of a server or of octoDNS", "remove the option")
 
 
 def _read_any_file(path: Path, options: SourceOptions) -> Found:
     reader = _reader_of(path) or _read_single_zone
-    _require_effect(options, has_views=reader is read_named_conf)
+    has_root = reader in (
+        read_named_conf,
+        knot.read_knot_conf,
+        nsd.read_nsd_conf,
+        gdnsd.read_gdnsd,
+        _read_octodns,
+    )
+    _require_effect(options, has_views=reader is read_named_conf, has_root=has_root)
     return reader(path, options)
 
 

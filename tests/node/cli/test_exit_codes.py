@@ -77,6 +77,33 @@ def test_2_wrong_usage(words: tuple[str, ...], message: str, qdns: Qdns) -> None
     assert message in result.err
 
 
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("init --yes --replica", "--replica needs --issue"),
+        ("init --renew ns1 --replica", "--replica needs --issue"),
+        ("init --yes --ca-key key", "--ca-key needs"),
+        ("init --revoke ns1 --ca-key key", "--ca-key needs"),
+        ("init --yes --renew=", "--renew needs the name of a node"),
+        ("status --nagios --watch", "--nagios cannot be combined"),
+        ("status --nagios --quiet", "--nagios cannot be combined"),
+        ("status --nagios --json", "--nagios cannot be combined"),
+        ("status --exit-code --watch", "--watch does not end"),
+        ("query www.example.org @ns2 --all", "--all cannot be combined with @ns2"),
+        ("zone check --zone example.org", "--zone names the zone of a file"),
+        ("event audit --all --limit 20", "--all cannot be combined with --limit"),
+        ("service failover www.example.org --auto --for 1h", "can only be used with --to"),
+        ("service failover www.example.org --auto --allow-empty", "can only be used with --to"),
+        ("endpoint force www.example.org/192.0.2.1 auto --for 1h", "cannot be used with auto"),
+    ],
+)
+def test_2_option_without_effect(command: str, message: str, qdns: Qdns) -> None:
+    result = qdns(*command.split())
+    assert 2 == result.code
+    assert message in result.err
+    assert not Path("cluster.toml").exists()
+
+
 def test_3_invalid_configuration(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("cluster.toml").write_text('[cluster]\nnmae = "x"\n')
     result = qdns("run")

@@ -104,7 +104,10 @@ def test_part_of_knot_conf_lacks_the_template() -> None:
     assert "import knot.conf" in refusal_of("zones.conf")
 
 
-@pytest.mark.parametrize("options", [SourceOptions(view="external"), SourceOptions(key=Path("key"))])
+@pytest.mark.parametrize(
+    "options",
+    [SourceOptions(view="external"), SourceOptions(key=Path("key")), SourceOptions(root=Path("zones"))],
+)
 def test_option_without_effect(options: SourceOptions) -> None:
     write({"zones/a.test.zone": HEAD})
     assert "is only for" in refusal_of("zones", options)

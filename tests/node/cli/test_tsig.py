@@ -6,6 +6,7 @@ import pytest
 
 from node.cli.commands.tsig import _read_clause
 from node.cli.errors import Failure
+from tests.node.cli.conftest import Qdns
 
 
 def test_key_file_of_bind_gives_algorithm_and_secret() -> None:
@@ -13,3 +14,10 @@ def test_key_file_of_bind_gives_algorithm_and_secret() -> None:
     assert ("hmac-sha512", "ab//cdef") == _read_clause(text, Path("key"), "hidden.")
     with pytest.raises(Failure, match="is called Hidden, not other"):
         _read_clause(text, Path("key"), "other")
+
+
+def test_algorithm_that_contradicts_the_key_file(qdns: Qdns) -> None:
+    Path("key").write_text('key "hidden" { algorithm hmac-sha512; secret "ab//cdef"; };')
+    result = qdns("tsig", "create", "hidden", "--secret-file", "key", "--algorithm", "hmac-sha256")
+    assert 2 == result.code
+    assert "has the algorithm hmac-sha512, not hmac-sha256" in result.err

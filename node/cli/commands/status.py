@@ -24,10 +24,10 @@ def status(session: Session, quiet: bool, nagios: bool, watch_s: float | None) -
     The star marks the node that answered. LAG is the number of log entries behind the leader.
     The exit code is 0 if the cluster is healthy, 10 if it is degraded, and 11 if it is critical.
     """
-    if nagios and (exit_code or quiet or watch_s is not None or session.settings.output):
-        raise usage("--nagios cannot be combined with --exit-code, --quiet, --watch or --output")
-    if watch_s is not None and (exit_code or quiet):
-        raise usage("--watch does not end, so it cannot be combined with --exit-code or --quiet")
+    if nagios and (quiet or watch_s is not None or session.settings.output):
+        raise usage("--nagios cannot be combined with --quiet, --watch or --output")
+    if watch_s is not None and quiet:
+        raise usage("--watch does not end, so it cannot be combined with --quiet")
     if nagios:
         return _nagios(session)
 

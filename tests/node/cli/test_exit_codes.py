@@ -88,7 +88,7 @@ def test_2_wrong_usage(words: tuple[str, ...], message: str, qdns: Qdns) -> None
         ("status --nagios --watch", "--nagios cannot be combined"),
         ("status --nagios --quiet", "--nagios cannot be combined"),
         ("status --nagios --json", "--nagios cannot be combined"),
-        ("status --exit-code --watch", "--watch does not end"),
+        ("status --quiet --watch", "--watch does not end"),
         ("query www.example.org @ns2 --all", "--all cannot be combined with @ns2"),
         ("zone check --zone example.org", "--zone names the zone of a file"),
         ("event audit --all --limit 20", "--all cannot be combined with --limit"),

@@ -43,6 +43,8 @@ class Leadership:
         self._progress = (0, 0.0)
         """The commit index, and when it last rose or a majority had the whole log."""
         self._transfer_until_s = 0.0
+        self._last_asked = ""
+        """The follower that was last asked to take over."""
         self._uncommitted: deque[tuple[int, int]] = deque()
         """Index and size of each command of this leader term that may not be committed yet."""
         self._uncommitted_bytes = 0
@@ -53,6 +55,7 @@ class Leadership:
         self._uncommitted.clear()
         self._uncommitted_bytes = 0
         self._transfer_until_s = 0.0
+        self._last_asked = ""
         self._progress = (self._engine.commit_index, now_s())
         self._sender.start_term()
         if self._members.log.is_bootstrapping and self._members.data_dir_id:
@@ -137,8 +140,11 @@ class Leadership:
         ]
         if engine.role != LEADER or not successors:
             return False
-        is_asked = self._outbox.send(successors[0], {"type": "timeout_now", "term": engine.term})
-        self._transfer_until_s = now_s() + self._election.timeout_s(successors[0]) if is_asked else 0.0
+        # Followers are asked in turn: one that is being repaired, for example, ignores the request.
+        successor = next((node for node in successors if str(node.id) > self._last_asked), successors[0])
+        self._last_asked = str(successor.id)
+        is_asked = self._outbox.send(successor, {"type": "timeout_now", "term": engine.term})
+        self._transfer_until_s = now_s() + self._election.timeout_s(successor) if is_asked else 0.0
         return is_asked
 
     @property

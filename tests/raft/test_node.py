@@ -158,6 +158,22 @@ def test_stopping_leader_repeats_a_lost_transfer(cluster: ThreeNodes) -> None:
     assert len(transfers) >= 2
 
 
+def test_stopping_leader_asks_another_follower_if_the_first_does_not_take_over(cluster: ThreeNodes) -> None:
+    assert isinstance(cluster.propose(cluster.leader(), "before"), Committed)
+    send, asked = Outbox.send, []
+
+    def ignore_at_first_follower(outbox: Outbox, node: Any, message: Any) -> bool:
+        if message["type"] == "timeout_now":
+            asked.append(node.id)
+            if node.id == asked[0]:
+                return True
+        return send(outbox, node, message)
+
+    with patch.object(Outbox, "send", ignore_at_first_follower):
+        cluster.nodes.pop(cluster.leader()).stop(timeout_s=20)
+    assert len(set(asked)) == 2
+
+
 def test_proposal_without_quorum_is_not_committed(cluster: ThreeNodes) -> None:
     survivor = cluster.leader()
     cluster.stop(*cluster.followers())

@@ -1,7 +1,6 @@
 """Keeps alarms across a restart, so that receivers get their end."""
 
 import asyncio
-import contextlib
 from pathlib import Path
 
 import msgspec
@@ -25,10 +24,17 @@ class AlarmFile:
         self._has_failed = False
         self._task: asyncio.Task[None] | None = None
         self.content: object = []
-        """What the file holds; an empty list if it is missing or damaged."""
-        if path is not None:
-            with contextlib.suppress(OSError, ValueError, msgspec.DecodeError):
-                self.content = msgspec.json.decode(path.read_bytes())
+        """What the file holds; an empty list if it is missing, None if it is damaged."""
+        if path is None:
+            return
+        try:
+            self.content = msgspec.json.decode(path.read_bytes())
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
+            self.content = None
+            effect = "receivers may not get the end of a problem from before the restart"
+            logger.warning("alarms.not_loaded", file=str(path), detail=f"{error}; {effect}")
 
     def save(self, content: object) -> None:
         """Start to write a changed content, unless a write is running. Call it regularly: that repeats failed writes."""

@@ -276,8 +276,8 @@ class Alarms:
 
     def _settle_restored(self, view: ClusterView) -> None:
         """End the alarms of the former process whose problem is gone, unless the running nodes know them."""
-        has_turn = self._round > START_ROUNDS + view.rank * ROUNDS_PER_RANK
         for key, alarm in list(self._restored.items()):
+            has_turn = self._may_settle(alarm, view)
             stored = self._alarms.get(key)
             if stored is not None and (not stored.has_ended or stored.version >= alarm.version):
                 del self._restored[key]
@@ -286,6 +286,16 @@ class Alarms:
                 self._merge(alarm)
                 if not alarm.has_ended:
                     self._end(alarm, view)
+
+    def _may_settle(self, alarm: Alarm, view: ClusterView) -> bool:
+        """Return whether it is this node's turn to end an alarm of its former process, or to send its end."""
+        turns = view.rank
+        if not alarm.has_ended and alarm.node != self._node:
+            # Perhaps only the other node sees the problem. It needs its turn to raise the alarm again.
+            if not view.has_quorum or view.is_limited:
+                return False
+            turns += len(view.peers) + 1
+        return self._round > START_ROUNDS + turns * ROUNDS_PER_RANK
 
     # --- sending ----------------------------------------------------------------------------------
 

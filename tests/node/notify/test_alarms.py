@@ -209,10 +209,38 @@ def test_the_pager_gets_the_end_of_a_problem_that_is_a_warning_after_a_restart(t
 def test_a_damaged_file_and_a_full_disk_hold_back_no_alarm(tmp_path: Path) -> None:
     (tmp_path / "ns1").write_bytes(b'["\xff')
     (tmp_path / "ns1.new").symlink_to("/dev/full")
-    nodes = Nodes(tmp_path)
     with capture_logs() as lines:
+        nodes = Nodes(tmp_path)
         assert [("ns1", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW)
     assert 1 == [line["event"] for line in lines].count("alarms.not_saved")
+
+
+def test_a_restart_of_all_nodes_does_not_end_a_problem_that_one_follower_sees(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, SLOW, seen_by="ns3")
+    for name in ("ns1", "ns2", "ns3"):
+        nodes.start(name)
+    assert [("ns3", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW, seen_by="ns3")
+
+
+def test_a_node_that_restarts_without_a_quorum_ends_no_alarm_of_another_node(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    nodes.run(LONG, SLOW)
+    nodes.running.clear()
+    nodes.start("ns3")
+    nodes.has_quorum = False
+    assert [("ns3", "quorum.lost", "cluster")] == nodes.run(LONG, NO_QUORUM)
+    nodes.has_quorum = True
+    assert ("ns3", "problem.ended", "table_failed ns2") in nodes.run(LONG)
+
+
+@pytest.mark.parametrize("content", [b"", b'["\xff', b"[" * 100_000], ids=["empty", "cut", "nested"])
+def test_a_damaged_file_is_logged_and_replaced(content: bytes, tmp_path: Path) -> None:
+    (tmp_path / "ns1").write_bytes(content)
+    with capture_logs() as lines:
+        Nodes(tmp_path)
+    assert ["alarms.not_loaded"] == [line["event"] for line in lines]
+    assert b"[]" == (tmp_path / "ns1").read_bytes()
 
 
 def test_a_problem_that_one_follower_sees_does_not_flap() -> None:

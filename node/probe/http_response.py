@@ -18,6 +18,7 @@ _GZIP_MEMBERS_MAX = 1024
 _CHUNKS_MAX = 8192
 """Maximum number of chunks that are read: a body in chunks of one byte would take a second of the event loop."""
 _CHUNK_LINE_BYTES_MAX = 4096
+_BAD_CHUNK = "body has a bad chunk"
 _HEAD_LINES_MAX = 1000
 _REDIRECTS = (301, 302, 303, 307, 308)
 _FIELDS_USED = frozenset((b"location", b"content-length", b"content-encoding", b"transfer-encoding"))
@@ -153,6 +154,9 @@ class HttpReader:
             data = self._inflater.feed(data, space + 1)  # one byte more shows that the body is too long
         self.body += data[:space]
         self.is_cut = len(data) > space or (is_too_costly and not is_complete)
+        # An error beyond the limit does not count, or the result would depend on how much one read returns.
+        if self._chunks is not None and self._chunks.error and not self.is_cut:
+            raise ProbeFailed(self._chunks.error)
         if is_complete and not self.is_cut and self._inflater is not None:
             self._inflater.finish()
         return is_complete or self.is_cut
@@ -177,16 +181,18 @@ class _ChunkDecoder:
         self.count = 0
         """Number of chunks that have begun."""
         self.is_complete = False
+        self.error = ""
+        """Why decoding has stopped before the end of the body."""
         self._buffer = bytearray()
         self._missing_bytes = 0
         """Data of the current chunk that has not come yet."""
         self._needs_line_end = False
 
     def feed(self, data: bytes) -> bytes:
-        """Return the data of the chunks; stop after ``_CHUNKS_MAX``. Raises ``ProbeFailed``."""
+        """Return the data of the chunks; stop after ``_CHUNKS_MAX``, or at an ``error``."""
         self._buffer += data
         body = bytearray()
-        while self._buffer and not self.is_complete and self.count <= _CHUNKS_MAX:
+        while self._buffer and not self.is_complete and not self.error and self.count <= _CHUNKS_MAX:
             if self._missing_bytes:
                 piece = self._buffer[: self._missing_bytes]
                 del self._buffer[: len(piece)]
@@ -203,7 +209,8 @@ class _ChunkDecoder:
         bytes_max = len(b"\r\n") if self._needs_line_end else _CHUNK_LINE_BYTES_MAX
         end = self._buffer.find(b"\n", 0, bytes_max) + 1
         if not end and len(self._buffer) >= bytes_max:
-            raise ProbeFailed("body has a bad chunk")
+            too_long = f"chunk header is longer than {_CHUNK_LINE_BYTES_MAX // 1024} KiB"
+            self.error = _BAD_CHUNK if self._needs_line_end else too_long
         line = bytes(self._buffer[:end])
         del self._buffer[:end]
         return line
@@ -214,7 +221,8 @@ class _ChunkDecoder:
             return
         size = _CHUNK_LINE.fullmatch(line)
         if size is None or self._needs_line_end:
-            raise ProbeFailed("body has a bad chunk")
+            self.error = _BAD_CHUNK
+            return
         self.count += 1
         self._missing_bytes = int(size[1], 16)
         self._needs_line_end = True

@@ -233,7 +233,7 @@ BAD = {
     "a chunk size without end": (
         responds_endlessly(HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1" * 512),
         {"expect_body": "healthy"},
-        "body has a bad chunk",
+        "chunk header is longer than 4 KiB",
     ),
     "chunks cut short": (
         responds(HEAD + b"Transfer-Encoding: chunked\r\n\r\n7\r\nhealthy\r\n"),
@@ -490,6 +490,15 @@ def test_white_space_in_chunk_extensions(extension):
     """RFC 9112 section 7.1.1."""
     chunks = b"4%s\r\n1; a\r\n0%s\r\n\r\n" % (extension, extension)
     assert (200, b"1; a") == read(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + chunks)
+
+
+@pytest.mark.parametrize("read_bytes", [1000, 1_000_000])
+def test_bad_chunk_after_the_body_limit_is_not_seen_however_the_reads_are_split(read_bytes):
+    size = BODY_BYTES_MAX + 2000
+    response = HEAD + b"Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\nzz\r\n" % (size, b"a" * size)
+    reader = HttpReader(wants_body=True)
+    assert any(reader.feed(response[at : at + read_bytes]) for at in range(0, len(response), read_bytes))
+    assert (True, BODY_BYTES_MAX) == (reader.is_cut, len(reader.body))
 
 
 def test_header_lines_are_limited():

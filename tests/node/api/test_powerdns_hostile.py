@@ -15,6 +15,7 @@ from node.zone.catalog import Catalog
 from node.zone.name import from_text
 from node.zone.rrset import TXT, make_rrset
 from tests.node.api.conftest import ZONE, Api
+from tests.support.api.authentication import bearer, with_token
 from tests.support.api.powerdns import SERVER, ZONE_PATH, change, patch, records
 
 APEX, NAME = "example.org.", "a.example.org."
@@ -200,3 +201,16 @@ def test_metadata_without_an_equivalent_is_refused(api: Api, kind: str, reason: 
         response = api.call(method, url, json=None if method == "DELETE" else body)
         assert (response.status_code, reason in response.text) == (422, True)
     assert api.get(f"{path}/{kind}").json()["metadata"] == []
+
+
+def test_token_of_one_zone_cannot_change_or_undo_the_metadata_of_another(api: Api) -> None:
+    api.put(f"{ZONE_PATH}/metadata/X-A", json={"metadata": ["one"]})
+    index, before = api.cluster.state.index, metadata(api)
+    for scopes in ((), ("read zone=example.org",)):
+        limited = with_token(api.cluster, "records:write zone=other.example", *scopes)
+        status = 403 if scopes else 404
+        assert limited.call("POST", f"/v1/audit/{index}/undo", json={}, headers=bearer()).status_code == status
+        for kind, value in (("X-A", "two"), ("SOA-EDIT-API", "EPOCH"), ("API-RECTIFY", "1")):
+            response = limited.put(f"{ZONE_PATH}/metadata/{kind}", json={"metadata": [value]}, headers=bearer())
+            assert response.status_code == status
+    assert metadata(api) == before

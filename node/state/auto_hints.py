@@ -5,13 +5,11 @@ from collections.abc import Iterator
 
 import msgspec
 
-from node.state.model.command import BatchCommand, ChangeZone, Command
-from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import State, addresses_of, answering_service
 from node.zone.address_hints import SVCB_TYPES, auto_targets, effective_target, filled_rdata, iter_literal_hints
 from node.zone.budget import charge, scan
-from node.zone.name import Name, plain, to_text
-from node.zone.rrset import AAAA, CNAME, A, RRset, charge_comparison, type_to_text
+from node.zone.name import Name, to_text
+from node.zone.rrset import AAAA, CNAME, A, RRset, charge_comparison
 from node.zone.signatures import Finding
 from node.zone.zone import Replacement, Zone
 
@@ -112,25 +110,15 @@ def iter_hint_findings(state: State, zone: Zone) -> Iterator[Finding]:
                     yield Finding("warning", rrset.name, rrset.type, text)
 
 
-def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
-    """Yield a warning for each RRset of an applied command whose automatic hints are left out."""
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
-        if not isinstance(step, ChangeZone):
-            continue
-        for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
-            if rrset.type in SVCB_TYPES and not rrset.disabled:
-                for text in _iter_omissions(state, step.zone, rrset):
-                    yield f"{plain(rrset.name)} {type_to_text(rrset.type)}: {text}"
-
-
-def _iter_omissions(state: State, zone: Name, rrset: RRset) -> Iterator[str]:
+def iter_hint_omissions(state: State, zone: Name, rrset: RRset) -> Iterator[str]:
+    """Yield a warning for each target of an SVCB or HTTPS RRset whose automatic hints are left out."""
     for target in auto_targets(rrset.name, rrset.rdatas):
         if answers_vary(state, zone, target):
             yield f"its automatic hints are left out: the addresses of {to_text(target)} differ by client or weight"
 
 
 def _iter_hint_warnings(state: State, zone: Zone, rrset: RRset) -> Iterator[str]:
-    yield from _iter_omissions(state, zone.name, rrset)
+    yield from iter_hint_omissions(state, zone.name, rrset)
     for rdata in rrset.rdatas:
         target = effective_target(rrset.name, rdata)
         service_state = state.services.get(target)

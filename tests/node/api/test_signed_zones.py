@@ -91,6 +91,17 @@ def test_a_second_dnskey_is_allowed(signed: Api) -> None:
     assert 1 == len(signed.cluster.state.zones[ZONE].get(ZONE, DNSKEY).rdatas)  # type: ignore[union-attr]
 
 
+@pytest.mark.parametrize(("ttl", "is_warned"), [(60, True), (3600, False)])
+def test_another_ttl_for_a_second_dnskey_gives_a_warning(signed: Api, ttl: int, is_warned: bool) -> None:
+    file = f"{signed.get(f'{PATH}/file').text}\n@ {ttl} DNSKEY 256 3 13 {'B' * 86}==\n"
+    for response in (
+        signed.put(f"{PATH}/rrsets/@/DNSKEY", json={"ttl": ttl, "rdatas": [f"256 3 13 {'A' * 86}=="]}),
+        signed.put(f"{PATH}/file", content=file),
+    ):
+        assert response.is_success
+        assert ("DNSKEY: the TTL is 3600, not 60" in response.headers.get("Qdns-Warning", "")) is is_warned
+
+
 @pytest.mark.parametrize(("scope", "status"), [("records:write", 403), ("admin", 200)])
 def test_only_administrators_add_keys(signed: Api, scope: str, status: int) -> None:
     """Who has such a key can sign even after his token is revoked."""
@@ -104,4 +115,6 @@ def test_only_administrators_add_keys(signed: Api, scope: str, status: int) -> N
 def test_a_large_import_is_signed_in_parts(signed: Api) -> None:
     """One entry signs a limited number of names."""
     file = signed.get(f"{PATH}/file").text + "".join(f"h{number} 60 A 192.0.2.1\n" for number in range(600))
-    assert signed.put(f"{PATH}/file", content=file).json()["rrsets_added"] == 600
+    response = signed.put(f"{PATH}/file", content=f"{file}@ 60 DNSKEY 256 3 13 {'B' * 86}==\n")
+    assert response.json()["rrsets_added"] == 601
+    assert "DNSKEY: the TTL is 3600, not 60" in response.headers["Qdns-Warning"]

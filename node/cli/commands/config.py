@@ -9,7 +9,7 @@ import click
 from node.cli.api_address import config_path, load_config
 from node.cli.atomic_files import open_new
 from node.cli.certificate_check import certificate_problems
-from node.cli.errors import ConfigFailure, ExitCode, Failure, os_reason
+from node.cli.errors import ConfigFailure, ExitCode, Failure, os_reason, usage
 from node.cli.main import Group
 from node.cli.options import CONFIG, output_options
 from node.cli.output import Column
@@ -141,12 +141,11 @@ def schema(session: Session) -> None:
 @click.option(
     "--credentials",
     type=click.Path(path_type=Path),
-    default=Path("update-credentials"),
     metavar="FILE",
     help="File for update_credentials (update-credentials).",
 )
 @output_options
-def import_(session: Session, file: Path, credentials: Path) -> None:
+def import_(session: Session, file: Path, credentials: Path | None) -> None:
     """Convert an rrdnsd configuration.
 
     Writes cluster.toml to standard output.
@@ -155,13 +154,16 @@ def import_(session: Session, file: Path, credentials: Path) -> None:
     from node.config.parse import read
     from node.config.rrdnsd_convert import convert
 
+    secret_path = credentials or Path("update-credentials")
     try:
-        converted = convert(read(file), str(credentials))
+        converted = convert(read(file), str(secret_path))
     except ConfigError as error:
         raise ConfigFailure(error.render()) from None
     if converted.credentials is not None:
-        _write_secret(credentials, converted.credentials)
-        click.echo(f"the credentials are in {credentials}; keep this file next to cluster.toml", err=True)
+        _write_secret(secret_path, converted.credentials)
+        click.echo(f"the credentials are in {secret_path}; keep this file next to cluster.toml", err=True)
+    elif credentials is not None:
+        raise usage(f"--credentials has no effect: {file} has no update_credentials", "remove the option")
     session.out.write(converted.text.rstrip("\n"))
     if converted.local_node:
         click.echo(

@@ -1,6 +1,8 @@
 """Golden files with the output of every command in a pipe."""
 
+import json
 import shlex
+from pathlib import Path
 
 import pytest
 
@@ -114,6 +116,17 @@ def test_output_equals_golden_file(name: str, qdns: Qdns, serve: Serve) -> None:
         text += f"--- standard error\n{result.err}"
     text += f"--- exit {result.code}\n" if result.code else ""
     require_golden(name, _normalized(text, node))
+
+
+def test_config_import_refuses_a_credentials_file_without_credentials(qdns: Qdns, tmp_path: Path) -> None:
+    settings = json.loads((DATA / "rrdnsd.json").read_text())
+    del settings["update_credentials"]
+    file = tmp_path / "rrdnsd.json"
+    file.write_text(json.dumps(settings))
+    assert qdns("config", "import", str(file)).code == 0
+    result = qdns("config", "import", str(file), "--credentials", str(tmp_path / "secret"))
+    assert (2, "") == (result.code, result.out)
+    assert "has no update_credentials" in result.err
 
 
 def _normalized(text: str, node: FakeNode) -> str:

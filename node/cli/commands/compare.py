@@ -28,7 +28,7 @@ from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
 from node.util.text import pluralize
-from node.zone.name import Name, from_text
+from node.zone.name import ROOT, Name, from_text
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -59,6 +59,9 @@ _COMMON_TYPES = tuple(
     map(int, map(dns.rdatatype.from_text, ["A", "AAAA", "CNAME", "MX", "TXT", "SRV", "CAA", "NS"]))
 )
 """The types to ask for at every name if the other server refuses to transfer the zone."""
+# Building each query would take a third of the command's time. The root and the type are the bytes 12 to 14.
+_ROOT_QUERY = build_query(ROOT, A, edns=True)
+_QUERY_START, _QUERY_END = _ROOT_QUERY[2:12], _ROOT_QUERY[15:]
 
 Question = tuple[dns.name.Name, int]
 
@@ -330,7 +333,7 @@ def _query(number: int, question: Question) -> tuple[bytes, bytes]:
     """Return ID and message of a query with EDNS."""
     name, type_ = question
     query_id = number.to_bytes(2)
-    return query_id, query_id + build_query(Name(name.to_digestable()), type_, edns=True)[2:]
+    return query_id, b"".join((query_id, _QUERY_START, name.to_digestable(), type_.to_bytes(2), _QUERY_END))
 
 
 def _answer(packet: bytes, question: Question) -> _Answer:
@@ -348,7 +351,7 @@ def _answer(packet: bytes, question: Question) -> _Answer:
     records = [
         record for record in sections.answer if record.name == name and record.type not in GENERATED_TYPES
     ]
-    # After a CNAME, the code is about its target (RFC 6604), and gdnsd does not look that up.
+    # After a CNAME, the code is about its target (RFC 6604), which only some servers look up.
     is_about_target = bool(records) and sections.rcode == dns.rcode.NXDOMAIN
     rcode = "NOERROR" if is_about_target else rcode_to_text(sections.rcode)
     if not records:

@@ -4,10 +4,13 @@ import asyncio
 import socketserver
 import threading
 
+import dns.message
 import dns.name
+import dns.rcode
+import dns.rrset
 import pytest
 
-from node.cli.commands.compare import _Server
+from node.cli.commands.compare import _answer, _Server
 from tests.node.cli.conftest import RunCommands
 from tests.support.ports import free_port
 
@@ -39,6 +42,21 @@ def test_every_question_gets_its_response(has_tcp: bool) -> None:
         responses = asyncio.run(_Server(address).ask([(name, 1) for name in names]))
         server.shutdown()
     assert names == [dns.name.from_wire(each, 12)[0] for each in responses]
+
+
+def read_answer(rcode: int, *records: tuple[str, str, str]) -> object:
+    response = dns.message.make_response(dns.message.make_query("www.a.test.", "A"))
+    response.set_rcode(dns.rcode.Rcode(rcode))
+    response.answer = [dns.rrset.from_text(name, 60, "IN", type_, data) for name, type_, data in records]
+    return _answer(response.to_wire(), (dns.name.from_text("www.a.test."), 1))
+
+
+def test_server_may_follow_a_cname_into_another_zone() -> None:
+    cname = ("www.a.test.", "CNAME", "host.b.test.")
+    ours = read_answer(dns.rcode.NOERROR, cname)
+    assert ours == read_answer(dns.rcode.NOERROR, cname, ("host.b.test.", "A", "192.0.2.1"))
+    assert ours == read_answer(dns.rcode.NXDOMAIN, cname)
+    assert ours != read_answer(dns.rcode.NOERROR, ("www.a.test.", "CNAME", "other.b.test."))
 
 
 def test_cluster_without_zones_is_no_success(run_commands: RunCommands) -> None:

@@ -13,7 +13,7 @@ from typing import TypeVar
 import msgspec
 from immutables import Map
 
-from node.dns.lookup import STEPS_MAX, zone_for
+from node.dns.lookup import STEPS_MAX, is_followed, zone_for
 from node.dns.selection import SelectionRule, make_rule
 from node.dns.slots import Choice
 from node.dns.tree_walk import NameStatus, VaryingNode, as_owner, enabled_rrset, locate, signatures
@@ -117,10 +117,11 @@ class ClassView:
         classes: set[int] = set()
         if not self:
             return classes
+        zone = zone_for(zones, name, type_)
+        if zone is None or enabled_rrset(zone.node(zone.name), SOA) is None:
+            return classes
+        asked_type = type_
         for _ in range(STEPS_MAX + 1):
-            zone = zone_for(zones, name, type_)
-            if zone is None or enabled_rrset(zone.node(zone.name), SOA) is None:
-                break
             place = locate(zone, name, type_)
             if place.status is NameStatus.CUT:
                 break
@@ -139,7 +140,7 @@ class ClassView:
                 break
             kept_labels = name[: -len(place.owner)] if is_dname else b""
             name, type_ = Name(kept_labels + alias.rdatas[0].lower()), ANY
-            if len(name) > NAME_BYTES_MAX:
+            if len(name) > NAME_BYTES_MAX or not is_followed(zones, zone, name, asked_type):
                 break
         return classes
 

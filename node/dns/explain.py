@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from node.dns.classes import ClassView, ClassViews
-from node.dns.lookup import STEPS_MAX, Kind, lookup, zone_for
+from node.dns.lookup import STEPS_MAX, Kind, is_followed, lookup, zone_for
 from node.dns.slots import SLOTS, Choice, slot_of_client
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
 from node.health.service import alias_target
@@ -189,28 +189,33 @@ def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:
 
 def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
     """Add a line for each step of the lookup; return the name or wildcard that answers at the end."""
+    zone = zone_for(state.zones, name, type_)
+    if zone is None:
+        lines.append(Line(1, f"no zone of this cluster holds {to_text(name)}; {_format_zone_names(state)}"))
+        return name
     seen: set[Name] = set()
-    target: Name | None = name
     last = name
     for _ in range(STEPS_MAX + 1):
+        seen.add(name)
+        last, target = _step(state, zone, name, type_, lines)
         if target is None:
+            return last
+        if not is_followed(state.zones, zone, target, type_):
+            text = (
+                f"{to_text(target)} is in another zone: the response ends here, and resolvers ask for that name"
+            )
+            lines.append(Line(1, text))
             return last
         if target in seen:
             lines.append(Line(1, f"{to_text(target)} was met before: the aliases go round in a circle"))
             return last
-        seen.add(target)
-        last, target = _step(state, target, type_, lines)
-    if target is not None:
-        lines.append(Line(1, f"more than {STEPS_MAX} aliases are not followed"))
+        name = target
+    lines.append(Line(1, f"more than {STEPS_MAX} aliases are not followed"))
     return last
 
 
-def _step(state: State, name: Name, type_: int, lines: list[Line]) -> tuple[Name, Name | None]:
+def _step(state: State, zone: Zone, name: Name, type_: int, lines: list[Line]) -> tuple[Name, Name | None]:
     """Add the lines of one name; return the owner of its records, and the target if it is an alias."""
-    zone = zone_for(state.zones, name, type_)
-    if zone is None:
-        lines.append(Line(1, f"no zone of this cluster holds {to_text(name)}; {_format_zone_names(state)}"))
-        return name, None
     if enabled_rrset(zone.node(zone.name), SOA) is None:
         lines.append(Line(1, f"the zone {to_text(zone.name)} has no SOA that could be shown"))
         return name, None

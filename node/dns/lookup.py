@@ -85,16 +85,30 @@ class Answer:
 
 def lookup(zones: Mapping[Name, Zone], name: Name, type_: int, *, dnssec: bool = False) -> Answer:
     """Answer a query of class IN; ``dnssec`` adds signatures and denial of existence (RFC 4035 section 3.1)."""
-    walk = _Walk(zones, type_, dnssec=dnssec)
-    target: Name | None = name
+    zone = zone_for(zones, name, type_)
+    if zone is None:
+        return Answer(Kind.OUTSIDE, authoritative=True)
+    walk = _Walk(zones, zone, type_, dnssec=dnssec)
     labels = 0
     for _ in range(STEPS_MAX + 1):
-        if target is None or target in walk.seen or labels > TARGET_LABELS_MAX:
+        target = walk.step(name)
+        if target is None or not is_followed(zones, zone, target, type_):
+            break
+        labels += count_labels(target)
+        if target in walk.seen or labels > TARGET_LABELS_MAX:
             break  # a resolver follows the rest of the aliases itself
-        target = walk.step(target)
-        if target is not None:
-            labels += count_labels(target)
+        name = target
     return walk.answer()
+
+
+def is_followed(zones: Mapping[Name, Zone], zone: Zone, target: Name, type_: int) -> bool:
+    """Say whether a response goes on at the target of a zone's CNAME or DNAME: only if that zone answers for it.
+
+    BIND and Knot do the same, and resolvers ask again for records of another zone (RFC 2181 section 5.4.1). So a
+    failover in one zone changes no response of another, however many CNAMEs lead there.
+    """
+    target_zone = zone_for(zones, target, type_)
+    return target_zone is not None and target_zone.name == zone.name
 
 
 def zone_for(zones: Mapping[Name, Zone], name: Name, type_: int) -> Zone | None:
@@ -111,10 +125,11 @@ def _closest_zone(zones: Mapping[Name, Zone], name: Name) -> Zone | None:
 
 
 class _Walk:
-    """One lookup across CNAMEs, DNAMEs and zones, with the sections so far."""
+    """One lookup across the CNAMEs and DNAMEs of a zone, with the sections so far."""
 
-    def __init__(self, zones: Mapping[Name, Zone], type_: int, *, dnssec: bool) -> None:
+    def __init__(self, zones: Mapping[Name, Zone], zone: Zone, type_: int, *, dnssec: bool) -> None:
         self.zones = zones
+        self.zone = zone
         self.type = type_
         self.dnssec = dnssec
         self.seen: set[Name] = set()
@@ -132,9 +147,7 @@ class _Walk:
     def step(self, name: Name) -> Name | None:
         """Look up one name; return the next name to look up, or None at the end."""
         self.seen.add(name)
-        zone = zone_for(self.zones, name, self.type)
-        if zone is None:
-            return None
+        zone = self.zone
         soa = enabled_rrset(zone.node(zone.name), SOA)
         if soa is None:
             self.kind = Kind.BROKEN

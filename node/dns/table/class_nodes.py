@@ -3,6 +3,7 @@
 import struct
 
 from node.dns.classes import ClassView
+from node.dns.lookup import is_followed
 from node.dns.table import layout
 from node.dns.table.dependencies import DependencyTracker, exists
 from node.dns.table.render import RenderedNode, Renderer, Zones, unprepared_block
@@ -33,10 +34,12 @@ def render_classes(
     if not exists(zone, name):
         classes = view.creating(zone, name)
     elif cname := enabled_rrset(zone.node(name), CNAME):
-        if not classes_by_type and (zone.name, name) not in view.services:
-            renderer.variant_limits.admit_cname(Name(cname.rdatas[0].lower()))
-        # The target of the alias may differ by class, now or after a later change. So the block depends on it.
         tracker = DependencyTracker(zones, zone, name)
+        target = Name(cname.rdatas[0].lower())
+        is_fixed = not classes_by_type and (zone.name, name) not in view.services
+        if is_fixed and is_followed(tracker, zone, target, ANY):
+            renderer.variant_limits.admit_cname(zone.name, target)
+        # The target of the alias may differ by class, now or after a later change. So the block depends on it.
         classes, depends = view.differing(tracker, name, ANY), tracker.depends()
     else:
         classes = set().union(*classes_by_type.values())
@@ -85,6 +88,6 @@ def _join(
         b"".join((head, struct.pack(f"<{len(offsets)}I", *offsets), *places)),
         flags,
         depends.union(*(variant.depends for variant in present)),
-        frozenset().union(*(variant.serials for variant in present)),
+        any(variant.has_soa for variant in present),
         tuple(places.values()),
     )

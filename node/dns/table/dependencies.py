@@ -5,6 +5,7 @@ up: a change there may change the answer. So no separate rules of invalidation a
 
 Example: the MX answer of ``example.`` has the address of ``mail.example.`` as an additional record, so its block
 depends on that name. It does so even if ``mail.example.`` does not exist yet: creating it changes the answer.
+A block depends only on names of its own zone, because a response has no records of another.
 
 The functions after the tracker compare two versions of a zone, to find the names that changed.
 """
@@ -53,7 +54,7 @@ def node_exists(node: NameNode) -> bool:
 
 
 class DependencyTracker(Mapping[Name, Zone]):
-    """All zones as seen from one name, without delegations and DNAMEs above it. Lookups raise ``TooMuchWork``."""
+    """A name's zone and those below it, without delegations and DNAMEs above the name. Lookups raise ``TooMuchWork``."""
 
     def __init__(self, zones: Mapping[Name, Zone], home: Zone, name: Name) -> None:
         self._zones = zones
@@ -65,18 +66,18 @@ class DependencyTracker(Mapping[Name, Zone]):
         """All names whose nodes were read."""
         self._targets: set[Name] = set()
         """Names that count as dependencies even if they are an apex or above the name."""
-        self._serials: set[Name] = set()
-        self._apexes = {home.name}
+        self.has_soa = False
+        """One of the answers has the zone's SOA."""
         self._last_missed: Name | None = None
         """The name that the search for an enclosing zone has just tried in vain."""
-        self._watched: dict[Name, _WatchedZone] = {}
         self.saw_signatures = False
         """The lookup since ``begin`` met signatures, so clients that want DNSSEC records may get another answer."""
-        self.zone = cast("Zone", self._watch(home))
+        self.zone = cast("Zone", _WatchedZone(self, home))
+        self._has_chain = has_chain(home)
 
     def begin(self) -> None:
         """Start the next lookup; the dependencies of the earlier ones stay."""
-        self.saw_signatures = False
+        self.saw_signatures = self._has_chain
         self._last_missed = None
 
     def note(self, answer: Answer) -> None:
@@ -85,31 +86,24 @@ class DependencyTracker(Mapping[Name, Zone]):
         for rrset in (*answer.answer, *answer.authority):
             self._targets.update(targets_of(rrset))
             if rrset.type == SOA:
-                self._serials.add(rrset.name)
+                self.has_soa = True
 
     def depends(self) -> frozenset[Name]:
-        """Return the names elsewhere that the answers depend on.
+        """Return the other names of the zone that the answers depend on.
 
         Readers check the names above this one themselves, and an apex counts only as a target. A wildcard above
         may also have been used for a target elsewhere.
         """
         # Each lookup passes the apex and the names above. If these counted, a change at the apex would render
         # the whole zone again.
-        has_targets = bool(self._targets - {self._name})
-        above = {name for name in self._above if not (has_targets and is_wildcard(name))}
-        visited = self._seen - above - self._apexes
-        return frozenset((visited | self._targets) - {self._name})
-
-    def serials(self) -> frozenset[Name]:
-        """Return the zones whose SOA is in an answer."""
-        return frozenset(self._serials)
+        targets = {name for name in self._targets if is_within(name, self._home)} - {self._name}
+        above = {name for name in self._above if not (targets and is_wildcard(name))}
+        return frozenset((self._seen - above - {self._home, self._name}) | targets)
 
     def record_visit(self, name: Name, node: NameNode | None) -> NameNode | None:
         """Record the lookup of a name; return its node."""
         self._seen.add(name)
         self._charge(1)
-        if node is not None and name in self._apexes and name != self._home and node.get(DNAME) is not None:
-            self._targets.add(name)  # its DNAME affects all names below
         if node is not None and node.get(RRSIG) is not None:
             self.saw_signatures = True
         return node
@@ -134,19 +128,12 @@ class DependencyTracker(Mapping[Name, Zone]):
         if self._steps > NAME_STEPS_MAX:
             raise TooMuchWork
 
-    def _watch(self, zone: Zone) -> "_WatchedZone":
-        watched = self._watched.get(zone.name)
-        if watched is None:
-            self._apexes.add(zone.name)
-            watched = self._watched[zone.name] = _WatchedZone(self, zone, is_home=zone.name == self._home)
-        if watched.has_chain:
-            self.saw_signatures = True
-        return watched
-
     def __getitem__(self, name: Name) -> Zone:
-        return cast("Zone", self._watch(self._zones[name]))
+        return self.zone if name == self._home else self._zones[name]
 
     def __contains__(self, name: object) -> bool:
+        if not is_within(cast("Name", name), self._home):
+            return False
         is_found = name in self._zones and not self._is_below_home(cast("Name", name))
         # ``zone_for`` tries a name and then its ancestors, until one is an apex. Only the start of this search
         # is recorded. That is enough: when a zone is added or removed, the writer renders all that depends on a
@@ -161,9 +148,7 @@ class DependencyTracker(Mapping[Name, Zone]):
 
         Readers use such a zone first while it exists. The answers here are for the time after it is removed.
         """
-        if name == self._home or not (name == self._name or name in self._above):
-            return False
-        return is_within(name, self._home)
+        return name != self._home and (name == self._name or name in self._above)
 
     def __iter__(self) -> Iterator[Name]:
         return iter(self._zones)
@@ -175,19 +160,17 @@ class DependencyTracker(Mapping[Name, Zone]):
 class _WatchedZone:
     """The part of a zone that ``lookup`` uses."""
 
-    __slots__ = ("_is_home", "_tracker", "_zone", "has_chain", "name", "nsec3_owners", "nsec_owners")
+    __slots__ = ("_tracker", "_zone", "name", "nsec3_owners", "nsec_owners")
 
-    def __init__(self, tracker: DependencyTracker, zone: Zone, *, is_home: bool) -> None:
+    def __init__(self, tracker: DependencyTracker, zone: Zone) -> None:
         self._tracker = tracker
         self._zone = zone
-        self._is_home = is_home
         self.name = zone.name
-        self.has_chain = has_chain(zone)
         self.nsec_owners, self.nsec3_owners = zone.nsec_owners, zone.nsec3_owners
 
     def node(self, name: Name) -> NameNode | None:
         node = self._tracker.record_visit(name, self._zone.node(name))
-        return self._tracker.without_cuts_above(name, node) if self._is_home else node
+        return self._tracker.without_cuts_above(name, node)
 
     def get(self, name: Name, type_: int) -> object:
         """Return the NSEC or NSEC3 of a name. Its next change affects the answer, even if the name is above."""

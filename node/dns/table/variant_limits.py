@@ -4,9 +4,9 @@ One vote can make many of them outdated: 1,000 ALIAS records to a signed service
 signatures. A change renders only some of these names. The others get a block that leaves them to ``respond``, so no
 outdated answer stays and no other change waits. They are rendered later, and the zones take turns.
 
-Deferring spreads the work but does not end it: 600,000 CNAMEs to one service with 31 classes would take hours, and
-again after each failover. So only some CNAMEs to one target get variants. ``respond`` answers for the others, whose
-blocks depend on nothing.
+Deferring spreads the work but does not end it: 100,000 CNAMEs to one service with 31 classes would take half an
+hour, and again after each failover. So only some CNAMEs to one target get variants. ``respond`` answers for the others,
+whose blocks depend on nothing. CNAMEs from other zones do not count: their responses end before the target.
 """
 
 from dataclasses import dataclass, field
@@ -21,7 +21,7 @@ TURN_STEPS_MAX = 100_000
 ZONE_BYTES_MAX = 64 * 2**20
 """Size of a zone's blocks with variants from which it gets no further ones."""
 TARGET_STEPS_MAX = 10_000_000
-"""Steps for the variants of all CNAMEs to one target, from which further CNAMEs to it get none."""
+"""Steps for the variants of a zone's CNAMEs to one of its names, from which further CNAMEs to it get none."""
 _READMISSION_STEPS = 300
 """Steps to render a CNAME that has waited for its target. They end a turn even if it has no variants any more."""
 _LACKS_VARIANTS = "table_lacks_variants"
@@ -33,13 +33,23 @@ class VariantsRefused(Exception):
 
 @dataclass(slots=True)
 class _Target:
-    """The CNAMEs to a name whose answers vary, by zone and name."""
+    """The CNAMEs of a zone to one of its names whose answers vary."""
 
+    zone: Name
     name: Name
     total_steps: int = 0
-    admitted: dict[tuple[Name, Name], int] = field(default_factory=dict)
+    admitted: dict[Name, int] = field(default_factory=dict)
     """The steps of each CNAME that has variants or is deferred."""
-    refused: dict[tuple[Name, Name], None] = field(default_factory=dict)
+    refused: dict[Name, None] = field(default_factory=dict)
+
+    @property
+    def is_full(self) -> bool:
+        return self.total_steps >= TARGET_STEPS_MAX
+
+    @property
+    def fault_key(self) -> str:
+        """A key that differs from that of a zone, as the target may be an apex."""
+        return f"CNAME {plain(self.zone)} {plain(self.name)}"
 
 
 class VariantLimits:
@@ -54,14 +64,15 @@ class VariantLimits:
         self._zone_bytes: dict[Name, int] = {}
         self._crowded_out: dict[Name, dict[Name, None]] = {}
         """The names that wait until their zone needs less memory, by zone."""
-        self._targets: dict[Name, _Target] = {}
-        self._target_names: dict[Name, dict[Name, Name]] = {}
+        self._targets: dict[Name, dict[Name, _Target]] = {}
+        """By zone and name."""
+        self._cname_targets: dict[Name, dict[Name, _Target]] = {}
         """The target of each admitted or refused CNAME, by zone and name."""
         # The rest is about the name between ``begin_name`` and ``end_name``.
         self._has_time = self._has_memory = True
         self._name_steps = 0
-        self._target_name: Name | None = None
-        self._former_target: Name | None = None
+        self._target: _Target | None = None
+        self._former_target: _Target | None = None
 
     def begin_name(self, zone: Name, name: Name) -> None:
         """Forget the name's block, and decide whether the next one may have variants.
@@ -73,13 +84,13 @@ class VariantLimits:
         _discard(self.deferred, zone, name)
         self._has_time = self.steps_left > 0
         self._has_memory = self._zone_bytes.get(zone, 0) < ZONE_BYTES_MAX
-        self._name_steps, self._target_name = 0, None
+        self._name_steps, self._target = 0, None
         self._former_target = self._forget_cname(zone, name)
 
-    def admit_cname(self, target_name: Name) -> None:
+    def admit_cname(self, zone: Name, target_name: Name) -> None:
         """Count the name's variants for the target of its CNAME. Raises ``VariantsRefused``."""
-        self._target_name = target_name
-        if self._is_full(target_name):
+        self._target = self._targets.get(zone, {}).get(target_name) or _Target(zone, target_name)
+        if self._target.is_full:
             raise VariantsRefused
 
     def charge(self, steps: int) -> None:
@@ -91,8 +102,8 @@ class VariantLimits:
 
     def end_name(self, zone: Name, name: Name, block_bytes: int) -> None:
         """Note the new block of a name, or that the name must be rendered again."""
-        if self._target_name is not None:
-            self._note_cname(zone, name, self._target_name)
+        if self._target is not None:
+            self._note_cname(name, self._target)
         if self._former_target is not None:
             self._readmit_cname(self._former_target)
         has_variants = self._name_steps > 0
@@ -122,14 +133,10 @@ class VariantLimits:
 
     def forget_zone(self, zone: Name) -> None:
         """Forget a zone that is removed or written again."""
-        for by_zone in (self.deferred, self._sizes, self._zone_bytes):
+        for by_zone in (self.deferred, self._sizes, self._zone_bytes, self._cname_targets):
             by_zone.pop(zone, None)
-        target_names = dict(self._target_names.get(zone, {}))
-        for name in target_names:
-            self._forget_cname(zone, name)
-        self._target_names.pop(zone, None)
-        for target_name in dict.fromkeys(target_names.values()):
-            self._readmit_cname(target_name)
+        for target in self._targets.pop(zone, {}).values():
+            faults.end(_LACKS_VARIANTS, target.fault_key)
         if self._crowded_out.pop(zone, None):
             faults.end(_LACKS_VARIANTS, plain(zone))
 
@@ -138,49 +145,42 @@ class VariantLimits:
         faults.end_all(_LACKS_VARIANTS)
         for zone in self._crowded_out:
             _report_full(zone)
-        for target in self._targets.values():
-            if target.refused:
-                _report_full_target(target.name)
+        for targets in self._targets.values():
+            for target in targets.values():
+                if target.refused:
+                    _report_full_target(target)
 
-    def _is_full(self, target_name: Name) -> bool:
-        return target_name in self._targets and self._targets[target_name].total_steps >= TARGET_STEPS_MAX
-
-    def _note_cname(self, zone: Name, name: Name, target_name: Name) -> None:
-        if self._is_full(target_name):
-            target = self._targets[target_name]
+    def _note_cname(self, name: Name, target: _Target) -> None:
+        if target.is_full:
             if not target.refused:
-                _report_full_target(target_name)
-            target.refused[zone, name] = None
+                _report_full_target(target)
+            target.refused[name] = None
         elif self._name_steps and self._has_memory:
-            target = self._targets.setdefault(target_name, _Target(target_name))
-            target.admitted[zone, name] = self._name_steps
+            target.admitted[name] = self._name_steps
             target.total_steps += self._name_steps
         else:
             return
-        self._target_names.setdefault(zone, {})[name] = target.name
+        self._targets.setdefault(target.zone, {})[target.name] = target
+        self._cname_targets.setdefault(target.zone, {})[name] = target
 
-    def _forget_cname(self, zone: Name, name: Name) -> Name | None:
+    def _forget_cname(self, zone: Name, name: Name) -> _Target | None:
         """Return the target that the name was counted for, or None."""
-        target_name = self._target_names.get(zone, {}).pop(name, None)
-        if target_name is not None and target_name in self._targets:
-            target = self._targets[target_name]
-            target.total_steps -= target.admitted.pop((zone, name), 0)
-            target.refused.pop((zone, name), None)
-        return target_name
+        target = self._cname_targets.get(zone, {}).pop(name, None)
+        if target is not None:
+            target.total_steps -= target.admitted.pop(name, 0)
+            target.refused.pop(name, None)
+        return target
 
-    def _readmit_cname(self, target_name: Name) -> None:
+    def _readmit_cname(self, target: _Target) -> None:
         """Defer one refused CNAME if its target is no longer full. When that one is rendered, it defers the next."""
-        target = self._targets.get(target_name)
-        if target is None:
-            return
-        if target.refused and not self._is_full(target_name):
-            (zone, name), _ = target.refused.popitem()
-            self.deferred.setdefault(zone, {})[name] = None
+        if target.refused and not target.is_full:
+            name, _ = target.refused.popitem()
+            self.deferred.setdefault(target.zone, {})[name] = None
             self.steps_left -= _READMISSION_STEPS
         if not target.refused:
-            faults.end(_LACKS_VARIANTS, _fault_key(target_name))
+            faults.end(_LACKS_VARIANTS, target.fault_key)
             if not target.admitted:
-                del self._targets[target_name]
+                self._targets[target.zone].pop(target.name, None)
 
 
 def _discard(names_by_zone: dict[Name, dict[Name, None]], zone: Name, name: Name) -> None:
@@ -198,14 +198,9 @@ def _report_full(zone: Name) -> None:
     faults.begin(Fault(_LACKS_VARIANTS, "warning", text, plain(zone)), plain(zone))
 
 
-def _report_full_target(target_name: Name) -> None:
+def _report_full_target(target: _Target) -> None:
     text = (
-        f"some CNAMEs to {plain(target_name)} are answered slowly: "
-        "its answers vary by class or weight, and too many names lead to it"
+        f"some CNAMEs to {plain(target.name)} are answered slowly: "
+        "its answers vary by class or weight, and too many names of its zone lead to it"
     )
-    faults.begin(Fault(_LACKS_VARIANTS, "warning", text, plain(target_name)), _fault_key(target_name))
-
-
-def _fault_key(target_name: Name) -> str:
-    """Return a key that differs from that of a zone, as the target may be an apex."""
-    return f"CNAME {plain(target_name)}"
+    faults.begin(Fault(_LACKS_VARIANTS, "warning", text, plain(target.name)), target.fault_key)

@@ -17,7 +17,7 @@ A zone that cannot be written fails alone: the main process answers for it, and 
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import structlog
 
@@ -41,7 +41,7 @@ from node.state.state import Changed
 from node.util.faults import Fault, faults
 from node.zone.budget import can_afford
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, is_within, iter_ancestors, plain, to_text
+from node.zone.name import Name, iter_ancestors, plain, to_text
 from node.zone.name_tree import NameNode
 from node.zone.zone import Zone
 
@@ -50,7 +50,9 @@ logger = structlog.get_logger()
 _FAILURES_LOGGED_MAX = 10
 """Maximum number of log lines on names that cannot be rendered."""
 _ZONE_FAILED = "table_lacks_zone"
+_NO_NAMES: frozenset[Name] = frozenset()
 
+K = TypeVar("K")
 Key = tuple[Name, Name]
 """Zone and name."""
 Stale = dict[Key, None]
@@ -135,11 +137,9 @@ class TableWriter:
         self._logged_failures = 0
         self._depends: dict[Key, frozenset[Name]] = {}
         """For each block, the other names that its answers were made from."""
-        self._dependents: dict[Name, set[Key]] = {}
-        """For each name, the blocks that depend on it. Its zone is not part of the key: that can change."""
-        self._serials: dict[Key, frozenset[Name]] = {}
-        """For each block, the zones whose SOA is in its answers."""
-        self._serial_users: dict[Name, set[Key]] = {}
+        self._dependents: dict[Key, set[Key]] = {}
+        """For each name, the blocks that depend on it. They are in the same zone."""
+        self._soa_users: dict[Name, set[Key]] = {}
         """For each zone, the blocks that have its SOA."""
 
     @property
@@ -223,10 +223,7 @@ class TableWriter:
         """Say whether ``pause`` may publish a change: it is small, and no zone that is being written is affected."""
         if changed is None or not self.is_small(zones, changed, names_max):
             return False
-        affected_zones = set(changed.zones)
-        for _, name in changed.names:
-            affected_zones.update(apex for apex, _ in self._dependents.get(name, ()))
-        return self._building.isdisjoint(affected_zones)
+        return self._building.isdisjoint(changed.zones)
 
     def is_small(self, zones: Zones, changed: Changed | None, names_max: int) -> bool:
         """Say whether a change renders only a few names, without comparing whole zones."""
@@ -253,8 +250,8 @@ class TableWriter:
         if changed is None:
             return sum(len(zone.nodes) for zone in zones.values()) + len(zones)
         total = len(changed.names) + sum(len(self._leases.names_of(key)) for key in changed.leases)
-        for _, name in changed.names:
-            total += len(self._dependents.get(name, ()))
+        for key in changed.names:
+            total += len(self._dependents.get(key, ()))
         for apex in changed.zones:
             before, after = self._zones.get(apex), zones.get(apex)
             if before is None or after is None or not dependencies.has_same_traits(before, after):
@@ -339,8 +336,8 @@ class TableWriter:
         for name in affected:
             if name not in hashes:
                 stale[apex, name] = None
-            if name in self._dependents:
-                stale.update(dict.fromkeys(self._dependents[name]))
+            if (apex, name) in self._dependents:
+                stale.update(dict.fromkeys(self._dependents[apex, name]))
         if chain is not None:
             cuts += _sort_cuts(after, changes, stale)
         self._zones[apex] = after
@@ -353,7 +350,7 @@ class TableWriter:
         if has_new_soa:
             self._rows[apex] = self._renderer.zone(self._numbers[apex], after)
             self._show_zones()
-            stale.update(dict.fromkeys(self._serial_users.get(apex, ())))
+            stale.update(dict.fromkeys(self._soa_users.get(apex, ())))
         return is_hidden
 
     def _add_chain(self, before: Zone, after: Zone, changed: Changed | None, stale: Stale) -> None:
@@ -365,8 +362,8 @@ class TableWriter:
         self._show_zones()
         names = itertools.chain(names_with_lookups(after), self._class_names.get(self._numbers[apex], ()))
         stale.update(dict.fromkeys((apex, name) for name in names))
-        for name, dependents in self._dependents.items():
-            if is_within(name, apex):
+        for (zone, _), dependents in self._dependents.items():
+            if zone == apex:
                 stale.update(dict.fromkeys(dependents))
 
     def _proofs(
@@ -404,7 +401,7 @@ class TableWriter:
     def _collect(self, key: Key, stale: Stale) -> None:
         """Collect a name, and the names that depend on it."""
         stale[key] = None
-        stale.update(dict.fromkeys(self._dependents.get(key[1], ())))
+        stale.update(dict.fromkeys(self._dependents.get(key, ())))
 
     def _collect_leased(self, key: LeaseKey, stale: Stale) -> None:
         """Collect newly leased names. A mark that is no longer needed may stay."""
@@ -460,12 +457,12 @@ class TableWriter:
                 self._fail_zone(zone, error, pause)
         self._show_zones()
         self._building.difference_update(apexes)
-        # Aliases from other zones may lead into these zones, or did so until now. The list is a copy, because
-        # ``pause`` may change the dependencies.
+        # A zone above now follows its aliases to the names of a removed zone, and no longer those into a new one.
+        # The list is a copy, because ``pause`` may change the dependencies.
         apex_set = set(apexes)
-        targets = [name for name in self._dependents if not apex_set.isdisjoint(iter_ancestors(name))]
-        for name in targets:
-            stale.update(dict.fromkeys(self._dependents.get(name, ())))
+        targets = [key for key in self._dependents if not apex_set.isdisjoint(iter_ancestors(key[1]))]
+        for key in targets:
+            stale.update(dict.fromkeys(self._dependents.get(key, ())))
             pause()
         # The old names go last: readers used them until the list of zones changed above.
         for zone, number in gone:
@@ -499,7 +496,7 @@ class TableWriter:
         self._limits.forget_zone(apex)
         self._zones.pop(apex, None)
         number, chain = self._numbers.pop(apex, None), self._chains.pop(apex, None)
-        if apex in self._cells:  # aliases in other zones may lead to this one's SOA
+        if apex in self._cells:  # frees the block with the signature
             self._publish_serial(zone, b"")
         self._rows[apex] = unprepared_zone(apex)
         self._show_zones()
@@ -523,7 +520,7 @@ class TableWriter:
         self._next_number += 1
         self._zones[zone.name] = zone
         self._numbers[zone.name] = number
-        # A zone keeps its cell when it is written again, because blocks of other zones may refer to it.
+        # A zone keeps its cell when it is written again, because readers use its old blocks until then.
         cell = self._cells.get(zone.name)
         if cell is None:
             cell = self._cells[zone.name] = self.heap.allocate_zeroed(layout.UNIT_BYTES) >> 3
@@ -657,11 +654,19 @@ class TableWriter:
 
     def _register(self, key: Key, rendered: RenderedNode | None) -> None:
         """Replace the dependencies of a block; None removes them."""
-        depends, serials = (rendered.depends, rendered.serials) if rendered else (frozenset(), frozenset())
-        if depends or key in self._depends:
-            _update_relation(key, depends, self._depends, self._dependents)
-        if serials or key in self._serials:
-            _update_relation(key, serials, self._serials, self._serial_users)
+        apex = key[0]
+        if rendered is not None and rendered.has_soa:
+            self._soa_users.setdefault(apex, set()).add(key)
+        elif apex in self._soa_users:
+            _remove_user(self._soa_users, apex, key)
+        before = self._depends.pop(key, _NO_NAMES)
+        now = rendered.depends if rendered else _NO_NAMES
+        for name in before - now:
+            _remove_user(self._dependents, (apex, name), key)
+        for name in now - before:
+            self._dependents.setdefault((apex, name), set()).add(key)
+        if now:
+            self._depends[key] = now
 
 
 def _hashes_only(changes: list[NodeChange]) -> set[Name]:
@@ -692,24 +697,10 @@ def _sort_cuts(zone: Zone, changes: list[NodeChange], stale: Stale) -> list[Key]
     return [(zone.name, name) for name in sorted(new, key=len)]
 
 
-def _update_relation(
-    key: Key, now: frozenset[Name], forward: dict[Key, frozenset[Name]], backward: dict[Name, set[Key]]
-) -> None:
-    """Update both directions of a relation."""
-    before = forward.get(key, frozenset())
-    if before == now:
-        return
-    for name in before - now:
-        users = backward[name]
-        users.discard(key)
-        if not users:
-            del backward[name]
-    for name in now - before:
-        backward.setdefault(name, set()).add(key)
-    if now:
-        forward[key] = now
-    else:
-        del forward[key]
+def _remove_user(users: dict[K, set[Key]], used: K, user: Key) -> None:
+    users[used].discard(user)
+    if not users[used]:
+        del users[used]
 
 
 def _node_key(number: int, name: Name) -> bytes:

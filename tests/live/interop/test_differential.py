@@ -105,6 +105,17 @@ def test_same_response_as_one_reference_where_they_differ(
     assert not alone, "\n".join(alone[:20])
 
 
+@pytest.mark.parametrize("world", ["main"], indirect=True)
+@pytest.mark.parametrize("label", ["over", "overgone", "overalias", "host.faraway"])
+def test_alias_to_another_zone_ends_the_response_as_in_bind_and_knot(
+    world: tuple[Ports, int, list[Query]], label: str
+) -> None:
+    ports, ours, _ = world
+    query = Query(f"{label}.example.test.", "A")
+    responses = [send_query(query, port) for port in (ours, ports["named"], ports["knotd"])]
+    assert 1 == len({(response.rcode, response.answer) for response in responses})
+
+
 def record(owner: bytes, type_: int, rdata: bytes) -> bytes:
     return owner + struct.pack("!HHIH", type_, 1, 0, len(rdata)) + rdata
 

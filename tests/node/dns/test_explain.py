@@ -112,6 +112,15 @@ def test_reason_for_name() -> None:
         assert expected in cluster.text(name, type_)
 
 
+def test_explanation_ends_at_a_cname_to_another_zone() -> None:
+    cluster, other = Cluster(), from_text("example.net")
+    cluster.do(PutZone(other, SETTINGS))
+    cluster.do(ChangeZone(other, (put_rrset("shop.example.net", CNAME, "www.example.org."),)))
+    result = explain(cluster.state, from_text("shop.example.net"), A)
+    assert (("shop.example.net. CNAME www.example.org.",), ()) == (result.records, result.endpoints)
+    assert result.lines[-1].text.startswith("www.example.org. is in another zone: the response ends here")
+
+
 def test_reason_for_withdrawn_endpoint() -> None:
     """Votes, rule, and when it is published again."""
     cluster = Cluster()

@@ -28,6 +28,9 @@ alias CNAME www
 alias2 CNAME alias
 out CNAME www.elsewhere.
 over CNAME host.other.
+overalias CNAME over
+overgone CNAME nothing.other.
+tochild CNAME www.child
 gone CNAME nothing
 into CNAME a.sub
 loop1 CNAME loop2
@@ -84,7 +87,14 @@ CASES = [
     ),
     ("alias.example. TXT", Kind.NODATA, ["alias.example. CNAME www.example."]),
     ("out.example. A", Kind.ANSWER, ["out.example. CNAME www.elsewhere."]),
-    ("over.example. A", Kind.ANSWER, ["host.other. A 198.51.100.1", "over.example. CNAME host.other."]),
+    ("over.example. A", Kind.ANSWER, ["over.example. CNAME host.other."]),
+    ("overgone.example. A", Kind.ANSWER, ["overgone.example. CNAME nothing.other."]),
+    ("tochild.example. A", Kind.ANSWER, ["tochild.example. CNAME www.child.example."]),
+    (
+        "overalias.example. A",
+        Kind.ANSWER,
+        ["over.example. CNAME host.other.", "overalias.example. CNAME over.example."],
+    ),
     ("gone.example. A", Kind.NXDOMAIN, ["gone.example. CNAME nothing.example."]),
     (
         "loop1.example. A",
@@ -121,20 +131,16 @@ CASES = [
     (
         "x.tree.example. A",
         Kind.ANSWER,
-        [
-            "tree.example. DNAME forest.other.",
-            "x.forest.other. A 198.51.100.7",
-            "x.tree.example. CNAME x.forest.other.",
-        ],
+        ["tree.example. DNAME forest.other.", "x.tree.example. CNAME x.forest.other."],
     ),
     (
-        "y.tree.example. A",
+        "q.host.inner.example. A",
         Kind.NXDOMAIN,
-        ["tree.example. DNAME forest.other.", "y.tree.example. CNAME y.forest.other."],
+        ["inner.example. DNAME wild.example.", "q.host.inner.example. CNAME q.host.wild.example."],
     ),
     (
         "under.tree.example. TXT",
-        Kind.NXDOMAIN,
+        Kind.ANSWER,
         ["tree.example. DNAME forest.other.", "under.tree.example. CNAME under.forest.other."],
     ),
     ("tree.example. TXT", Kind.ANSWER, ['tree.example. TXT "at the dname"']),
@@ -164,10 +170,10 @@ def test_negative_response_has_soa(query: str) -> None:
     assert [60] == [rrset.ttl for rrset in result.authority]
 
 
-def test_soa_is_of_the_zone_at_the_end_of_the_chain() -> None:
+def test_only_a_chain_that_ends_in_its_zone_has_a_soa() -> None:
     """RFC 2308 section 2.1."""
-    result = ask(ZONES, "y.tree.example. A")
-    assert ["other. SOA ns1.other. hostmaster.other. 1 7200 900 1209600 60"] == lines(result.authority)
+    assert SOA_EXAMPLE == lines(ask(ZONES, "gone.example. A").authority)
+    assert () == ask(ZONES, "overgone.example. A").authority
 
 
 def test_referral_has_glue() -> None:

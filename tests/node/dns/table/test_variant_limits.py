@@ -1,11 +1,12 @@
 """Limits on the time and memory for answers by class or weight."""
 
-from contextlib import nullcontext
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from node.dns.table import variant_limits, writer
+from node.dns.table.class_nodes import render_classes
 from node.dns.table.render import Renderer
 from node.dns.table.variant_limits import VariantLimits, VariantsRefused
 from node.health.service import make_alias
@@ -14,6 +15,9 @@ from node.state.model.class_types import ClientClass
 from node.state.model.command import DeleteService, PutService
 from node.util.faults import faults
 from node.zone.name import from_text
+from node.zone.rrset import ANY, CNAME, RRSIG, A
+from tests.node.dns.tables import AnswerTable, packet
+from tests.node.dns.zones import zone
 from tests.node.state.conftest import ZONE
 from tests.support.dns.classes import EU, FRA, NYC, OFFICE, OTHER, Server, by_site, by_weight, put, question
 from tests.support.state.classes import SIGN, for_class
@@ -71,11 +75,11 @@ def test_deferred_names_end_with_their_zone(monkeypatch: pytest.MonkeyPatch) -> 
 def test_zones_take_turns() -> None:
     limits, busy, quiet = VariantLimits(), from_text("busy."), from_text("quiet.")
     limits.steps_left = 0
-    for zone, label in ((busy, "a"), (busy, "b"), (busy, "c"), (quiet, "a")):
-        limits.begin_name(zone, from_text(label, zone))
+    for apex, label in ((busy, "a"), (busy, "b"), (busy, "c"), (quiet, "a")):
+        limits.begin_name(apex, from_text(label, apex))
         with pytest.raises(VariantsRefused):
             limits.charge(1)
-        limits.end_name(zone, from_text(label, zone), 0)
+        limits.end_name(apex, from_text(label, apex), 0)
     assert [busy, quiet, busy, busy] == [limits.take_deferred()[0] for _ in range(4)]
 
 
@@ -137,15 +141,47 @@ def test_refused_cnames_are_prepared_when_their_target_stops_varying(monkeypatch
     assert ([], 0) == (full_zones(), server.forwarded)
 
 
-def test_removed_zone_readmits_cnames_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(variant_limits, "TARGET_STEPS_MAX", 1)
-    limits, first, second = VariantLimits(), from_text("first."), from_text("second.")
-    for zone in (first, second):
-        limits.begin_name(zone, from_text("a", zone))
-        with pytest.raises(VariantsRefused) if zone == second else nullcontext():
-            limits.admit_cname(ZONE)
-            limits.charge(1)
-        limits.end_name(zone, from_text("a", zone), 0)
-    assert (["example.org"], {}) == (full_zones(), limits.deferred)
-    limits.forget_zone(first)
-    assert ([], (second, from_text("a", second))) == (full_zones(), limits.take_deferred())
+def test_warning_about_cnames_ends_with_their_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = with_cnames(monkeypatch, by_site("nearest"), [f"c{number}" for number in range(20)])
+    assert ["www.example.org"] == full_zones()
+    server.table.writer.publish({}, None, classes=server.view.classes)
+    assert [] == full_zones()
+
+
+@pytest.mark.parametrize("apex_text", ["other.test.", "org."], ids=["beside", "above"])
+def test_cnames_of_another_zone_do_not_depend_on_a_service(
+    monkeypatch: pytest.MonkeyPatch, apex_text: str
+) -> None:
+    server = with_cnames(monkeypatch, by_site("nearest"), [f"c{number}" for number in range(20)])
+    other = zone(apex_text, "".join(f"c{number} CNAME www.example.org.\n" for number in range(20)))
+    server.cluster.state = replace(server.cluster.state, zones=server.view.zones.set(other.name, other))
+    server.do(None)
+    with mock.patch.object(writer, "render_classes", side_effect=render_classes) as render:
+        server.vote(FRA, up=False)
+    assert {ZONE} == {call.args[4].name for call in render.call_args_list}
+    for number in range(20):
+        response = server.ask(packet(from_text(f"c{number}", other.name), A), EU)
+        assert ["www.example.org."] == [str(rrset[0]) for rrset in response.answer]
+    assert 0 == server.forwarded
+    assert set() == server.view.classes.differing(server.view.zones, from_text("c0", other.name), A)
+
+
+def test_signed_cname_to_another_zone_is_prepared_for_every_type() -> None:
+    server = Server(put("out", "CNAME", "host.other.test."), SIGN)
+    for type_ in (A, CNAME, ANY):
+        for dnssec, types in ((False, [CNAME]), (True, [CNAME, RRSIG])):
+            response = server.ask(question("out", type_, dnssec=dnssec), OTHER)
+            assert types == [rrset.rdtype for rrset in response.answer]
+    assert 0 == server.forwarded
+
+
+def test_cname_is_followed_only_while_no_zone_below_has_its_target() -> None:
+    parent = zone("example.", "alias CNAME www.sub\nwww.sub A 192.0.2.7\n")
+    child = zone("sub.example.", "www A 192.0.2.8\n")
+    alone, both = {parent.name: parent}, {parent.name: parent, child.name: child}
+    table = AnswerTable({})
+    for zones, record_count in ((alone, 2), (both, 1), (alone, 2)):
+        table.writer.publish(zones, None)
+        response = table.answer(packet(from_text("alias.example."), A))
+        assert response
+        assert record_count == int.from_bytes(response[6:8])

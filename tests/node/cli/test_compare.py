@@ -10,7 +10,9 @@ import dns.rcode
 import dns.rrset
 import pytest
 
-from node.cli.commands.compare import _answer, _Server
+from node.cli.commands.compare import _answer, _Server, _show_differences
+from node.cli.output import Printer
+from node.cli.terminal import Terminal
 from tests.node.cli.conftest import RunCommands
 from tests.support.ports import free_port
 
@@ -57,6 +59,19 @@ def test_server_may_follow_a_cname_into_another_zone() -> None:
     assert ours == read_answer(dns.rcode.NOERROR, cname, ("host.b.test.", "A", "192.0.2.1"))
     assert ours == read_answer(dns.rcode.NXDOMAIN, cname)
     assert ours != read_answer(dns.rcode.NOERROR, ("www.a.test.", "CNAME", "other.b.test."))
+
+
+@pytest.mark.parametrize("key_length", [4, 400])
+def test_differences_fit_the_terminal(key_length: int) -> None:
+    theirs, ours = (f"300 257 3 8 {'A' * key_length}{end}" for end in "xy")
+    lines: list[str] = []
+    row = {"name": "example.org.", "type": "DNSKEY", "theirs": theirs, "ours": ours}
+    _show_differences(Printer(Terminal(width=80), write=lines.append), [row])
+    text = "\n".join(lines)
+    assert max(map(len, lines)) <= 80
+    assert (key_length == 4) == text.startswith("NAME")
+    for answer in (theirs, ours):
+        assert "".join(answer.split()) in "".join(text.split())
 
 
 def test_cluster_without_zones_is_no_success(run_commands: RunCommands) -> None:

@@ -88,7 +88,7 @@ def test_2_wrong_usage(words: tuple[str, ...], message: str, qdns: Qdns) -> None
         ("status --nagios --watch", "--nagios cannot be combined"),
         ("status --nagios --quiet", "--nagios cannot be combined"),
         ("status --nagios --json", "--nagios cannot be combined"),
-        ("status --exit-code --watch", "--watch does not end"),
+        ("status --quiet --watch", "--watch does not end"),
         ("query www.example.org @ns2 --all", "--all cannot be combined with @ns2"),
         ("zone check --zone example.org", "--zone names the zone of a file"),
         ("event audit --all --limit 20", "--all cannot be combined with --limit"),
@@ -137,8 +137,8 @@ def test_9_unknown_outcome(qdns: Qdns, serve: Serve) -> None:
 @pytest.mark.parametrize(("name", "code"), [("healthy", 0), ("degraded", 10), ("no_quorum", 11)])
 def test_10_and_11_health(name: str, code: int, qdns: Qdns, serve: Serve) -> None:
     serve(name)
-    assert 0 == qdns("status").code
-    assert code == qdns("status", "--exit-code").code
+    assert code == qdns("status").code
+    assert code == qdns("status", "--json").code
     quiet = qdns("status", "-q")
     assert (code, "", "") == (quiet.code, quiet.out, quiet.err)
 

@@ -6,6 +6,7 @@ import math
 import textwrap
 from collections import Counter
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from itertools import product
 from pathlib import Path
 
@@ -212,6 +213,7 @@ def compare(
         if reason:
             untransferred.append(f"{zone}: {reason}")
         zone_questions = [(name, type_) for name, type_ in asked if type_ not in left_out]
+        zone_questions.sort(key=lambda question: question[0].labels)  # for the cache of ``_parse_answer``
         question_count += len(zone_questions)
         for start in range(0, len(zone_questions), QUESTIONS_MAX):
             rows += asyncio.run(
@@ -350,6 +352,18 @@ def _answer(packet: bytes, question: Question) -> _Answer:
         return _NO_RESPONSE
     if response.is_authoritative and response.answer_count == 0:  # most are empty, and parsing is slow
         return _Answer(rcode_to_text(response.rcode))
+    if not response.has_question:  # many servers send errors without the question
+        return _parse_answer(packet, name)
+    # Most types of a name with a CNAME get the same response. Without the ID and the type, it is parsed once.
+    type_start = 12 + len(name)
+    return _parse_answer(b"\0\0" + packet[2:type_start] + b"\0\0" + packet[type_start + 2 :], name)
+
+
+@lru_cache(maxsize=16)
+def _parse_answer(packet: bytes, name: Name) -> _Answer:
+    """Return the answer in a response to a question of type 0."""
+    response = read_response(packet, name, 0)
+    assert response is not None
     try:
         sections = response.read_sections()
     except BadResponse:

@@ -6,10 +6,10 @@ import gzip
 import ipaddress
 import re
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import iso3166
 import maxminddb
@@ -25,15 +25,16 @@ from node.zone.class_map import (
     network_range,
 )
 
-FILE_BYTES_MAX = 100_000_000
+FILE_BYTES_MAX = 300_000_000
 CSV_CHARACTERS_MAX = 1_000_000_000
 _LINE_CHARACTERS_MAX = 10_000
 _RANGES_MAX = 5_000_000
-_STEPS_MAX = 20_000_000
-_SMALLER = "use a database of countries or autonomous systems"
+_STEPS_MAX = 60_000_000
+_SMALLER = "use a smaller database"
 _FIELDS = {
     "country": (("country_code",), ("country", "iso_code"), ("country",)),
     "continent": (("continent_code",), ("continent", "code")),
+    "region": (("region_code",),),
     "asn": (("autonomous_system_number",), ("asn",)),
 }
 """Paths to a value in the records of MaxMind, DB-IP, IPinfo and ip-location-db."""
@@ -43,6 +44,8 @@ _COLUMNS = {
     "asn": ("autonomous_system_number", "asn"),
 }
 """Headings of a value in the CSV files of MaxMind and IPinfo; the first wins, as "country" may be the full name."""
+_REGION_COLUMNS = ("subdivision_1_iso_code", "subdivision_2_iso_code", "region_code")
+"""Headings of the codes of regions without their country, the larger region first."""
 _DATABASE_COLUMNS = frozenset(("geoname_id", "autonomous_system_number", "as_domain", "continent_name"))
 """Headings that only the files of MaxMind and IPinfo have."""
 _BLOCKS = re.compile(r"(?P<edition>.+)-Blocks-IPv[46]\.csv")
@@ -65,6 +68,24 @@ class CompiledMap:
     classes: list[str]
     data: bytes
     ranges: int
+    unused_members: list[str]
+    """The regions in groups that got no network, and such countries if they are named with a continent."""
+
+
+class _Values(NamedTuple):
+    """The values that a file has for one network."""
+
+    texts: tuple[str, ...]
+    """Only regions can be several, the larger one first: GB-ENG, GB-LND."""
+    continent: str = ""
+
+
+def _make_values(by: str, codes: Iterable[str], country: str = "", continent: str = "") -> _Values:
+    """Return the values of a database, which has a region such as US-CA in two fields."""
+    texts = [code for code in codes if code not in ("", "-")]
+    if by == "region" and country:
+        texts = [text if "-" in text else f"{country}-{text}" for text in texts]
+    return _Values(tuple(texts), continent.upper())
 
 
 class _Grouping:
@@ -78,12 +99,29 @@ class _Grouping:
             if not name or not split_list(texts):
                 raise ValueError(f"{group} is not a group; write it like --group near={_FORMS[by][1]}")
             for text in split_list(texts):
-                value = text if text == _REST else self._read(text)
+                value = self._read_member(text)
                 if self.members.setdefault(value, name) != name:
                     raise ValueError(f"{value} is in both groups {self.members[value]} and {name}")
         self.classes = list(dict.fromkeys(self.members.values()))
-        self.seen = {"": 0}
-        """The class number of each value that was read; 0 means no class."""
+        self.seen: set[str] = set()
+        """The values that were read."""
+        self.used_members: set[str] = set()
+        self.has_continents = False
+        self._numbers: dict[_Values, int] = {}
+
+    def _read_member(self, text: str) -> str:
+        if text == _REST:
+            return text
+        continent, rest = self.split_member(text.upper())
+        return f"{continent}-{self._read(rest)}" if continent else self._read(text)
+
+    def split_member(self, member: str) -> tuple[str, str]:
+        """Return the continent and the value of a member such as NA-US-CA. The continent may be empty."""
+        continent, _, value = member.partition("-")
+        is_place = self.by in ("country", "region") and re.fullmatch(_FORMS[self.by][0], value)
+        return (
+            (continent, value) if is_place and re.fullmatch(_FORMS["continent"][0], continent) else ("", member)
+        )
 
     def _read(self, text: str) -> str:
         value = f"AS{text}" if self.by == "asn" and text.isdigit() else text.upper()
@@ -93,19 +131,32 @@ class _Grouping:
             )
         return value
 
-    def number_of(self, text: str) -> int:
-        """Return the class number of a value, 0 for none. Raises ``ValueError``."""
-        if text not in self.seen:
-            value = self._read(text)
-            name = self.members.get(value, self.members.get(_REST)) if self.members else value.lower()
+    def number_of(self, values: _Values) -> int:
+        """Return the class number of a network, 0 for none. Raises ``ValueError``."""
+        if values not in self._numbers:
+            name = self._class_of([self._read(text) for text in values.texts], values.continent)
             if name and name not in self.classes:
                 self.classes.append(name)
             if len(self.classes) > CLASSES_MAX:
                 raise ValueError(
                     f"there are more than {CLASSES_MAX} classes; join or choose values with --group"
                 )
-            self.seen[text] = self.classes.index(name) + 1 if name else 0
-        return self.seen[text]
+            self._numbers[values] = self.classes.index(name) + 1 if name else 0
+        return self._numbers[values]
+
+    def _class_of(self, values: list[str], continent: str) -> str | None:
+        if not values:
+            return None
+        self.seen.update(values)
+        self.has_continents |= bool(continent)
+        if not self.members:
+            return values[0].lower()
+        for value in values:
+            for member in (f"{continent}-{value}", value):
+                if member in self.members:
+                    self.used_members.add(member)
+                    return self.members[member]
+        return self.members.get(_REST)
 
 
 def compile_map(path: Path, by: str, groups: Sequence[str]) -> CompiledMap:
@@ -116,18 +167,37 @@ def compile_map(path: Path, by: str, groups: Sequence[str]) -> CompiledMap:
     if is_binary and path.stat().st_size >= FILE_BYTES_MAX:
         raise ValueError(f"it has {FILE_BYTES_MAX // 10**6} MB or more; {_SMALLER}")
     layer = make_layer(_read_mmdb(path, grouping) if is_binary else _read_csv(path, grouping))
-    if len(grouping.seen) == 1:
-        raise ValueError(f"it has no values for --by {by}; use another file or another --by")
-    # This finds typing errors such as UK for GB. A code that the file itself uses is accepted, too.
-    unknown = grouping.members.keys() - {_REST, *grouping.seen, *iso3166.countries_by_alpha2}
-    if by == "country" and unknown:
-        raise ValueError(f"{min(unknown)} is not a country code; use those of ISO 3166-1, such as GB or DE")
+    _check_members(grouping)
     if not count_ranges(layer):
         raise ValueError("none of its networks is in one of the groups")
     data = zlib.compress(layer)
     if len(data) > COMPRESSED_BYTES_MAX or len(layer) >= LAYER_BYTES_MAX:
         raise ValueError(f"{count_ranges(layer)} ranges are too many for a map; use fewer groups")
-    return CompiledMap(grouping.classes, data, count_ranges(layer))
+    unused_members = [
+        member
+        for member in sorted(grouping.members.keys() - {_REST, *grouping.used_members})
+        if by == "region" or grouping.split_member(member)[0]
+    ]
+    return CompiledMap(grouping.classes, data, count_ranges(layer), unused_members)
+
+
+def _check_members(grouping: _Grouping) -> None:
+    """Raise ``ValueError`` if the file that was read cannot tell the groups apart."""
+    if not grouping.seen and grouping.by == "region":
+        raise ValueError(
+            "it has no codes of regions; use a geofeed, or a database of cities such as GeoLite2-City"
+        )
+    if not grouping.seen:
+        raise ValueError(f"it has no values for --by {grouping.by}; use another file or another --by")
+    for member in sorted(grouping.members.keys() - {_REST}):
+        continent, value = grouping.split_member(member)
+        if continent and not grouping.has_continents:
+            raise ValueError(f"it has no continents for {member}; use another file, or write {value}")
+        # This finds typing errors such as UK for GB. A code that the file itself uses is accepted, too.
+        # With a continent, a warning is enough: maps of gdnsd still have former codes such as AS-AP.
+        is_country = value in grouping.seen or value in iso3166.countries_by_alpha2
+        if grouping.by == "country" and not continent and not is_country:
+            raise ValueError(f"{value} is not a country code; use those of ISO 3166-1, such as GB or DE")
 
 
 def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
@@ -135,13 +205,13 @@ def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
     try:
         with maxminddb.open_database(path) as database:
             kind = database.metadata().database_type
-            if re.search("city|anonymous", kind, re.IGNORECASE):
-                raise ValueError(f"it is of the kind {kind}; {_SMALLER}")
+            if "anonymous" in kind.lower():
+                raise ValueError(f"it is of the kind {kind}; use a database of places or autonomous systems")
             numbers: dict[int, int] = {}
             for width, first, end, record in _iter_networks(path.read_bytes(), database.metadata()):
                 if record not in numbers:
                     fields = database.get(ipaddress.ip_address(first.to_bytes(width)))
-                    numbers[record] = grouping.number_of(_value_of(fields, grouping.by))
+                    numbers[record] = grouping.number_of(_values_of(fields, grouping.by))
                 number = numbers[record]
                 if not number:
                     continue
@@ -152,6 +222,8 @@ def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
                         ranges[-1] = (width, last_first, end, number)
                         continue
                 ranges.append((width, first, end, number))
+                if len(ranges) > _RANGES_MAX:
+                    raise ValueError(f"it has more than {_RANGES_MAX} ranges; use fewer groups")
     except (maxminddb.InvalidDatabaseError, UnicodeDecodeError):
         raise ValueError("it is not a whole MMDB file; unpack it, or download it again") from None
     return ranges
@@ -186,8 +258,17 @@ def _iter_networks(data: bytes, metadata: Any) -> Iterator[Range]:
     raise ValueError("it has too many networks")
 
 
-def _value_of(record: Any, by: str) -> str:
-    for keys in _FIELDS.get(by, ()):
+def _values_of(record: Any, by: str) -> _Values:
+    codes = [_find_field(record, _FIELDS.get(by, ()))]
+    if by == "region" and isinstance(record, dict) and isinstance(record.get("subdivisions"), list):
+        codes = [_find_field(subdivision, [("iso_code",)]) for subdivision in record["subdivisions"]]
+    return _make_values(
+        by, codes, _find_field(record, _FIELDS["country"]), _find_field(record, _FIELDS["continent"])
+    )
+
+
+def _find_field(record: Any, paths: Iterable[tuple[str, ...]]) -> str:
+    for keys in paths:
         value = record
         for key in keys:
             value = value.get(key) if isinstance(value, dict) else None
@@ -234,37 +315,59 @@ def _iter_rows(path: Path) -> Iterator[tuple[int, list[str]]]:
         raise ValueError("it is not a whole gzip file; download it again") from None
 
 
-def _find_column(heading: list[str], by: str) -> int | None:
-    return next((heading.index(name) for name in _COLUMNS.get(by, ()) if name in heading), None)
+class _Columns:
+    """The positions of the values in a CSV file with this heading."""
+
+    def __init__(self, heading: list[str], by: str) -> None:
+        def find(names: Iterable[str]) -> list[int]:
+            return [heading.index(name) for name in names if name in heading]
+
+        self._by = by
+        self._country, self._continent = find(_COLUMNS["country"])[:1], find(_COLUMNS["continent"])[:1]
+        self.positions = find(_REGION_COLUMNS) if by == "region" else find(_COLUMNS.get(by, ()))[:1]
+
+    def read(self, cells: list[str]) -> _Values:
+        """Return the values of a line."""
+        codes, country, continent = (
+            [cells[position] for position in positions if position < len(cells)]
+            for positions in (self.positions, self._country, self._continent)
+        )
+        return _make_values(self._by, codes, "".join(country), "".join(continent))
 
 
-def _read_locations(blocks: Path, edition: str, by: str) -> dict[str, str]:
+def _read_locations(blocks: Path, edition: str, by: str) -> dict[str, _Values]:
     """Return the value of each ``geoname_id`` of GeoLite2. The codes are the same in the files of all languages."""
     path = min(blocks.parent.glob(f"{glob.escape(edition)}-Locations-*.csv"), default=None)
     if path is None:
         raise ValueError(f"its countries are in {edition}-Locations-en.csv; put that file beside it")
     rows = (cells for _, cells in _iter_rows(path))
-    column = _find_column(next(rows, []), by)
-    return {cells[0]: "" if column is None else "".join(cells[column : column + 1]) for cells in rows}
+    columns = _Columns(next(rows, []), by)
+    return {"": _Values(())} | {cells[0]: columns.read(cells) for cells in rows}
 
 
-def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, str] | None) -> list[Range]:
+def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | None) -> list[Range]:
     """Read lines that begin with ``NETWORK`` or ``FIRST,LAST``. A heading may say which column has the value."""
     ranges: list[Range] = []
-    column, is_database = None, False
+    columns, location_column, is_database = _Columns([], grouping.by), None, False
     for line, cells in _iter_rows(path):
         if line == 1 and not re.search("[.:0-9]", cells[0]):
             heading = [cell.lower() for cell in cells]
             is_database = not _DATABASE_COLUMNS.isdisjoint(heading)
-            column = _find_column(heading, grouping.by)
-            if "geoname_id" in heading and column is None:
+            columns = _Columns(heading, grouping.by)
+            if "geoname_id" in heading and not columns.positions:
                 if locations is None:
                     raise ValueError("keep the names of GeoLite2's files, and load the one with Blocks-IPv4")
-                column = heading.index("geoname_id")
+                location_column = heading.index("geoname_id")
+            elif is_database and not columns.positions and grouping.by == "region":
+                return []
             continue
         try:
-            width, first, end, value = _read_row([*cells, "", "", ""], grouping.by, column)
-            number = grouping.number_of(locations[value] if locations is not None and value else value)
+            width, first, end, value = _read_row([*cells, "", "", ""], grouping.by, location_column)
+            if locations is not None and location_column is not None:
+                values = locations[value]
+            else:
+                values = columns.read(cells) if columns.positions else _make_values(grouping.by, [value])
+            number = grouping.number_of(values)
         except KeyError:
             text = f"{value[:40]} is not in the file of locations; use the files of one download"
             raise ValueError(f"line {line}: {text}") from None
@@ -299,8 +402,7 @@ def _read_row(cells: list[str], by: str, column: int | None) -> tuple[int, int, 
         width, first, last, position = len(low.packed), int(low), int(high), 2 + offset
     if column is not None:
         position = column
-    value = "".join(cells[position : position + 1])
-    return width, first, last + 1, "" if value == "-" else value
+    return width, first, last + 1, "".join(cells[position : position + 1])
 
 
 def _read_numbers(first: int, last: int) -> tuple[int, int, int]:

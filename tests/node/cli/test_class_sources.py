@@ -13,6 +13,11 @@ from node.zone.class_map import decompress_layer, find_class, make_stack
 
 ADDRESSES = ("192.0.2.1", "192.0.2.200", "2001:db8::1")
 FEED = "# geofeed\n192.0.2.0/24,US,US-CA,Fresno,\n\n192.0.2.200,de,,, # one host\n2001:db8::/32,US,US-NY,,\n"
+LONDON = {
+    "continent": {"code": "EU"},
+    "country": {"iso_code": "GB"},
+    "subdivisions": [{"iso_code": "ENG"}, {"iso_code": "LND"}],
+}
 
 
 def classes(path: Path, by: str, *groups: str) -> str:
@@ -40,6 +45,10 @@ def mmdb(folder: Path, record: object, kind: str = "Country", padding_mib: int =
         ({"continent": {"code": "EU"}}, "continent", "EU"),
         ({"autonomous_system_number": 64496}, "asn", "AS64496"),
         ({"asn": "AS64496"}, "asn", "64496"),
+        (LONDON, "country", "eu-gb"),
+        (LONDON, "region", "GB-ENG"),
+        (LONDON, "region", "EU-GB-LND"),
+        ({"country_code": "US", "region_code": "CA"}, "region", "US-CA"),
     ],
 )
 def test_mmdb(tmp_path: Path, record: object, by: str, value: str) -> None:
@@ -50,14 +59,24 @@ def test_mmdb_with_records_of_28_bits(tmp_path: Path) -> None:
     assert "de - de" == classes(mmdb(tmp_path, {"country_code": "DE"}, padding_mib=17), "country")
 
 
+def test_regions_without_networks(tmp_path: Path) -> None:
+    path = mmdb(tmp_path, LONDON, "GeoLite2-City")
+    groups = ["city=GB-LND", "asia=AS-GB-ENG", "land=GB-ENG,GB-XXX"]
+    assert "land - land" == classes(path, "region", *groups)
+    assert ["AS-GB-ENG", "GB-LND", "GB-XXX"] == compile_map(path, "region", groups).unused_members
+    assert ["AS-AP", "AS-GB"] == compile_map(path, "country", ["a=AS-AP,AS-GB,FR", "b=EU-GB"]).unused_members
+
+
 def test_unfit_mmdb(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="of the kind GeoLite2-City"):
-        classes(mmdb(tmp_path, {"country_code": "DE"}, "GeoLite2-City"), "country")
+    with pytest.raises(ValueError, match="of the kind GeoIP2-Anonymous-IP"):
+        classes(mmdb(tmp_path, {"country_code": "DE"}, "GeoIP2-Anonymous-IP"), "country")
     path = mmdb(tmp_path, {"country_code": "DE"})
+    with pytest.raises(ValueError, match="no codes of regions"):
+        classes(path, "region", "south=DE-BY")
     for size, text in (
         (path.stat().st_size, "no values for --by asn"),
         (100, "not a whole MMDB"),
-        (10**8, "100 MB"),
+        (3 * 10**8, "300 MB"),
     ):
         with path.open("r+b") as file:
             file.truncate(size)
@@ -86,6 +105,7 @@ def test_csv(tmp_path: Path, text: str, words: str, expected: str) -> None:
         ("", "eu=DE,UK", "UK is not a country code"),
         ("", "a=DE b=de", "DE is in both groups"),
         ("", "eu", "not a group"),
+        ("", "eu=EU-DE", "no continents for EU-DE"),
         ("", "eu=FR", "none of its networks"),
         ("192.0.2.0/24,FR", "", "192.0.2.0 on are in two classes"),
         ("192.0.2.9,192.0.2.1,FR", "", "line 6: .* not a range"),
@@ -119,6 +139,7 @@ IP2LOCATION_IPV6 = f'"0","{_MAPPED - 1}","-","-"\n"{_MAPPED}","{_MAPPED + 9}","U
         (IPINFO, "country", "kr - de"),
         (IPINFO, "continent", "as - eu"),
         (IPINFO, "asn", "as64496 as64497 as64496"),
+        ("network,region_code,country_code,as_domain\n192.0.2.0/25,CA,US,\n::/0,,US,\n", "region", "us-ca - -"),
         (OLD_IPINFO, "country", "na - -"),
         (OLD_IPINFO, "continent", "af - -"),
         (IP2LOCATION, "country", "us - -"),
@@ -152,5 +173,12 @@ def test_csv_of_geolite2(tmp_path: Path) -> None:
         classes(blocks, "country")
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(f"{locations}3,en,EU,Europe,,\n")
     assert ("de - us", "eu eu na") == (classes(blocks, "country"), classes(blocks, "continent"))
+    with pytest.raises(ValueError, match="no codes of regions"):
+        classes(blocks, "region")
+    (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(
+        "geoname_id,continent_code,country_iso_code,subdivision_1_iso_code,subdivision_2_iso_code\n"
+        "1,EU,GB,ENG,LND\n2,NA,US,CA,\n3,NA,US,,\n"
+    )
+    assert "a - b" == classes(blocks, "region", "a=GB-LND", "b=NA-US-CA")
     with pytest.raises(ValueError, match="keep the names"):
         classes(blocks.rename(tmp_path / "blocks.csv"), "country")

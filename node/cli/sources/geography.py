@@ -4,6 +4,7 @@ A class lists its sites for all services, so it must not depend on a zone. Each 
 whose sites go from the location to those around it: region-us-ca, country-us, continent-na, elsewhere.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -53,12 +54,17 @@ _AWS_CONTINENTS = {
 _MAPS = ("region", "country", "continent")
 
 
+def is_region_code(text: str) -> bool:
+    """Return whether a text has the form of ISO 3166-2 after the country, such as CA in US-CA."""
+    return re.fullmatch("[A-Za-z0-9]{1,3}", text) is not None
+
+
 def site_of_location(continent: str = "", country: str = "", region: str = "") -> str | None:
     """Return the site of a location with codes such as NA, US and CA; None if a code is unknown."""
     if country == "*":
         return ELSEWHERE
     if country:
-        if country not in _CONTINENTS or (region and not region.isalnum()):
+        if country not in _CONTINENTS or (region and not is_region_code(region)):
             return None
         return (f"region-{country}-{region}" if region else f"country-{country}").lower()
     return f"continent-{continent.lower()}" if continent in _COUNTRIES else None
@@ -100,7 +106,7 @@ def iter_load_commands(class_names: Iterable[str]) -> Iterator[str]:
         members = [name for name in names if name.startswith(f"{kind}-")]
         groups = " ".join(f"--group {name}={name.partition('-')[2].upper()}" for name in members)
         if groups:
-            file = "GEOFEED.csv" if kind == "region" else "COUNTRIES.mmdb"
+            file = "CITIES.mmdb" if kind == "region" else "COUNTRIES.mmdb"
             yield f"qdns class load geo{number} {file} --by {kind} {groups}"
     # A client without a class would get the addresses of all sites.
     yield f"printf '0.0.0.0/0,{ELSEWHERE}\\n::/0,{ELSEWHERE}\\n' > {ELSEWHERE}.csv"

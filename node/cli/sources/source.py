@@ -270,13 +270,13 @@ class ServerFiles:
     def read_configuration(self, path: Path) -> str:
         """Read a file of the configuration. Raises ``OSError``, and ``Failure`` if includes multiply."""
         try:
-            return self._limit.read(str(self._confine(path)), lambda name: read_text(Path(name)))
+            return self._limit.read(str(self.confine(path)), lambda name: read_text(Path(name)))
         except TooManyIncludes as error:
             raise usage(f"{path}: {error}", "check whether a file includes itself") from None
 
     def read_zone_file(self, path: Path) -> str:
         """Return the text of a zone file. Raises ``OSError``."""
-        return read_zone_file(self._confine(path))
+        return read_zone_file(self.confine(path))
 
     def includes(self, *folders: Path) -> Include:
         """Return a reader of $INCLUDE files, which must be below one of the folders."""
@@ -286,7 +286,8 @@ class ServerFiles:
     def _is_inside(self, path: Path) -> bool:
         return any(map(resolve_links(path).is_relative_to, self._folders))
 
-    def _confine(self, path: Path) -> Path:
+    def confine(self, path: Path) -> Path:
+        """Return a path without links. Raises ``OSError`` if it leads to a file of this machine."""
         if not self._is_inside(path):
             raise OSError(0, f"it is outside of {self._root}, perhaps through a link")
         return resolve_links(path)

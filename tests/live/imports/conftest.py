@@ -6,10 +6,10 @@ import pytest
 
 from tests.support.process import Process
 
-_DNS = '[dns]\nlisten = ["127.0.0.1:{port}"]\nrate_limit = false\n'
+DNS = '[dns]\nlisten = ["127.0.0.1:{port}"]\nrate_limit = false\n'
 
 
 @pytest.fixture(name="node", scope="module")
 def _node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Process]:
-    with Process(tmp_path_factory.mktemp("node"), _DNS) as node:
+    with Process(tmp_path_factory.mktemp("node"), DNS) as node:
         yield node

@@ -2,14 +2,20 @@
 
 import contextlib
 import io
+import itertools
+import re
+import shlex
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
+from mmdb_writer import MMDBWriter
+from netaddr import IPSet
 
 from node.cli.main import main
+from tests.live.imports.conftest import DNS
 from tests.live.imports.old_servers import (
     TREE_NAMES,
     Address,
@@ -139,6 +145,36 @@ next DYNA geoip!next
 split DYNC geoip!split
 """
 SOURCES = ("127.0.0.1", "127.1.0.1", "127.1.2.1", "127.1.3.1")
+REGIONS = """
+plugins => { geoip => {
+    maps => {
+        world => {
+            geoip2_db => world.mmdb
+            datacenters => [a, b, c, d]
+            nets => { 127.2.0.128/25 => [d] }
+            map => {
+                NA => { default => [b], US => { CA => [c, a], ny => { default => [d, b] } }, CA => { default => [a], QC => [c] } }
+                EU => { GB => { LND => [d], SCT => [c], WLS => [b] }, TR => [d], EU => [d], GBR => [d] }
+                Europe => [d]
+                AS => { default => [c], RU => { default => [b], MOW => [d] } }
+            }
+        }
+        shop => {
+            geoip2_db => world.mmdb
+            datacenters => [a, b, c, d]
+            nets => { 127.2.0.128/25 => [a] }
+            map => { NA => { US => { default => [c], TX => [d], CA => [b] } } }
+        }
+    }
+    resources => {
+        world => { map => world, dcmap => { a => 192.0.2.1, b => 192.0.2.2, c => 192.0.2.3, d => 192.0.2.4 } }
+        shop => { map => shop, dcmap => { a => 192.0.2.1, b => 192.0.2.2, c => 192.0.2.3, d => 192.0.2.4 } }
+    }
+} }
+"""
+PLACES = """NA-US-CA NA-US-NY NA-US-TX NA-US-QC NA-US NA-CA-QC NA-CA-ON NA-MX-CA NA EU-GB-ENG-LND EU-GB-ENG-KEN EU-GB-ENG
+    EU-GB-SCT-GLG EU-GB-WLS-LND EU-GB EU-TR AS-TR-34 EU-RU-MOW AS-RU-MOW AS-RU-NVS SA-BR-SP"""
+"""The continent, country and regions of the networks 127.2.0.0/24, 127.2.1.0/24 and so on."""
 
 
 @contextlib.contextmanager
@@ -239,3 +275,47 @@ def test_endpoints_up_and_down(node: Process, tmp_path: Path) -> None:
         assert 3 == len(
             {tuple(ask(old, question, source=source) for question in questions) for source in SOURCES[:3]}
         )
+
+
+def write_database(path: Path, kind: str) -> None:
+    writer = MMDBWriter(6, kind, ipv4_compatible=True)
+    for number, place in enumerate(PLACES.split()):
+        continent, *codes = place.split("-")
+        record: dict[str, object] = {"continent": {"code": continent}}
+        if codes:
+            record["country"] = {"iso_code": codes[0]}
+        if codes[1:]:
+            record["subdivisions"] = [{"iso_code": code} for code in codes[1:]]
+        writer.insert_network(IPSet([f"127.2.{number}.0/24"]), record)
+    path.parent.mkdir(parents=True)
+    writer.to_db_file(str(path))
+
+
+@pytest.mark.parametrize(
+    ("kind", "new_york"), [("GeoLite2-City", "192.0.2.4"), ("GeoLite2-Country", "192.0.2.2")]
+)
+def test_regions(tmp_path: Path, kind: str, new_york: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder, database = tmp_path / "old", tmp_path / "old/geoip/world.mmdb"
+    write_database(database, kind)
+    files = {"config": REGIONS, "zones/geo.test": f"{HEAD}www DYNA geoip!world\nshop DYNA geoip!shop\n"}
+    (tmp_path / "node").mkdir()
+    # The node of the other tests has a class with all networks, which would come before the maps.
+    with Process(tmp_path / "node", DNS) as node, gdnsd(folder, files, "geo.test") as old:
+        api = ["--api", f"http://127.0.0.1:{node.api}"]
+        with contextlib.redirect_stdout(io.StringIO()) as preview:
+            assert 0 == main(["import", str(folder), "--yes", *api])
+        monkeypatch.chdir(tmp_path)
+        (rows,) = re.findall("printf '(.*)' > rest.csv", preview.getvalue())
+        Path("rest.csv").write_text(rows.replace(r"\n", "\n"))
+        for command in re.findall("qdns (class load .*): geo.test", preview.getvalue()):
+            assert 0 == main([*shlex.split(command.replace("FILE", str(database))), *api])
+        questions = questions_for(["geo.test"], "www shop", "A")
+        # The last network is not in the database.
+        clients = [
+            f"127.2.{net}.{host}" for net, host in itertools.product(range(len(PLACES.split()) + 1), (1, 200))
+        ]
+        wait_until(lambda: not find_differences(old, node, questions, clients[-1]), "the last map is in use")
+        for client in clients:
+            assert [] == find_differences(old, node, questions, client), client
+        (record,) = ask(old, ("www.geo.test", "A"), source="127.2.1.1").records
+        assert record.endswith(new_york)

@@ -13,6 +13,14 @@ from tests.support.import_sources import HEAD, write
 
 MONITORS = "service_types => { t => { plugin => tcp_connect, port => 80 }, x => { plugin => extmon } }\n"
 SITES = "dcmap => { a => 192.0.2.1, b => 192.0.2.2 }"
+TWO_MAPS = " ".join(
+    (
+        "geoip => { maps => {",
+        "m => { datacenters => [a, b], geoip2_db => x, map => { EU => { GB => { ENG => b } } } }",
+        "n => { datacenters => [a, b], geoip2_db => x, map => { EU => { GB => { LND => b } } } }",
+        f"}} resources => {{ r => {{ map => m, {SITES} }} s => {{ map => n, {SITES} }} }} }}",
+    )
+)
 
 
 def write_source(plugins: str, records: str) -> None:
@@ -49,7 +57,10 @@ def geoip(geo_map: str, resource: str = SITES) -> str:
         (metafo("{ addrs_v4 => 192.0.2.1, addrs_v6 => ::1 }"), "IPv4 or IPv6 is down"),
         (metafo("{ ignore_health => true, a => 192.0.2.1, b => 192.0.2.2 }"), "ignore_health"),
         (metafo("192.0.2.1", "cdn.example.net."), "either addresses or a CNAME"),
-        (geoip("map => { NA => { US => { CA => b } } }"), "no regions"),
+        (geoip("geoip2_db => x, map => { EU => { DE => { Ulm => b } } }"), "no cities"),
+        (geoip("geoip2_db => x, map => { EU => { DE => { BERLIN => b } } }"), "no cities"),
+        (geoip("geoip2_db => x, map => { EU => { GB => { ENG => { LND => b } } } }"), "parts of regions"),
+        (TWO_MAPS, "different regions"),
         (geoip("nets => { 10.0.0.0/8 => [] }"), "no address"),
         (geoip("nets => { 10.0.0.0/8 => b }", f"service_types => t, {SITES}"), "a client's list"),
         (geoip("", "dcmap => { a => 192.0.2.1, b => ::1 }"), "lacks IPv4 or IPv6"),
@@ -123,7 +134,7 @@ def test_printed_commands_load_the_map(run_commands: RunCommands) -> None:
     write(
         {
             "rest.csv": printed_rows.replace(r"\n", "\n"),
-            "countries.csv": "198.51.100.0/25,CH\n",
+            "countries.csv": "network,country,continent\n198.51.100.0/25,CH,EU\n",
             "continents.csv": "198.51.100.0/24,EU\n",
         }
     )

@@ -1,6 +1,7 @@
 """Aliases and routing policies are imported so that the cluster answers as the provider does, or are losses."""
 
 import json
+import re
 import shlex
 from pathlib import Path
 from typing import Any
@@ -255,24 +256,31 @@ def test_alias_at_a_delegation(run_commands: RunCommands, cluster: FakeCluster) 
 
 def load_maps(run_commands: RunCommands, preview: str) -> None:
     """Run the commands that the preview prints."""
-    networks = {"198.51.100.0/25": "DE,EU", "198.51.100.128/25": "FR,EU", "203.0.113.0/24": "BR,SA"}
+    networks = {"198.51.100.0/25": "DE,EU,BY", "198.51.100.128/25": "FR,EU,", "203.0.113.0/24": "BR,SA,SP"}
+    networks |= {"100.0.0.0/24": "US,NA,CA", "100.0.1.0/24": "US,NA,NY", "100.0.2.0/24": "US,NA,"}
     lines = [f"{network},{codes},x\n" for network, codes in networks.items()]
-    write({"world.csv": "network,country_code,continent_code,as_domain\n" + "".join(lines)})
+    write({"world.csv": "network,country_code,continent_code,region_code,as_domain\n" + "".join(lines)})
     for line in map(str.strip, preview.splitlines()):
         if line.startswith("printf"):
             _, text, _, file = shlex.split(line)
             Path(file).write_text(text.replace("\\n", "\n"))
         elif line.startswith("qdns class load"):
-            (result,) = run_commands(line.removeprefix("qdns ").replace("COUNTRIES.mmdb", "world.csv"))
+            (result,) = run_commands(re.sub(r"\w+\.mmdb", "world.csv", line.removeprefix("qdns ")))
             assert 0 == result.code, result
 
 
-def nearest(cluster: FakeCluster, *down: str) -> list[str]:
-    """Return the first site with healthy endpoints for clients in Germany, France, Brazil and nowhere."""
+WORLD = ("198.51.100.1", "198.51.100.129", "203.0.113.1", "2001:db8::9")
+"""Clients in Germany, France, Brazil and nowhere."""
+STATES = ("100.0.0.1", "100.0.1.1", "100.0.2.1")
+"""Clients in California, New York and an unknown state."""
+
+
+def nearest(cluster: FakeCluster, *down: str, clients: tuple[str, ...] = WORLD) -> list[str]:
+    """Return the first site with healthy endpoints for each client."""
     answer(cluster, down=down)
     healthy = healthy_sites(cluster.state.services[WWW])
     sites = []
-    for address in ("198.51.100.1", "198.51.100.129", "203.0.113.1", "2001:db8::9"):
+    for address in clients:
         client_class = match_client(cluster.state, address).known
         assert client_class is not None
         sites.append(next(site for site in client_class.spec.sites if site in healthy))
@@ -290,6 +298,24 @@ def test_geolocation(run_commands: RunCommands, cluster: FakeCluster) -> None:
     load_maps(run_commands, preview)
     assert ["country-de", "continent-eu", "elsewhere", "elsewhere"] == nearest(cluster)
     assert "continent-eu" == nearest(cluster, ONE)[0]
+
+
+def test_subdivision(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(
+        rows("www", ONE, check="one", GeoLocation={"CountryCode": "US", "SubdivisionCode": "CA"}),
+        rows("www", TWO, GeoLocation={"CountryCode": "US"}),
+        rows("www", THREE, GeoLocation={"CountryCode": "*"}),
+    )
+    preview = import_twice(run_commands, ROUTE53)
+    (command,) = re.findall("qdns (class load .* --by region .*)", preview)
+    write({"countries.csv": "network,country_code,as_domain\n100.0.0.0/8,US,x\n"})
+    (refused,) = run_commands(command.replace("CITIES.mmdb", "countries.csv"))
+    assert (2, True) == (refused.code, "no codes of regions" in refused.err)
+    load_maps(run_commands, preview)
+    assert ["region-us-ca", "country-us", "country-us"] == nearest(cluster, clients=STATES)
+    assert ["country-us"] * 3 == nearest(cluster, ONE, clients=STATES)
+    (misspelt,) = run_commands(command.replace("CITIES.mmdb", "world.csv") + ",US-XX")
+    assert "got no networks: US-XX;" in misspelt.err
 
 
 def test_latency(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -362,6 +388,14 @@ def test_dynamic_record_with_fallbacks(run_commands: RunCommands, cluster: FakeC
     assert ("https", "/up", False) == (service.check.kind, service.check.path, service.check.verify)
     assert ([ONE, TWO], [THREE]) == (answer(cluster), answer(cluster, down=(ONE, TWO)))
     assert ["192.0.2.9"] == answer(cluster, down=(ONE, TWO, THREE))
+
+
+def test_dynamic_record_with_regions(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    rules = [{"geos": ["NA-US-CA"], "pool": "west"}, {"geos": ["NA"], "pool": "na"}, {"pool": "rest"}]
+    pools = {"west": pool(ONE, fallback="na"), "na": pool(TWO, fallback="rest"), "rest": pool(THREE)}
+    write_dynamic(pools, rules)
+    load_maps(run_commands, import_twice(run_commands, OCTODNS))
+    assert ["region-us-ca", "continent-na", "continent-na"] == nearest(cluster, clients=STATES)
 
 
 def test_dynamic_record_with_locations(run_commands: RunCommands, cluster: FakeCluster) -> None:

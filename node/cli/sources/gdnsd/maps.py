@@ -6,6 +6,7 @@ and its sites are these lists in a row. With several maps, a site is named after
 
 import hashlib
 import ipaddress
+import re
 import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -13,15 +14,26 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
+import maxminddb
+
 from node.cli.sources.gdnsd.syntax import BadConfiguration, ConfigurationFiles, Value
+from node.cli.sources.geography import is_region_code, site_of_location
 from node.cli.sources.source import Loss
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Datacenters = tuple[str, ...]
 """Names of datacenters, the nearest first."""
+Area = tuple[str, ...]
+"""The codes of a continent, one of its countries and one of its regions, or the first of these: NA, US, CA."""
+_LEVELS = ("continent", "country", "region")
+_UNNESTED_REGIONS = ("AU", "BR", "CA", "US")
+"""Countries in which no region is known to lie inside another one, as GB-LND does in GB-ENG."""
 _EVERYBODY: tuple[Network, ...] = (ipaddress.IPv4Network("0.0.0.0/0"), ipaddress.IPv6Network("::/0"))
 _IPV4_IN_IPV6 = ipaddress.IPv6Network("::/96")
-_TOO_FINE = "classes know countries, but no regions, cities or distances: the enclosing area's default is used"
+_TOO_FINE = "classes know no cities, parts of regions or distances: the enclosing area's default is used"
+_OVERLAP = (
+    "maps name different regions of a country: a client in two of them gets only the class of the larger one"
+)
 _NO_ANSWER = "these clients get no address from gdnsd, but all addresses from the cluster"
 _MIXED = "a client has one class: in the other maps, the clients of this network get the default"
 
@@ -31,22 +43,24 @@ class GeoMap:
     """The datacenters for each group of clients."""
 
     name: str
+    place: str
     default: Datacenters
     has_database: bool = False
     networks: dict[Network, Value] = field(default_factory=dict)
-    continents: dict[str, Datacenters] = field(default_factory=dict)
-    countries: dict[tuple[str, str], Datacenters] = field(default_factory=dict)
-    """By the codes of continent and country."""
+    areas: dict[Area, Datacenters] = field(default_factory=dict)
     losses: list[Loss] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
 
     def lists(self) -> set[Datacenters]:
         """Return all lists that a client can have."""
         of_networks = (value.texts() for value in self.networks.values())
-        return {self.default, *of_networks, *self.continents.values(), *self.countries.values()}
+        return {self.default, *of_networks, *self.areas.values()}
 
-    def for_area(self, continent: str, country: str = "") -> Datacenters:
-        """Return the list for a continent or one of its countries."""
-        return self.countries.get((continent, country), self.continents.get(continent, self.default))
+    def for_area(self, area: Area) -> Datacenters:
+        """Return the list of the smallest area in the map that contains this one."""
+        while area and area not in self.areas:
+            area = area[:-1]
+        return self.areas.get(area, self.default)
 
     def for_network(self, network: Network) -> Datacenters | None:
         """Return the list of the longest prefix in ``nets`` that contains a network."""
@@ -58,18 +72,30 @@ class GeoMap:
 
 def read_map(name: str, settings: Value, files: ConfigurationFiles) -> GeoMap:
     """Read one entry of ``maps``. Raises ``BadConfiguration``."""
-    geo_map = GeoMap(name, settings.get("datacenters").texts())
+    geo_map = GeoMap(name, settings.place, settings.get("datacenters").texts())
     if "auto_dc_coords" in settings.table():
         geo_map.losses.append(Loss(_TOO_FINE, settings.get("auto_dc_coords").place, "auto_dc_coords"))
     world = settings.get("map", {})
     geo_map.default = _read_area(geo_map, world, geo_map.default)
-    for continent, area in _parts_of(world).items():
-        continent_default = geo_map.continents[continent] = _read_area(geo_map, area, geo_map.default)
-        for country, part in _parts_of(area).items():
-            geo_map.countries[continent, country] = _read_area(geo_map, part, continent_default)
-            if regions := _parts_of(part):
-                geo_map.losses.append(Loss(_TOO_FINE, part.place, f"{country}: {' '.join(regions)}"))
-    geo_map.has_database = bool(geo_map.continents)
+    countries = []
+    for continent, part in _parts_of(world).items():
+        if site_of_location(continent.upper()) is None:
+            geo_map.notes.append(f"{part.place}: {continent} is left out: gdnsd finds no such continent")
+            continue
+        _add_area(geo_map, (continent.upper(),), part)
+        for country, country_part in _parts_of(part).items():
+            if not re.fullmatch("[A-Za-z]{2}", country):
+                geo_map.notes.append(
+                    f"{country_part.place}: {country} is left out: gdnsd finds no such country"
+                )
+                continue
+            area = (continent.upper(), country.upper())
+            _add_area(geo_map, area, country_part)
+            countries.append((area, country_part))
+    if any(_parts_of(part) for _, part in countries) and _reads_regions(geo_map, settings, files):
+        for area, part in countries:
+            _add_regions(geo_map, area, part)
+    geo_map.has_database = bool(geo_map.areas)
     nets = settings.get("nets", {})
     if isinstance(nets.content, str):
         nets = files.parse(files.locate(nets.content, files.folder / "geoip"), nets.place)
@@ -81,8 +107,40 @@ def read_map(name: str, settings: Value, files: ConfigurationFiles) -> GeoMap:
 
 
 def _parts_of(area: Value) -> dict[str, Value]:
-    parts = area.without("default") if isinstance(area.content, dict) else {}
-    return {code.upper(): part for code, part in parts.items()}
+    return area.without("default") if isinstance(area.content, dict) else {}
+
+
+def _add_area(geo_map: GeoMap, area: Area, value: Value) -> None:
+    # gdnsd ignores the case of codes, and takes the first entry that matches.
+    geo_map.areas.setdefault(area, _read_area(geo_map, value, geo_map.for_area(area)))
+
+
+def _add_regions(geo_map: GeoMap, country: Area, value: Value) -> None:
+    for key, part in _parts_of(value).items():
+        # gdnsd also compares these keys with the name of the client's city. "Ulm" is as short as a code.
+        if not is_region_code(key) or key not in (key.upper(), key.lower()):
+            geo_map.losses.append(Loss(_TOO_FINE, part.place, f"{country[1]}: {key}"))
+            continue
+        _add_area(geo_map, (*country, key.upper()), part)
+        if inner := _parts_of(part):
+            geo_map.losses.append(Loss(_TOO_FINE, part.place, f"{country[1]}-{key}: {', '.join(inner)}"))
+
+
+def _reads_regions(geo_map: GeoMap, settings: Value, files: ConfigurationFiles) -> bool:
+    """Return whether gdnsd uses the regions of a map. It does so only if the type of its database has "City"."""
+    name = settings.get("geoip2_db").text()
+    try:
+        path = files.server_files.confine(files.locate(name, files.folder / "geoip"))
+        if not path.is_file():  # opening a pipe would block
+            raise FileNotFoundError(path)
+        with maxminddb.open_database(path) as database:
+            kind = database.metadata().database_type
+    except (OSError, ValueError, maxminddb.InvalidDatabaseError):
+        geo_map.notes.append(f"cannot read {name}: the regions of map {geo_map.name} assume that it has cities")
+        return True
+    if "City" not in kind:
+        geo_map.notes.append(f"the regions of map {geo_map.name} are left out: gdnsd ignores them with {kind}")
+    return "City" in kind
 
 
 def _read_area(geo_map: GeoMap, area: Value, inherited: Datacenters) -> Datacenters:
@@ -116,9 +174,10 @@ class ClientClasses:
         self._uses = sorted(set(uses))
         self._networks: dict[tuple[str, ...], list[str]] = defaultdict(list)
         """By the sites of a class."""
-        self._load_commands: list[str] = []
+        self._load_notes: list[str] = []
         self._add_networks()
         self._add_areas()
+        self.losses += self._iter_overlaps()
 
     def site(self, map_name: str, datacenter: str, *, skips_first: bool) -> str:
         """Return the site of a datacenter's endpoints."""
@@ -134,9 +193,10 @@ class ClientClasses:
         }
 
     def notes(self) -> Iterator[str]:
-        """Yield the commands that load the countries and continents."""
-        for command in self._load_commands:
-            yield f"geoip needs maps; run with a database of countries: {command}"
+        """Yield the notes of the maps, and the commands that load their areas."""
+        for geo_map in self.maps.values():
+            yield from geo_map.notes
+        yield from self._load_notes
 
     def _add_class(self, lists: dict[str, Datacenters], networks: Iterable[Network] = ()) -> str:
         """Add the class for one list of each map, and return its name."""
@@ -165,31 +225,47 @@ class ClientClasses:
             self._add_class(lists, [network])
 
     def _add_areas(self) -> None:
-        """Add classes for countries, continents and all others. Maps of the cluster count in the order of their names."""
-        countries: dict[str, list[str]] = defaultdict(list)
-        for continent, country in sorted({key for geo_map in self.maps.values() for key in geo_map.countries}):
-            countries[self._add_area(continent, country)].append(country)
-        continents: dict[str, list[str]] = defaultdict(list)
-        for continent in sorted({key for geo_map in self.maps.values() for key in geo_map.continents}):
-            continents[self._add_area(continent)].append(continent)
-        for number, by, groups in ((1, "country", countries), (2, "continent", continents)):
-            if groups:
-                options = (
-                    f"--group {shlex.quote(name + '=' + ','.join(codes))}" for name, codes in groups.items()
-                )
-                self._load_commands.append(f"qdns class load gdnsd-{number} FILE --by {by} {' '.join(options)}")
-        if continents:
-            # As networks of a class, these two would come before all countries.
-            default = self._add_area("")
-            rows = "".join(rf"{network},{default}\n" for network in _EVERYBODY)
-            self._load_commands.append(
-                f"printf '{rows}' > rest.csv; qdns class load gdnsd-3 rest.csv --by class"
-            )
+        """Add classes for the areas and for all other clients, and the commands that load them."""
+        areas = sorted({area for geo_map in self.maps.values() for area in geo_map.areas})
+        if not areas:
+            return
+        commands = []
+        # Maps of the cluster count in the order of their names, so the smallest areas come first.
+        for number, by in enumerate(reversed(_LEVELS), 1):
+            groups: dict[str, list[str]] = defaultdict(list)
+            for area in areas:
+                if _LEVELS[len(area) - 1] == by:
+                    # With its continent: gdnsd ignores a country that the database has on another one.
+                    groups[self._add_area_class(area)].append("-".join(area))
+            options = [f"--group {shlex.quote(name + '=' + ','.join(codes))}" for name, codes in groups.items()]
+            if options:
+                commands.append(f"qdns class load gdnsd-{number} FILE --by {by} {' '.join(options)}")
+        # As networks of a class, these two would come before all areas.
+        default = self._add_area_class(())
+        rows = "".join(rf"{network},{default}\n" for network in _EVERYBODY)
+        commands.append(f"printf '{rows}' > rest.csv; qdns class load gdnsd-4 rest.csv --by class")
+        kind = "cities" if any(len(area) == len(_LEVELS) for area in areas) else "countries"
+        self._load_notes = [
+            f"geoip needs maps; run with a database of {kind}: {command}" for command in commands
+        ]
 
-    def _add_area(self, continent: str, country: str = "") -> str:
-        return self._add_class(
-            {name: geo_map.for_area(continent, country) for name, geo_map in self.maps.items()}
-        )
+    def _add_area_class(self, area: Area) -> str:
+        return self._add_class({name: geo_map.for_area(area) for name, geo_map in self.maps.items()})
+
+    def _iter_overlaps(self) -> Iterator[Loss]:
+        """Yield the countries whose regions may need more classes than there are regions.
+
+        If one map has GB-ENG and another one has GB-LND, a client in London matches both.
+        """
+        first_codes: dict[Area, set[str]] = {}
+        for geo_map in self.maps.values():
+            codes_by_country: dict[Area, set[str]] = defaultdict(set)
+            for area in geo_map.areas:
+                if len(area) == len(_LEVELS) and area[1] not in _UNNESTED_REGIONS:
+                    codes_by_country[area[:2]].add(area[2])
+            for country, codes in codes_by_country.items():
+                if first_codes.setdefault(country, codes) != codes:
+                    yield Loss(_OVERLAP, geo_map.place, f"map {geo_map.name}: {country[1]}")
 
 
 def without_first(datacenters: Datacenters) -> Datacenters:

@@ -6,6 +6,7 @@ import math
 import textwrap
 from collections import Counter
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from itertools import product
 from pathlib import Path
 
@@ -30,7 +31,7 @@ from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
 from node.util.text import pluralize
-from node.zone.name import Name, from_text
+from node.zone.name import ROOT, Name, from_text
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -64,6 +65,9 @@ _COMMON_TYPES = tuple(
     map(int, map(dns.rdatatype.from_text, ["A", "AAAA", "CNAME", "MX", "TXT", "SRV", "CAA", "NS"]))
 )
 """The types to ask for at every name if the other server refuses to transfer the zone."""
+# Building each query would take a third of the command's time. The root and the type are the bytes 12 to 14.
+_ROOT_QUERY = build_query(ROOT, A, edns=True)
+_QUERY_START, _QUERY_END = _ROOT_QUERY[2:12], _ROOT_QUERY[15:]
 
 Question = tuple[dns.name.Name, int]
 
@@ -209,6 +213,7 @@ def compare(
         if reason:
             untransferred.append(f"{zone}: {reason}")
         zone_questions = [(name, type_) for name, type_ in asked if type_ not in left_out]
+        zone_questions.sort(key=lambda question: question[0].labels)  # for the cache of ``_parse_answer``
         question_count += len(zone_questions)
         for start in range(0, len(zone_questions), QUESTIONS_MAX):
             rows += asyncio.run(
@@ -336,7 +341,7 @@ def _query(number: int, question: Question) -> tuple[bytes, bytes]:
     """Return ID and message of a query with EDNS."""
     name, type_ = question
     query_id = number.to_bytes(2)
-    return query_id, query_id + build_query(Name(name.to_digestable()), type_, edns=True)[2:]
+    return query_id, b"".join((query_id, _QUERY_START, name.to_digestable(), type_.to_bytes(2), _QUERY_END))
 
 
 def _answer(packet: bytes, question: Question) -> _Answer:
@@ -347,6 +352,18 @@ def _answer(packet: bytes, question: Question) -> _Answer:
         return _NO_RESPONSE
     if response.is_authoritative and response.answer_count == 0:  # most are empty, and parsing is slow
         return _Answer(rcode_to_text(response.rcode))
+    if not response.has_question:  # many servers send errors without the question
+        return _parse_answer(packet, name)
+    # Most types of a name with a CNAME get the same response. Without the ID and the type, it is parsed once.
+    type_start = 12 + len(name)
+    return _parse_answer(b"\0\0" + packet[2:type_start] + b"\0\0" + packet[type_start + 2 :], name)
+
+
+@lru_cache(maxsize=16)
+def _parse_answer(packet: bytes, name: Name) -> _Answer:
+    """Return the answer in a response to a question of type 0."""
+    response = read_response(packet, name, 0)
+    assert response is not None
     try:
         sections = response.read_sections()
     except BadResponse:
@@ -354,7 +371,7 @@ def _answer(packet: bytes, question: Question) -> _Answer:
     records = [
         record for record in sections.answer if record.name == name and record.type not in GENERATED_TYPES
     ]
-    # After a CNAME, the code is about its target (RFC 6604), and gdnsd does not look that up.
+    # After a CNAME, the code is about its target (RFC 6604), which only some servers look up.
     is_about_target = bool(records) and sections.rcode == dns.rcode.NXDOMAIN
     rcode = "NOERROR" if is_about_target else rcode_to_text(sections.rcode)
     if not records:

@@ -1,0 +1,1 @@
+"""Query statistics and dnstap. Nothing here enters the replicated log."""

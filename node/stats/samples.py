@@ -43,7 +43,7 @@ class Sample(NamedTuple):
     weight: int
 
 
-type Counts = dict[tuple[str, str], int]
+Counts = dict[tuple[str, str], int]
 """The exact number of responses since the previous counts, by zone and rcode as in ``Sample``."""
 
 

@@ -26,6 +26,7 @@ from node.api.monitoring.status_page import StatusPage
 from node.api.monitoring.zone_problems import ZoneChecks
 from node.api.name_order import NameOrder
 from node.api.peers import PeerDirectory, Peers
+from node.api.record_index import RecordIndexes
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.config.schema import OidcTable
@@ -216,6 +217,7 @@ class ApiContext:
     login_attempts: LoginAttempts = field(default_factory=LoginAttempts)
     local_sessions: LocalSessions = field(default_factory=LocalSessions)
     order: NameOrder = field(default_factory=NameOrder)
+    record_indexes: RecordIndexes = field(default_factory=RecordIndexes)
     zone_checks: ZoneChecks = field(default_factory=ZoneChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)
     replication_history: ReplicationHistory = field(default_factory=ReplicationHistory)

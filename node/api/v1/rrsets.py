@@ -352,7 +352,7 @@ def present_row(context: ApiContext, state: State, zone: Name, name: Name, type_
 def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int) -> RRsetRow:
     row = rrset_row(state, rrset, index)
     if rrset.type == ALIAS and not rrset.disabled:
-        row.addresses = _alias_addresses(state, state.zones[zone], rrset.name)
+        row.addresses = alias_addresses(state, state.zones[zone], rrset.name)
     if not state.leases:
         return row
     rrset_lease = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type))
@@ -367,7 +367,8 @@ def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int
     return row
 
 
-def _alias_addresses(state: State, zone: Zone, name: Name) -> list[str]:
+def alias_addresses(state: State, zone: Zone, name: Name) -> list[str]:
+    """Return the addresses that an ALIAS at this name has in answers now."""
     rrsets = [zone.get(name, type_) for type_ in (A, AAAA)] if is_alias(state, name) else []
     return [rdata_to_text(rrset.type, rdata) for rrset in rrsets if rrset is not None for rdata in rrset.rdatas]
 

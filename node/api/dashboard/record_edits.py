@@ -1,0 +1,151 @@
+"""Turns edits of single records into one change of their RRsets.
+
+A page names a record by a key that covers all that it showed. So an edit is refused if somebody else changed that
+record meanwhile, but not if they changed another record of the same name.
+"""
+
+from hashlib import blake2b
+
+import msgspec
+from msgspec.structs import replace
+
+from node.api.http.names import read_name, read_type
+from node.api.http.problem_details import Problem
+from node.api.record_index import Record, record_text, records_of
+from node.state.apply.signing import find_own_rrset
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import DeleteRRset, PutRRset
+from node.state.state import State
+from node.util.text import one_line
+from node.zone.name import Name, relative_text, to_text
+from node.zone.rrset import (
+    RRset,
+    comparable_rdatas,
+    lowercase_names,
+    split_records,
+    type_to_text,
+    with_records,
+    without_deletion,
+    written_rrset,
+)
+from node.zone.zone import Zone
+
+_ONLY = "only"
+_RECORDS_NAMED = 3
+
+
+def record_key(record: Record) -> str:
+    """Return ``name/type/identity/version``. The identity finds the record again after somebody changed it."""
+    rrset = record.rrset
+    is_alone = len(rrset.rdatas) + len(rrset.disabled_rdatas) == 1
+    identity = _ONLY if is_alone else _data_hash(record)
+    return f"{to_text(rrset.name)}/{type_to_text(rrset.type)}/{identity}/{_version(record)}"
+
+
+def _data_hash(record: Record) -> str:
+    # Automatic hints change by themselves, which is no edit.
+    return blake2b(lowercase_names(record.rrset.type, record.rdata or b""), digest_size=8).hexdigest()
+
+
+def _version(record: Record) -> str:
+    shown = (_data_hash(record), record.rrset.ttl, record.rrset.comment, record.is_disabled)
+    return blake2b(msgspec.msgpack.encode(shown), digest_size=8).hexdigest()
+
+
+class RecordLookup:
+    """What has become of the record that a key names."""
+
+    def __init__(self, state: State, zone: Zone, key: str) -> None:
+        """Raises ``Problem`` for a text that is no key."""
+        if key.count("/") < 3:
+            raise Problem("bad_request", "this is not a link to a record", "open the zone again")
+        name_text, type_text, identity, version = key.rsplit("/", 3)
+        name, type_ = read_name(name_text), read_type(type_text)
+        rrset = find_own_rrset(state, zone, name, type_)
+        self._title = f"{type_to_text(type_)} record of {relative_text(name, zone.name)}"
+        self._present = [] if rrset is None else records_of(rrset)
+        unchanged = [record for record in self._present if _version(record) == version]
+        if identity == _ONLY:
+            successors = self._present if len(self._present) == 1 else []
+        else:
+            successors = [record for record in self._present if _data_hash(record) == identity]
+        self.is_unchanged = bool(unchanged)
+        self.record = next(iter(unchanged or successors), None)
+        """The record as it is now; None if it is gone, or cannot be told from the others of its RRset."""
+
+    def require_unchanged(self, hint: str) -> Record:
+        """Return the record. Raises ``Problem`` if it is not as the page showed it."""
+        if self.record is None or not self.is_unchanged:
+            raise Problem("precondition", self._describe_change(), hint)
+        return self.record
+
+    def _describe_change(self) -> str:
+        if not self._present:
+            return f"Someone else deleted the {self._title} in the meantime."
+        records = self._present if self.record is None else [self.record]
+        texts = [one_line(record_text(record), 100) for record in records[:_RECORDS_NAMED]]
+        if len(records) > len(texts):
+            texts.append(f"{len(records) - len(texts)} more")
+        rrset = records[0].rrset
+        details = [f"TTL {rrset.ttl} s"]
+        if rrset.comment:
+            details.append(f'comment "{rrset.comment}"')
+        if records[0].is_disabled:
+            details.append("disabled")
+        now = f"{' and '.join(texts)} ({', '.join(details)})"
+        return f"Someone else changed the {self._title} in the meantime. It is now {now}."
+
+
+class ZoneEdit:
+    """Collects changes of records in one zone."""
+
+    def __init__(self, state: State, zone: Zone) -> None:
+        self._state = state
+        self._zone = zone
+        self._rrsets: dict[tuple[Name, int], RRset] = {}
+        """The changed RRsets. One without records will be deleted."""
+
+    def rrset(self, name: Name, type_: int) -> RRset | None:
+        """Return an RRset with the changes so far; None if it has no records."""
+        rrset = self._rrsets.get((name, type_)) or find_own_rrset(self._state, self._zone, name, type_)
+        return rrset if rrset is not None and rrset.rdatas else None
+
+    def remove(self, record: Record) -> None:
+        """Remove a record."""
+        name, type_ = record.rrset.name, record.rrset.type
+        if rrset := self.rrset(name, type_):
+            enabled, disabled = ([rdata for rdata in part if rdata != record.rdata] for part in split_records(rrset))
+            self._rrsets[name, type_] = with_records(without_deletion(rrset), enabled, disabled)
+
+    def add(self, new: RRset) -> None:
+        """Add the records of ``new``. The other records of that name and type get its TTL and comment.
+
+        Raises ``Problem`` if one of them exists.
+        """
+        key, present = (new.name, new.type), self.rrset(new.name, new.type)
+        enabled, disabled = split_records(present) if present else ((), ())
+        if comparable_rdatas(new.type, new.rdatas) <= comparable_rdatas(new.type, enabled + disabled):
+            raise Problem("conflict", "This record exists already.")
+        new_enabled, new_disabled = split_records(new)
+        # The emptied RRset still has the texts and comments that clients of the PowerDNS API compare.
+        model = without_deletion(present or self._rrsets.get(key) or new)
+        if model.written is not None and model.comment != new.comment:
+            model = replace(model, written=replace(model.written, comments=()))
+        model = replace(model, ttl=new.ttl, comment=new.comment)
+        self._rrsets[key] = with_records(model, enabled + new_enabled, disabled + new_disabled)
+
+    def set_ttl(self, record: Record, ttl: int) -> None:
+        """Set the TTL of a record, and so of all records of its name and type (RFC 2181 section 5.2)."""
+        self._rrsets[record.rrset.name, record.rrset.type] = replace(record.rrset, ttl=ttl)
+
+    def command(self) -> ChangeZone:
+        """Return the command. It fails with ``precondition`` if the RRsets change before it is applied."""
+        changes = tuple(
+            PutRRset(written_rrset(rrset)) if rrset.rdatas else DeleteRRset(rrset.name, rrset.type)
+            for rrset in self._rrsets.values()
+        )
+        command = ChangeZone(self._zone.name, changes, keep_leases=True)
+        if len(changes) > 1:  # ``if_index`` covers only the first change
+            return replace(command, if_serial=self._zone.serial)
+        ((name, type_),) = self._rrsets
+        return replace(command, if_index=self._zone.nodes[name].index if self._zone.get(name, type_) else 0)

@@ -1,0 +1,62 @@
+"""The DNSSEC tab of a zone."""
+
+from collections.abc import Mapping
+from functools import partial
+from shlex import quote
+from typing import Any
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.dashboard.layout import form, page, url_part
+from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.api.dashboard.zones import render_zone_page
+from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request
+from node.api.http.names import named_zone
+from node.api.http.problem_details import Problem
+from node.api.v1 import dnssec
+from node.api.v1.signed_zones import signing_row
+from node.state.model.token_scopes import Need, allows
+from node.state.state import is_automatic
+from node.zone.name import plain
+
+
+@page("/zones/{zone}/dnssec")
+def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
+    """Show how a zone is signed."""
+    state = context.state()
+    zone = named_zone(state, request.values["zone"])
+    may_sign = allows(request.identity.scopes, Need("records:write", zone.name))
+    return render_zone_page(
+        "dnssec.html.j2", context, request, state, zone, command=f"qdns dnssec status {quote(plain(zone.name))}",
+        is_signed=zone.is_signed, may_sign=may_sign and not is_automatic(state, zone.name),
+        dnssec=signing_row(state, zone.name) if zone.name in state.signing else None,
+    )  # fmt: skip
+
+
+@form("/zones/{zone}/dnssec", "records:write", is_heavy=True)
+def post_zone_dnssec(context: ApiContext, request: Request) -> Reply:
+    """Preview or make the change of the signing that the field ``dnssec`` names."""
+    zone = named_zone(context.state(), request.values["zone"])
+    signing = context.state().signing.get(zone.name)
+    change = partial(_change_signing, context, request, plain(zone.name))
+    return Compute(change) if signing is not None and dnssec.has_slow_roll(signing) else change()
+
+
+def _change_signing(context: ApiContext, request: Request, zone: str) -> Proposal | Response:
+    actions: dict[str, tuple[str, Handler, Mapping[str, Any], str]] = {
+        "sign": ("Sign", dnssec.put_dnssec, {"nsec3": "nsec3" in request.form}, "You can stop signing later."),
+        "roll": ("Replace the key of", dnssec.propose_roll, {}, "You will have to replace the DS at the registrar."),
+        "roll-algorithm": ("Change to P-256 in", dnssec.propose_roll, {"algorithm": "p256"}, "You will have to replace the DS at the registrar."),
+        "ds-seen": ("Confirm the DS of", dnssec.post_ds_seen, read_numbers(request.form, "tag"), "If the DS is missing, resolvers may refuse the zone."),
+        "unsign": ("Stop signing", dnssec.delete_dnssec, {}, "The key is deleted when the DS is gone."),
+    }  # fmt: skip
+    action = request.form.get("dnssec", "")
+    if action not in actions:
+        raise Problem("bad_request", f"{action!r} is none of {', '.join(actions)}")
+    verb, handler, body, no_undo = actions[action]
+    arguments = f"roll {quote(zone)} --algorithm" if action == "roll-algorithm" else f"{action} {quote(zone)}"
+    return propose_or_preview(
+        context, request, call_api(handler, context, request, {"zone": zone}, body), part="zones", title=f"{verb} {zone}",
+        command=f"qdns dnssec {arguments}", next_path=f"/zones/{url_part(zone)}/dnssec", no_undo=no_undo,
+    )  # fmt: skip

@@ -1,0 +1,322 @@
+"""The records of a zone as the dashboard lists them: in natural order, and searchable by parts of their text.
+
+An index has one line of text for each record. It is built when a zone is first listed, and then follows the zone's
+history. The lines are kept in blocks: a change rewrites one block, and a search skips blocks without the word.
+"""
+
+import re
+import threading
+from bisect import bisect_left, bisect_right
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import takewhile
+
+from msgspec import Struct
+
+from node.api.http.cancellation import raise_if_cancelled, until_cancelled
+from node.health.selection import SERVICE_TYPES
+from node.state.apply.signing import own_rrsets
+from node.state.state import State
+from node.zone.name import Name, iter_labels, plain, relative_text, sort_key
+from node.zone.rrset import (
+    ALIAS,
+    CNAME,
+    DNAME,
+    GENERATED_TYPES,
+    MX,
+    NS,
+    PTR,
+    SOA,
+    SRV,
+    STRING_BYTES_MAX,
+    TXT,
+    A,
+    RRset,
+    rdata_to_text,
+    split_records,
+)
+from node.zone.zone import Zone, digest_with, sort_names
+
+BLOCK_LINES = 256
+INDEXES_MAX = 64
+CHARACTERS_MAX = 50_000_000
+"""Beyond this much text in all indexes, the oldest are dropped. 100,000 usual records have 4 million characters."""
+WORDS_MAX = 4
+"""The last word of a longer filter is the whole rest of it, with its spaces."""
+_ENDS_WITH_NAME = frozenset({ALIAS, CNAME, DNAME, MX, NS, PTR, SRV})
+_NUMBER = re.compile(rb"0*([0-9]+)")
+
+
+class Record(Struct, frozen=True, gc=False):
+    """One record of an RRset. The records of a service count as one, whose ``rdata`` is None."""
+
+    rrset: RRset
+    rdata: bytes | None
+    is_disabled: bool = False
+
+
+def records_of(rrset: RRset) -> list[Record]:
+    """Return the enabled records of an RRset, and then the disabled ones."""
+    enabled, disabled = split_records(rrset)
+    return [Record(rrset, rdata) for rdata in enabled] + [Record(rrset, rdata, True) for rdata in disabled]
+
+
+def data_text(type_: int, rdata: bytes) -> str:
+    """Write record data without the quotes and the final dot that ``rdata_from_input`` does not need."""
+    if type_ == TXT and (text := _unquoted_text(rdata)):
+        return text
+    text = rdata_to_text(type_, rdata)
+    # A name of one label keeps its dot: without it, "localhost." would be read as a name in the zone.
+    if type_ in _ENDS_WITH_NAME and "\\" not in text and text.count(".") > 1:
+        return text.removesuffix(".")
+    return text
+
+
+def _unquoted_text(rdata: bytes) -> str:
+    """Return the joined strings of a TXT record, if typing that gives the same record; else an empty text."""
+    strings = [rdata[start : start + 1 + STRING_BYTES_MAX] for start in range(0, len(rdata), 1 + STRING_BYTES_MAX)]
+    if not all(0 < string[0] == len(string) - 1 for string in strings):
+        return ""
+    try:
+        text = b"".join(string[1:] for string in strings).decode()
+    except UnicodeDecodeError:
+        return ""
+    is_plain = text.isprintable() and text == text.strip() and not text.startswith(('"', "\\#"))
+    return text if is_plain else ""
+
+
+def record_text(record: Record) -> str:
+    """Return the data of a record; for a service all its records."""
+    rdatas = record.rrset.rdatas if record.rdata is None else (record.rdata,)
+    return ", ".join([data_text(record.rrset.type, rdata) for rdata in rdatas])
+
+
+def natural_key(name: Name, *, from_left: bool = False) -> tuple[bytes, ...]:
+    """Return a key that sorts names label by label, and numbers by value: app2 comes before app10."""
+    labels = b"\0".join(iter_labels(name) if from_left else sort_key(name))
+    # A number gets its length in front. The name itself tells app02 from app2.
+    return _NUMBER.sub(lambda match: b"0%c%s" % (len(match[1]), match[1]), labels), name
+
+
+class _Block(Struct, frozen=True, gc=False):
+    """Consecutive records, with all those of their names. Each has an owner, a type, and a line in ``text``."""
+
+    owners: tuple[Name, ...]
+    types: tuple[int, ...]
+    text: str
+
+
+_Line = tuple[Name, int, str]
+
+
+def _iter_blocks(lines: Iterable[_Line]) -> Iterator[_Block]:
+    waiting: list[_Line] = []
+    for line in lines:
+        if len(waiting) >= BLOCK_LINES and line[0] != waiting[-1][0]:
+            yield _make_block(waiting)
+            waiting = []
+        waiting.append(line)
+    if waiting:
+        yield _make_block(waiting)
+
+
+def _make_block(lines: list[_Line]) -> _Block:
+    owners, types, texts = zip(*lines, strict=True)
+    return _Block(owners, types, "\n".join(texts))
+
+
+class _Source:
+    """One version of a zone, with what else decides its records."""
+
+    def __init__(self, state: State, zone: Zone) -> None:
+        self.state = state
+        self.zone = zone
+        self.is_signing = zone.name in state.signing
+        self.services = frozenset(
+            fqdn
+            for fqdn, stored in state.services.items()
+            if stored.service.zone == zone.name and fqdn not in zone.aliases
+        )
+
+    def records_at(self, name: Name) -> list[Record]:
+        """Return the records of a name. The SOA is left out: it is edited as the settings of the zone."""
+        records: list[Record] = []
+        is_service = name in self.services
+        for rrset in own_rrsets(self.state, self.zone, name):
+            if is_service and rrset.type in SERVICE_TYPES:
+                records.append(Record(rrset, None))
+            elif rrset.type != SOA:
+                records += records_of(rrset)
+        if is_service and all(record.rdata is not None for record in records):
+            records.insert(0, Record(RRset(name, A, 0, ()), None))  # it publishes nothing at the moment
+        return records
+
+    def lines_at(self, name: Name) -> list[_Line]:
+        """Return what a filter searches. Only the name is followed by a tab."""
+        short_name, lines = relative_text(name, self.zone.name), []
+        for record in self.records_at(name):
+            comment = " ".join(record.rrset.comment.split())
+            lines.append((name, record.rrset.type, f"{short_name}\t{record_text(record)} {comment}".lower()))
+        return lines
+
+
+@dataclass(frozen=True, slots=True)
+class _Index:
+    """The lines of a zone at a log index."""
+
+    blocks: list[_Block]
+    type_counts: Counter[int]
+    log_index: int
+    digest: int
+    is_signing: bool
+    services: frozenset[Name]
+
+
+def _build(source: _Source) -> tuple[list[_Block], Counter[int]]:
+    keys = {name: natural_key(name) for name in until_cancelled(source.services.union(source.zone.nodes))}
+    names = until_cancelled(sort_names(until_cancelled(keys), keys.__getitem__))
+    blocks = list(_iter_blocks(line for name in names for line in source.lines_at(name)))
+    type_counts = Counter[int]()
+    for block in until_cancelled(blocks):
+        type_counts.update(block.types)
+    return blocks, type_counts
+
+
+def _changed_names(index: _Index, source: _Source) -> set[Name] | None:
+    """Return the names whose lines may be outdated; None if the zone's history does not tell."""
+    if index.is_signing != source.is_signing:
+        return None
+    names = {source.zone.name, *(index.services ^ source.services)}
+    old_digest, new_digest = index.digest, source.zone.digest
+    for delta in takewhile(lambda delta: delta.index > index.log_index, reversed(source.zone.history)):
+        raise_if_cancelled()
+        old_digest, new_digest = digest_with(old_digest, delta.added), digest_with(new_digest, delta.removed)
+        for rrset in (*delta.removed, *delta.added):
+            if not (source.is_signing and rrset.type in GENERATED_TYPES):
+                names.add(rrset.name)
+    # old + added = new + removed holds only if these deltas are the whole difference.
+    return names if old_digest == new_digest else None
+
+
+def _update(index: _Index, source: _Source, names: set[Name]) -> tuple[list[_Block], Counter[int]]:
+    blocks, type_counts = list(index.blocks), index.type_counts.copy()  # other threads may read the old ones
+    for name in until_cancelled(names):
+        key, new_lines = natural_key(name), source.lines_at(name)
+        position = max(0, bisect_right(blocks, key, key=lambda block: natural_key(block.owners[0])) - 1)
+        block = blocks[position] if blocks else _Block((), (), "")
+        lines = list(zip(block.owners, block.types, block.text.split("\n"), strict=False))
+        start = bisect_left(block.owners, key, key=natural_key)
+        end = start + block.owners.count(name)
+        type_counts.subtract(block.types[start:end])
+        type_counts.update(type_ for _, type_, _ in new_lines)
+        lines[start:end] = new_lines
+        # Splitting only at twice the size keeps a series of additions from leaving blocks of one line.
+        is_one_block = 0 < len(lines) < 2 * BLOCK_LINES
+        blocks[position : position + 1] = [_make_block(lines)] if is_one_block else _iter_blocks(lines)
+    return blocks, +type_counts
+
+
+class RecordList:
+    """The records of one version of a zone."""
+
+    def __init__(self, source: _Source, index: _Index) -> None:
+        self._source = source
+        self._blocks = index.blocks
+        self.state = source.state
+        self.zone = source.zone
+        self.type_counts = index.type_counts
+
+    def search(self, text: str, type_: int | None) -> "Matches":
+        """Find the records of a type, or of all, that have each word of the text in name, data or comment."""
+        words = text.lower().split(maxsplit=WORDS_MAX - 1)
+        spellings = [(word, self._as_short_name(word)) for word in dict.fromkeys(words)]
+        numbers = [_matching_lines(block, spellings, type_) for block in until_cancelled(self._blocks)]
+        return Matches(self._source, list(zip(self._blocks, numbers, strict=True)))
+
+    def _as_short_name(self, word: str) -> str:
+        """Return how a line has a word that runs into the zone's name: ``mail.exam`` is ``mail`` and a tab."""
+        zone_text = f"{plain(self.zone.name)}."
+        if word in (zone_text, zone_text[:-1]):
+            return "@\t"
+        for position, character in enumerate(word):
+            if position and character == "." and zone_text.startswith(word[position + 1 :]):
+                return f"{word[:position]}\t"
+        return ""
+
+
+def _matching_lines(block: _Block, spellings: list[tuple[str, str]], type_: int | None) -> Sequence[int]:
+    for word, short_name in spellings:
+        if word not in block.text and not (short_name and short_name in block.text):
+            return ()
+    numbers: Sequence[int] = range(len(block.types))
+    if type_ is not None:
+        numbers = [number for number, line_type in enumerate(block.types) if line_type == type_]
+    lines = block.text.split("\n") if spellings else []
+    for word, short_name in spellings:
+        if short_name:
+            numbers = [number for number in numbers if word in lines[number] or short_name in lines[number]]
+        else:
+            numbers = [number for number in numbers if word in lines[number]]
+    return numbers
+
+
+class Matches:
+    """The result of a search. Only the records that are asked for are looked up."""
+
+    def __init__(self, source: _Source, lines: list[tuple[_Block, Sequence[int]]]) -> None:
+        self._source = source
+        self._lines = lines
+        self.count = sum(len(numbers) for _, numbers in lines)
+
+    def records(self, start: int, count: int) -> list[Record]:
+        """Return up to ``count`` records, without the first ``start``."""
+        records: list[Record] = []
+        by_name: dict[Name, list[Record]] = {}
+        for block, numbers in self._lines:
+            for number in numbers[start : start + count - len(records)]:
+                name = block.owners[number]
+                if name not in by_name:
+                    by_name[name] = self._source.records_at(name)
+                records.append(by_name[name][number - block.owners.index(name)])
+            start = max(0, start - len(numbers))
+        return records
+
+
+@dataclass(slots=True)
+class _Slot:
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    index: _Index | None = None
+    characters: int = 0
+
+
+class RecordIndexes:
+    """Keeps the indexes of the zones that were listed last. Use it in threads: the first use of a zone reads all of it."""
+
+    def __init__(self) -> None:
+        self._slots: OrderedDict[Name, _Slot] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def list_records(self, apex: Name, read_state: Callable[[], State]) -> RecordList | None:
+        """Return the records of a zone in the newest State; None if the zone does not exist."""
+        with self._lock:
+            slot = self._slots.setdefault(apex, _Slot())
+            self._slots.move_to_end(apex)
+        with slot.lock:
+            # The State is read only now. An older one, of a request that had to wait, would need a new index.
+            state = read_state()
+            if apex not in state.zones:
+                return None
+            source, old = _Source(state, state.zones[apex]), slot.index
+            names = None if old is None else _changed_names(old, source)
+            blocks, counts = _build(source) if old is None or names is None else _update(old, source, names)
+            index = _Index(blocks, counts, state.index, source.zone.digest, source.is_signing, source.services)
+            slot.index, slot.characters = index, sum(len(block.text) for block in blocks)
+        self._drop_oldest()
+        return RecordList(source, index)
+
+    def _drop_oldest(self) -> None:
+        with self._lock:
+            characters = sum(slot.characters for slot in self._slots.values())
+            while len(self._slots) > INDEXES_MAX or (characters > CHARACTERS_MAX and len(self._slots) > 1):
+                characters -= self._slots.popitem(last=False)[1].characters

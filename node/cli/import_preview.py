@@ -55,6 +55,8 @@ class Preview:
     rows: list[Json] = field(default_factory=list)
     commands: list[str] = field(default_factory=list)
     """The commands that load the networks of locations."""
+    missing_maps: list[str] = field(default_factory=list)
+    """The maps of ``commands`` that the cluster lacks, or has without one of their classes."""
 
     def add_note(self, subject: str, text: str) -> None:
         subjects = self.notes.setdefault(text, [])

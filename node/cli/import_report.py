@@ -12,7 +12,9 @@ from node.util.text import pluralize
 ZONES_SHOWN_MAX = 20
 """With more zones than this, the table leaves out the unchanged ones."""
 NAMES_SHOWN_MAX = 3
-_LOAD_MAPS = "until you load the networks of the locations, all clients get the addresses of all sites:"
+_LOAD_MAPS = "until you load these maps, clients get the addresses of the wrong sites, or of all sites:"
+_RELOAD_MAPS = "the cluster has these maps; load them again if the locations have changed:"
+_DATABASES = "replace the .mmdb files with your own; a database of cities also serves for countries"
 
 
 def change_of(row: Json) -> str:
@@ -64,9 +66,10 @@ def show_preview(session: Session, preview: Preview) -> None:
     for text, subjects in preview.notes.items():
         out.line(f"# {text}: {_listed(subjects)}")
     if preview.commands:
-        out.line(f"# {_LOAD_MAPS}")
+        out.line(f"! {_LOAD_MAPS}" if preview.missing_maps else f"# {_RELOAD_MAPS}")
         for command in preview.commands:
             out.line(f"    {command}")
+        out.line(f"# {_DATABASES}")
     _show_losses(session, preview)
     changes = [change_of(row) for row in preview.rows]
     counts = [f"{changes.count(what)} {what}" for what in ("new", "changed", "unchanged") if what in changes]
@@ -106,6 +109,7 @@ def _document(preview: Preview) -> Json:
         "skipped": skipped,
         "notes": preview.notes,
         "commands": preview.commands,
+        "missing_maps": preview.missing_maps,
     }
 
 

@@ -14,6 +14,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
+from node.api.monitoring.class_problems import find_class_problems
 from node.api.monitoring.delivery_problems import (
     find_push_problems,
     find_receiver_problems,
@@ -102,6 +103,7 @@ def find_problems(
         *find_token_problems(state, context.file.tokens, now_ms),
         *find_config_problems(context, state, nodes),
         *zone_problems,
+        *find_class_problems(state),
         *push_problems,
         *find_receiver_problems(context),
         *find_transfer_problems(state, nodes),

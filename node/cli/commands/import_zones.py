@@ -83,7 +83,8 @@ def import_(
 
     A zone is refused if the cluster would answer differently than the old server; each such record is listed. Exit code 3
     if a zone is refused or cannot be read, also with --dry-run. The other zones are imported all the same.
-    Exit code 10 if the zones are imported, but the target of an alias could not be looked up.
+    Exit code 10 if the zones are imported, but the target of an alias could not be looked up, or maps of client classes
+    are still to be loaded.
     """
     _check_nameservers(nameservers)
     checks = {} if health_checks is None else read_health_checks(health_checks)
@@ -97,6 +98,7 @@ def import_(
         raise usage(f"{source} has no zones", "for a server, name them: --zone ZONE")
     _compare(session, preview, accept_loss=accept_loss)
     _add_routing_advice(session, preview)
+    _add_needed_maps(session, preview)
     show_preview(session, preview)
     changed = [row for row in preview.rows if change_of(row) != "unchanged"]
     missing: list[Json] = []
@@ -104,9 +106,16 @@ def import_(
         if changed and not yes:
             _confirm(len(changed))
         missing = _commit(session, preview, len(changed), reason)
+        if preview.missing_maps:  # a warning, so that no other error hides it
+            session.warnings.append(
+                f"do not switch yet: answers by location are wrong until you load {', '.join(preview.missing_maps)}; "
+                "run the qdns class load commands of the preview"
+            )
     _raise_if_incomplete(preview)
     _raise_if_lookups_failed(missing)
-    return ExitCode.DIFFERENT if dry_run and changed else ExitCode.DONE
+    if dry_run:
+        return ExitCode.DIFFERENT if changed else ExitCode.DONE
+    return ExitCode.DEGRADED if preview.missing_maps else ExitCode.DONE
 
 
 def _choose_zones(session: Session, source: str, zones: tuple[str, ...]) -> tuple[str, ...]:
@@ -209,22 +218,36 @@ def _add_findings(session: Session, preview: Preview) -> None:
 
 def _add_routing_advice(session: Session, preview: Preview) -> None:
     """Add what the operator must do for the services of the zones that are imported."""
-    class_names: set[str] = set()
     for row in preview.rows:
-        zone = preview.sources[row["zone"]]
-        class_names.update(table["name"] for table in zone.classes)
-        for service in zone.services:
+        for service in preview.sources[row["zone"]].services:
             check = service.table["healthcheck"]
             if check != "none":
                 preview.add_note(service.table["fqdn"], _FIREWALLS)
             if isinstance(check, dict) and check.get("verify") is False:
                 preview.add_note(service.table["fqdn"], _UNVERIFIED)
+
+
+def _add_needed_maps(session: Session, preview: Preview) -> None:
+    """Add the commands that load the maps for the imported zones, and find the maps that the cluster lacks."""
+    class_names: set[str] = set()
+    needed_maps: dict[str, geography.NeededMap] = {}
+    for row in preview.rows:
+        zone = preview.sources[row["zone"]]
+        class_names.update(table["name"] for table in zone.classes)
+        needed_maps |= {needed.name: needed for needed in zone.needed_maps}
     if geography.ELSEWHERE in class_names:
         # The commands replace the maps, which must still have the locations of earlier imports.
         for row in session.client.items("/v1/classes"):
             if geography.ELSEWHERE in row["sites"]:
                 class_names.add(row["name"])
-        preview.commands = list(geography.iter_load_commands(class_names))
+        needed_maps |= {needed.name: needed for needed in geography.iter_needed_maps(class_names)}
+    if not needed_maps:
+        return
+    loaded_classes = {row["name"]: row["classes"] for row in session.client.items("/v1/class-maps")}
+    for name, needed in needed_maps.items():
+        preview.commands += needed.commands
+        if not needed.classes.issubset(loaded_classes.get(name, ())):
+            preview.missing_maps.append(name)
 
 
 def _commit(session: Session, preview: Preview, changed_count: int, reason: str) -> list[Json]:

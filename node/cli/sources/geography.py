@@ -5,7 +5,9 @@ whose sites go from the location to those around it: region-us-ca, country-us, c
 """
 
 import re
-from collections.abc import Iterable, Iterator
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 ELSEWHERE = "elsewhere"
@@ -99,15 +101,39 @@ def iter_classes(sites: Iterable[str]) -> Iterator[dict[str, Any]]:
         yield {"name": name, "sites": [*own, *(f"near-{code}" for code in _NEAREST[continent].split())]}
 
 
-def iter_load_commands(class_names: Iterable[str]) -> Iterator[str]:
-    """Yield the commands that give these classes their networks. Maps apply in the order of their names."""
+@dataclass(frozen=True, slots=True)
+class NeededMap:
+    """A map that gives imported classes their networks. The operator loads it, as the source has no networks."""
+
+    name: str
+    classes: frozenset[str]
+    commands: tuple[str, ...]
+    """The shell commands that load it."""
+
+
+def map_of_places(name: str, by: str, groups: Mapping[str, Sequence[str]]) -> NeededMap:
+    """Return a map from a database; ``groups`` has the codes of each class, and ``by`` is as in ``class load``."""
+    file = "CITIES.mmdb" if by == "region" else "COUNTRIES.mmdb"
+    command = ["qdns", "class", "load", name, file, "--by", by]
+    for class_name, codes in groups.items():
+        command += ["--group", f"{class_name}={','.join(codes)}"]
+    return NeededMap(name, frozenset(groups), (shlex.join(command),))
+
+
+def map_of_all_clients(name: str, class_name: str) -> NeededMap:
+    """Return the last map. Without it, a client that is in no other one would get the addresses of all sites."""
+    commands = (
+        rf"printf '0.0.0.0/0,{class_name}\n::/0,{class_name}\n' > {ELSEWHERE}.csv",
+        f"qdns class load {name} {ELSEWHERE}.csv --by class",
+    )
+    return NeededMap(name, frozenset((class_name,)), commands)
+
+
+def iter_needed_maps(class_names: Iterable[str]) -> Iterator[NeededMap]:
+    """Yield the maps for the classes of locations. Maps apply in the order of their names."""
     names = sorted(set(class_names))
     for number, kind in enumerate(_MAPS, 1):
-        members = [name for name in names if name.startswith(f"{kind}-")]
-        groups = " ".join(f"--group {name}={name.partition('-')[2].upper()}" for name in members)
+        groups = {name: [name.partition("-")[2].upper()] for name in names if name.startswith(f"{kind}-")}
         if groups:
-            file = "CITIES.mmdb" if kind == "region" else "COUNTRIES.mmdb"
-            yield f"qdns class load geo{number} {file} --by {kind} {groups}"
-    # A client without a class would get the addresses of all sites.
-    yield f"printf '0.0.0.0/0,{ELSEWHERE}\\n::/0,{ELSEWHERE}\\n' > {ELSEWHERE}.csv"
-    yield f"qdns class load geo{len(_MAPS) + 1} {ELSEWHERE}.csv --by class"
+            yield map_of_places(f"geo{number}", kind, groups)
+    yield map_of_all_clients(f"geo{len(_MAPS) + 1}", ELSEWHERE)

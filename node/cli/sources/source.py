@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from node.cli.errors import os_reason, usage
+from node.cli.sources.geography import NeededMap
 from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
 from node.zone.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.zone_file_entries import IncludeLimit, TooManyIncludes
@@ -89,6 +90,8 @@ class SourceZone:
     """The client classes that the zone needs, with the keys of ``[[classes]]``. All zones must agree on a class."""
     class_files: dict[str, str] = field(default_factory=dict)
     """The records of each client class, in the format of a zone file."""
+    needed_maps: tuple[NeededMap, ...] = ()
+    """The maps for ``classes``, except those of locations, which depend on all zones of the cluster."""
 
 
 @dataclass(slots=True)
@@ -101,6 +104,7 @@ class SourceZoneBuilder:
     services: list[SourceService] = field(default_factory=list)
     classes: dict[str, dict[str, Any]] = field(default_factory=dict)
     """The tables of ``SourceZone.classes``, by name."""
+    needed_maps: list[NeededMap] = field(default_factory=list)
     _class_lines: dict[str, list[str]] = field(default_factory=dict)
     _lines: list[str] = field(default_factory=list)
     _places: list[str] = field(default_factory=list)
@@ -132,6 +136,7 @@ class SourceZoneBuilder:
             services=tuple(self.services),
             classes=tuple(self.classes.values()),
             class_files={name: "".join(lines) for name, lines in self._class_lines.items()},
+            needed_maps=tuple(self.needed_maps),
         )
 
 

@@ -305,12 +305,12 @@ def test_regions(tmp_path: Path, kind: str, new_york: str, monkeypatch: pytest.M
     with Process(tmp_path / "node", DNS) as node, gdnsd(folder, files, "geo.test") as old:
         api = ["--api", f"http://127.0.0.1:{node.api}"]
         with contextlib.redirect_stdout(io.StringIO()) as preview:
-            assert 0 == main(["import", str(folder), "--yes", *api])
+            assert 10 == main(["import", str(folder), "--yes", *api])
         monkeypatch.chdir(tmp_path)
-        (rows,) = re.findall("printf '(.*)' > rest.csv", preview.getvalue())
-        Path("rest.csv").write_text(rows.replace(r"\n", "\n"))
-        for command in re.findall("qdns (class load .*): geo.test", preview.getvalue()):
-            assert 0 == main([*shlex.split(command.replace("FILE", str(database))), *api])
+        (rows,) = re.findall("printf '(.*)' > elsewhere.csv", preview.getvalue())
+        Path("elsewhere.csv").write_text(rows.replace(r"\n", "\n"))
+        for command in re.findall("qdns (class load gdnsd.*)", preview.getvalue()):
+            assert 0 == main([*shlex.split(re.sub(r"\w+\.mmdb", str(database), command)), *api])
         questions = questions_for(["geo.test"], "www shop", "A")
         # The last network is not in the database.
         clients = [

@@ -130,20 +130,25 @@ def test_one_service_for_many_names() -> None:
 
 def test_printed_commands_load_the_map(run_commands: RunCommands) -> None:
     zone = read(geoip("map => { EU => { default => [b, a], CH => [a] } }"), "www DYNA geoip!r")
-    countries, continents, rest = (note.partition(": ")[2] for note in zone.notes if "class load" in note)
-    printed_rows, _, rest = rest.removeprefix("printf '").partition("' > rest.csv; ")
+    imported, status = run_commands("import old --yes", "status")
+    assert (10, True) == (imported.code, "do not switch yet" in imported.err)
+    assert "no networks are loaded" in status.out
+    countries, continents, rest = re.findall("^    qdns (class load .*)", imported.out, re.MULTILINE)
+    (printed_rows,) = re.findall("printf '(.*)' > elsewhere.csv", imported.out)
     write(
         {
-            "rest.csv": printed_rows.replace(r"\n", "\n"),
+            "elsewhere.csv": printed_rows.replace(r"\n", "\n"),
             "countries.csv": "network,country,continent\n198.51.100.0/25,CH,EU\n",
             "continents.csv": "198.51.100.0/24,EU\n",
         }
     )
-    commands = [countries.replace("FILE", "countries.csv"), continents.replace("FILE", "continents.csv"), rest]
-    clients = [f"class show {address}" for address in ("198.51.100.1", "198.51.100.200", "203.0.113.1")]
-    results = run_commands(
-        "import old --yes", *(command.removeprefix("qdns ") for command in commands), *clients
+    _, _, partly_loaded = run_commands(
+        continents.replace("COUNTRIES.mmdb", "continents.csv"), rest, "import old --yes"
     )
+    assert (10, True) == (partly_loaded.code, "until you load gdnsd-2;" in partly_loaded.err)
+    clients = [f"class show {address}" for address in ("198.51.100.1", "198.51.100.200", "203.0.113.1")]
+    results = run_commands(countries.replace("COUNTRIES.mmdb", "countries.csv"), "import old --yes", *clients)
+    assert "no networks are loaded" not in run_commands("status")[0].out
     assert {0} == {result.code for result in results}
     sites = {table["name"]: table["sites"] for table in zone.classes}
     names = [re.findall("gdnsd-[0-9a-f]{8}", result.out)[0] for result in results[-3:]]

@@ -73,7 +73,7 @@ def write_route53(*record_sets: dict[str, Any]) -> None:
 
 def import_twice(run_commands: RunCommands, command: str) -> str:
     done, again = run_commands(f"{command} --yes", f"{command} --dry-run")
-    assert (0, 0) == (done.code, again.code), (done, again)
+    assert (10 if "until you load" in done.out else 0, 0) == (done.code, again.code), (done, again)
     return done.out
 
 
@@ -294,7 +294,9 @@ def test_geolocation(run_commands: RunCommands, cluster: FakeCluster) -> None:
         rows("www", TWO, GeoLocation={"CountryCode": "*"}),
     )
     preview = import_twice(run_commands, ROUTE53)
+    assert "until you load" in preview
     load_maps(run_commands, preview)
+    assert "until you load" not in import_twice(run_commands, ROUTE53)
     assert ["country-de", "continent-eu", "elsewhere", "elsewhere"] == nearest(cluster)
     assert "continent-eu" == nearest(cluster, ONE)[0]
 

@@ -7,7 +7,6 @@ and its sites are these lists in a row. With several maps, a site is named after
 import hashlib
 import ipaddress
 import re
-import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -17,7 +16,13 @@ from typing import Any
 import maxminddb
 
 from node.cli.sources.gdnsd.syntax import BadConfiguration, ConfigurationFiles, Value
-from node.cli.sources.geography import is_region_code, site_of_location
+from node.cli.sources.geography import (
+    NeededMap,
+    is_region_code,
+    map_of_all_clients,
+    map_of_places,
+    site_of_location,
+)
 from node.cli.sources.source import Loss
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -171,10 +176,10 @@ class ClientClasses:
     def __init__(self, maps: dict[str, GeoMap], uses: Iterable[tuple[str, bool]]) -> None:
         self.maps = maps
         self.losses: list[Loss] = []
+        self.needed_maps: list[NeededMap] = []
         self._uses = sorted(set(uses))
         self._networks: dict[tuple[str, ...], list[str]] = defaultdict(list)
         """By the sites of a class."""
-        self._load_notes: list[str] = []
         self._add_networks()
         self._add_areas()
         self.losses += self._iter_overlaps()
@@ -193,10 +198,9 @@ class ClientClasses:
         }
 
     def notes(self) -> Iterator[str]:
-        """Yield the notes of the maps, and the commands that load their areas."""
+        """Yield the notes of the maps."""
         for geo_map in self.maps.values():
             yield from geo_map.notes
-        yield from self._load_notes
 
     def _add_class(self, lists: dict[str, Datacenters], networks: Iterable[Network] = ()) -> str:
         """Add the class for one list of each map, and return its name."""
@@ -225,11 +229,10 @@ class ClientClasses:
             self._add_class(lists, [network])
 
     def _add_areas(self) -> None:
-        """Add classes for the areas and for all other clients, and the commands that load them."""
+        """Add classes for the areas and for all other clients, and the maps that fill them."""
         areas = sorted({area for geo_map in self.maps.values() for area in geo_map.areas})
         if not areas:
             return
-        commands = []
         # Maps of the cluster count in the order of their names, so the smallest areas come first.
         for number, by in enumerate(reversed(_LEVELS), 1):
             groups: dict[str, list[str]] = defaultdict(list)
@@ -237,17 +240,10 @@ class ClientClasses:
                 if _LEVELS[len(area) - 1] == by:
                     # With its continent: gdnsd ignores a country that the database has on another one.
                     groups[self._add_area_class(area)].append("-".join(area))
-            options = [f"--group {shlex.quote(name + '=' + ','.join(codes))}" for name, codes in groups.items()]
-            if options:
-                commands.append(f"qdns class load gdnsd-{number} FILE --by {by} {' '.join(options)}")
-        # As networks of a class, these two would come before all areas.
-        default = self._add_area_class(())
-        rows = "".join(rf"{network},{default}\n" for network in _EVERYBODY)
-        commands.append(f"printf '{rows}' > rest.csv; qdns class load gdnsd-4 rest.csv --by class")
-        kind = "cities" if any(len(area) == len(_LEVELS) for area in areas) else "countries"
-        self._load_notes = [
-            f"geoip needs maps; run with a database of {kind}: {command}" for command in commands
-        ]
+            if groups:
+                self.needed_maps.append(map_of_places(f"gdnsd-{number}", by, groups))
+        # As own networks of a class, 0.0.0.0/0 and ::/0 would come before all areas.
+        self.needed_maps.append(map_of_all_clients(f"gdnsd-{len(_LEVELS) + 1}", self._add_area_class(())))
 
     def _add_area_class(self, area: Area) -> str:
         return self._add_class({name: geo_map.for_area(area) for name, geo_map in self.maps.items()})

@@ -50,6 +50,7 @@ def add_dynamic_records(zone: SourceZoneBuilder, records: list[DynamicRecord], p
                     zone.losses.append(Loss(_BAD_RESOURCE, record.place, f"{reference}: a CNAME needs DYNC"))
         if any(pool.site for pool in pools) and not zone.classes:
             zone.classes = dict(plugins.client_classes.tables)
+            zone.needed_maps = plugins.client_classes.needed_maps
             zone.notes += [_ECS, *plugins.client_classes.notes()]
         _add_resource(zone, users, _without_unused(pools))
     zone.losses = list(dict.fromkeys(zone.losses))

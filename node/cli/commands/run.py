@@ -104,7 +104,8 @@ def dev(session: Session, with_demo: bool, data: Path | None, dns_port: int, api
 
     It listens on loopback only.
     """
-    del session
+    if session.settings.config is not None:
+        raise usage("qdns dev does not read a configuration", "remove --config, or use qdns run")
     require_own_packages()
     _prepare_process()
     from node.daemon import run as daemon

@@ -80,6 +80,7 @@ def test_2_wrong_usage(words: tuple[str, ...], message: str, qdns: Qdns) -> None
 @pytest.mark.parametrize(
     ("command", "message"),
     [
+        ("dev --config other.toml", "does not read a configuration"),
         ("init --yes --replica", "--replica needs --issue"),
         ("init --renew ns1 --replica", "--replica needs --issue"),
         ("init --yes --ca-key key", "--ca-key needs"),

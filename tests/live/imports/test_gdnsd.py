@@ -153,9 +153,10 @@ plugins => { geoip => {
             datacenters => [a, b, c, d]
             nets => { 127.2.0.128/25 => [d] }
             map => {
-                NA => { default => [b], US => { CA => [c, a], ny => { default => [d, b] } }, CA => { default => [a], QC => [c] } }
-                EU => { GB => { LND => [d], SCT => [c], WLS => [b] }, TR => [d], EU => [d], GBR => [d] }
+                NA => { default => [b], US => { CA => [c, c, a], ny => { default => [d, b] } }, CA => { default => [a], QC => [c] } }
+                EU => { GB => { LND => [d], SCT => [c], WLS => [b] }, TR => [d], EU => [d], GBR => [d], gb => { ENG => [d] } }
                 Europe => [d]
+                na => { MX => [d] }
                 AS => { default => [c], RU => { default => [b], MOW => [d] } }
             }
         }

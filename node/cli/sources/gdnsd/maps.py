@@ -87,7 +87,8 @@ def read_map(name: str, settings: Value, files: ConfigurationFiles) -> GeoMap:
         if site_of_location(continent.upper()) is None:
             geo_map.notes.append(f"{part.place}: {continent} is left out: gdnsd finds no such continent")
             continue
-        _add_area(geo_map, (continent.upper(),), part)
+        if not _add_area(geo_map, (continent.upper(),), part):
+            continue
         for country, country_part in _parts_of(part).items():
             if not re.fullmatch("[A-Za-z]{2}", country):
                 geo_map.notes.append(
@@ -95,8 +96,8 @@ def read_map(name: str, settings: Value, files: ConfigurationFiles) -> GeoMap:
                 )
                 continue
             area = (continent.upper(), country.upper())
-            _add_area(geo_map, area, country_part)
-            countries.append((area, country_part))
+            if _add_area(geo_map, area, country_part):
+                countries.append((area, country_part))
     if any(_parts_of(part) for _, part in countries) and _reads_regions(geo_map, settings, files):
         for area, part in countries:
             _add_regions(geo_map, area, part)
@@ -115,9 +116,15 @@ def _parts_of(area: Value) -> dict[str, Value]:
     return area.without("default") if isinstance(area.content, dict) else {}
 
 
-def _add_area(geo_map: GeoMap, area: Area, value: Value) -> None:
-    # gdnsd ignores the case of codes, and takes the first entry that matches.
-    geo_map.areas.setdefault(area, _read_area(geo_map, value, geo_map.for_area(area)))
+def _add_area(geo_map: GeoMap, area: Area, value: Value) -> bool:
+    """Return whether the area is new. gdnsd ignores the case of codes, and looks only into the first match."""
+    if area in geo_map.areas:
+        geo_map.notes.append(
+            f"{value.place}: {area[-1]} is left out: gdnsd uses the earlier entry with this code"
+        )
+        return False
+    geo_map.areas[area] = _read_area(geo_map, value, geo_map.for_area(area))
+    return True
 
 
 def _add_regions(geo_map: GeoMap, country: Area, value: Value) -> None:
@@ -126,8 +133,7 @@ def _add_regions(geo_map: GeoMap, country: Area, value: Value) -> None:
         if not is_region_code(key) or key not in (key.upper(), key.lower()):
             geo_map.losses.append(Loss(_TOO_FINE, part.place, f"{country[1]}: {key}"))
             continue
-        _add_area(geo_map, (*country, key.upper()), part)
-        if inner := _parts_of(part):
+        if _add_area(geo_map, (*country, key.upper()), part) and (inner := _parts_of(part)):
             geo_map.losses.append(Loss(_TOO_FINE, part.place, f"{country[1]}-{key}: {', '.join(inner)}"))
 
 
@@ -207,7 +213,8 @@ class ClientClasses:
         sites = []
         for map_name, skips_first in self._uses:
             datacenters = without_first(lists[map_name]) if skips_first else lists[map_name]
-            sites += [self.site(map_name, name, skips_first=skips_first) for name in datacenters]
+            # gdnsd accepts a list that repeats a datacenter, but a class has each site once.
+            sites += [self.site(map_name, name, skips_first=skips_first) for name in dict.fromkeys(datacenters)]
         self._networks[tuple(sites)] += map(str, networks)
         return _class_name(tuple(sites))
 

@@ -97,7 +97,7 @@ def import_(
     if not preview.files and not preview.skipped:
         raise usage(f"{source} has no zones", "for a server, name them: --zone ZONE")
     _compare(session, preview, accept_loss=accept_loss)
-    _add_routing_advice(session, preview)
+    _add_routing_advice(preview)
     _add_needed_maps(session, preview)
     show_preview(session, preview)
     changed = [row for row in preview.rows if change_of(row) != "unchanged"]
@@ -216,7 +216,7 @@ def _add_findings(session: Session, preview: Preview) -> None:
             preview.notes = {SIGNED: signed} | preview.notes
 
 
-def _add_routing_advice(session: Session, preview: Preview) -> None:
+def _add_routing_advice(preview: Preview) -> None:
     """Add what the operator must do for the services of the zones that are imported."""
     for row in preview.rows:
         for service in preview.sources[row["zone"]].services:

@@ -25,8 +25,9 @@ from urllib3.connectionpool import HTTPConnectionPool
 from node.cli import api_errors
 from node.cli.api_address import UNIX_SCHEME
 from node.cli.api_errors import WRITE_METHODS, RetryLater, value_of
-from node.cli.errors import BusyFailure, ExitCode, Failure, PreconditionFailure
+from node.cli.errors import BusyFailure, DryRunResult, ExitCode, Failure, PreconditionFailure
 from node.cli.output import Json
+from node.cli.session import Writes
 
 T = TypeVar("T")
 
@@ -156,6 +157,7 @@ class Client:
         ca: str | None = None,
         unconfirmed: dict[str, str] | None = None,
         warnings: list[str] | None = None,
+        writes: Writes | None = None,
     ) -> None:
         """With ``unconfirmed``, writes wait for all nodes; it receives those that do not confirm in time.
 
@@ -170,11 +172,12 @@ class Client:
         self._write_params = {"wait": "all"} if is_waiting else {}
         self._unconfirmed = unconfirmed
         self._warnings = [] if warnings is None else warnings
+        self._writes = writes or Writes()
         self._session = requests.Session()
         # No proxy and no ~/.netrc for our own nodes.
         self._session.trust_env = False
         self._session.mount(UNIX_SCHEME, UnixAdapter())
-        self._session.hooks["response"] += [self._note_unconfirmed, self._note_warnings]
+        self._session.hooks["response"] += [self._note_unconfirmed, self._note_warnings, self._note_undo]
         self._ca = ca
         # --ca has priority over the variables for all servers.
         self._session.verify = ca or environ.get("REQUESTS_CA_BUNDLE") or environ.get("SSL_CERT_FILE") or True
@@ -189,6 +192,13 @@ class Client:
     def _note_warnings(self, response: requests.Response, **_options: object) -> None:
         if "Qdns-Warning" in response.headers:
             self._warnings += json.loads(response.headers["Qdns-Warning"])
+
+    def _note_undo(self, response: requests.Response, **_options: object) -> None:
+        undo = response.headers.get("Qdns-Undo", "")
+        if undo.isascii() and undo.isdigit():
+            self._writes.undo_indexes.append(int(undo))
+        elif undo:
+            self._writes.is_irreversible = True
 
     def at(self, url: str) -> "Client":
         """Return a client for a single node."""
@@ -232,17 +242,22 @@ class Client:
         path: str,
         body: Json | bytes | None = None,
         *,
-        reason: str = "",
         is_new: bool = False,
         unchanged_since: int | None = None,
     ) -> Json:
-        """Send a write. ``is_new`` and ``unchanged_since`` (a log index) are conditions. Raises ``Failure``."""
+        """Send a write. ``is_new`` and ``unchanged_since`` (a log index) are conditions.
+
+        Raises ``Failure``, and ``DryRunResult`` in a dry run.
+        """
         # All attempts share this key, so the cluster applies the write once.
-        headers: dict[str, str | bytes] = {"Idempotency-Key": api_errors.new_key(), **_reason_header(reason)}
+        headers: dict[str, str | bytes] = {"Idempotency-Key": api_errors.new_key()}
         if is_new:
             headers["If-None-Match"] = "*"
         elif unchanged_since is not None:
             headers["If-Match"] = f'"{unchanged_since}"'
+
+        if self._writes.is_dry_run:
+            raise DryRunResult(self.preview(method, path, body, headers=headers, params={"dry_run": "true"}))
 
         def send(url: str) -> Any:
             return value_of(method, self._send(method, url + path, None, body, headers))
@@ -250,10 +265,33 @@ class Client:
         value = api_errors.send_until_known(self.urls, send)
         return value if isinstance(value, dict) else {}
 
-    def create(self, what: str, path: str, body: Json, *, reason: str, hint: str) -> Json:
+    def write_once(self, method: str, path: str, body: Json | None = None) -> Json:
+        """Like ``write``, for a change of the nodes: it has no idempotency key, so it is never sent again."""
+        if self._writes.is_dry_run:
+            raise DryRunResult(self.preview(method, path, body, params={"dry_run": "true"}))
+        return dict(self.request(method, path, body=body).value)
+
+    def preview(
+        self,
+        method: str,
+        path: str,
+        body: Json | bytes | None,
+        *,
+        params: Mapping[str, str] | None = None,
+        headers: Mapping[str, str | bytes] | None = None,
+    ) -> Json:
+        """Ask what a write would change. Raises ``Failure``, but never with an unknown outcome."""
+        try:
+            return dict(self.request(method, path, params=params, body=body, headers=headers).value)
+        except Failure as failure:
+            if failure.code is not ExitCode.UNKNOWN:
+                raise
+            raise Failure("no node returned a plan", ExitCode.UNREACHABLE, hint="run it again") from None
+
+    def create(self, what: str, path: str, body: Json, *, hint: str) -> Json:
         """Create an object; ``what`` is its kind and name. Raises ``Failure``, with ``hint`` if it exists already."""
         try:
-            return self.write("PUT", path, body, reason=reason, is_new=True)
+            return self.write("PUT", path, body, is_new=True)
         except PreconditionFailure as failure:
             raise Failure(f"the {what} exists already", failure.code, hint=hint) from None
 
@@ -286,9 +324,9 @@ class Client:
                 passed.append((url, reason))
         raise api_errors.unreachable(passed)
 
-    def put_etcd_key(self, key: str, fields: Mapping[str, str], *, reason: str = "") -> Json:
+    def put_etcd_key(self, key: str, fields: Mapping[str, str]) -> Json:
         """PUT a form to a key of the etcd v2 API; it can be repeated. Raises ``Failure``."""
-        headers = {"Content-Type": "application/x-www-form-urlencoded", **_reason_header(reason)}
+        headers = {"Content-Type": "application/x-www-form-urlencoded"}
 
         def send(url: str) -> Json:
             response = self._send("PUT", f"{url}/v2/keys{key}", None, urlencode(fields).encode(), headers)
@@ -305,11 +343,10 @@ class Client:
         content_type: str,
         *,
         params: Mapping[str, str],
-        reason: str,
         sent: Callable[[int], object],
     ) -> Json:
         """PUT a file to the first reachable node, and again while it is busy; return the result. Raises ``Failure``."""
-        headers = {"Content-Type": content_type, **_reason_header(reason)}
+        headers = {"Content-Type": content_type}
 
         def send(url: str) -> Json:
             data = Upload(content, sent)
@@ -407,6 +444,7 @@ class Client:
         read_s = max(read_s, read_timeout_s, DOWNLOAD_TIMEOUT_S if stream else 0)
         if method in WRITE_METHODS:
             params = {**(params or {}), **self._write_params}
+            headers = {**(headers or {}), **_reason_header(self._writes.reason)}
         try:
             return self._session.request(
                 method,

@@ -5,6 +5,7 @@ All error messages have the same form: the error, indented details, and a hint w
 
 from collections.abc import Iterable
 from enum import IntEnum
+from typing import Any
 
 
 class ExitCode(IntEnum):
@@ -62,6 +63,14 @@ class ConfigFailure(Failure):
     def render(self) -> str:
         """Return the text."""
         return self.message
+
+
+class DryRunResult(Exception):
+    """Ends a command at its first write, for ``--dry-run``; ``reply`` says what that write would change."""
+
+    def __init__(self, reply: dict[str, Any]) -> None:
+        super().__init__("dry run")
+        self.reply = reply
 
 
 def os_reason(error: OSError) -> str:

@@ -14,10 +14,11 @@ import click
 from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.main import Group
-from node.cli.options import client_options, make_completer, reason_option, yes_option
-from node.cli.output import Column, Json, Printer, confirm, or_dash, report
+from node.cli.options import client_options, make_completer
+from node.cli.output import Column, Json, Printer, or_dash, report
 from node.cli.session import Session
 from node.cli.spec_options import given_keys, make_options
+from node.cli.writes import write_options
 from node.state.kinds import Kind
 from node.util import fields
 
@@ -90,11 +91,10 @@ class _GroupBuilder:
         options = make_options(fields.options(kind.spec)) + _force_option(kind.force_put)
 
         @self._command("create", f"Create a {kind.noun}.", self.example, [click.Argument(["name"]), *options])
-        @reason_option
-        @client_options
-        def create_object(session: Session, name: str, reason: str, **given: Any) -> None:
+        @write_options
+        def create_object(session: Session, name: str, **given: Any) -> None:
             hint = f"qdns {self.group.name} show {name}"
-            reply = create(session, kind, name, given_keys(given), reason=reason, hint=hint)
+            reply = create(session, kind, name, given_keys(given), hint=hint)
             report(session.out, "created", f"{kind.noun} {name}", reply)
 
     def add_set(self) -> None:
@@ -102,13 +102,12 @@ class _GroupBuilder:
         options = make_options(fields.options(kind.spec), show_defaults=False) + _force_option(kind.force_put)
 
         @self._command("set", f"Change a {kind.noun}.", self.example, [self._name_argument(), *options])
-        @reason_option
-        @client_options
-        def set_object(session: Session, name: str, reason: str, **given: Any) -> None:
+        @write_options
+        def set_object(session: Session, name: str, **given: Any) -> None:
             path = object_path(kind, name)
             row = session.client.get(path)
             body = changed_spec(kind, row, given_keys(given))
-            reply = session.client.write("PUT", path, body, reason=reason, unchanged_since=row["index"])
+            reply = session.client.write("PUT", path, body, unchanged_since=row["index"])
             report(session.out, "changed", f"{kind.noun} {name}", reply)
 
     def add_delete(self, verb: Verb) -> None:
@@ -116,13 +115,11 @@ class _GroupBuilder:
         params = [self._name_argument(), *_force_option(kind.force_delete)]
 
         @self._command(verb, f"{verb.capitalize()} a {kind.noun}.", f"{self._example_name()} --yes", params)
-        @yes_option
-        @reason_option
-        @client_options
-        def delete_object(session: Session, name: str, yes: bool, reason: str, force: bool = False) -> None:
-            confirm(f"{verb} {kind.noun}", name, yes=yes)
+        @write_options
+        def delete_object(session: Session, name: str, force: bool = False) -> None:
+            session.confirm(f"{verb} {kind.noun}", name)
             path = object_path(kind, name) + ("?force=true" if force else "")
-            reply = session.client.write("DELETE", path, reason=reason)
+            reply = session.client.write("DELETE", path)
             report(session.out, kind.deletion_verb, f"{kind.noun} {name}", reply)
 
     def _command(
@@ -141,9 +138,9 @@ class _GroupBuilder:
         return self.example.split()[0]
 
 
-def create(session: Session, kind: Kind[Any], name: str, body: Json, *, reason: str, hint: str) -> Json:
+def create(session: Session, kind: Kind[Any], name: str, body: Json, *, hint: str) -> Json:
     """Create an object and return the response. Raises ``Failure``, with ``hint`` if it exists already."""
-    return session.client.create(f"{kind.noun} {name}", object_path(kind, name), body, reason=reason, hint=hint)
+    return session.client.create(f"{kind.noun} {name}", object_path(kind, name), body, hint=hint)
 
 
 def _force_option(meaning: str) -> list[click.Option]:

@@ -105,6 +105,11 @@ def _common(*names: str, **attributes: Any) -> Callable[[Decorated], Decorated]:
     return click.option(*names, cls=CommonOption, expose_value=False, callback=_remember, **attributes)
 
 
+def setting_option(*names: str, **attributes: Any) -> Callable[[Decorated], Decorated]:
+    """Return an option of some commands whose value goes into ``session.settings``."""
+    return click.option(*names, expose_value=False, callback=_remember, **attributes)
+
+
 def _remember_json(ctx: click.Context, _: click.Parameter, value: object) -> None:
     if value:
         ctx.ensure_object(Session).settings.output = "json"
@@ -203,21 +208,6 @@ def watch_option(function: Decorated) -> Decorated:
     return option(function)
 
 
-reason_option = _all(
-    (
-        click.option("--reason", default="", metavar="TEXT", help="Reason, stored in the event."),
-        click.option(
-            "--wait",
-            type=click.Choice(["all"]),
-            metavar="all",
-            expose_value=False,
-            callback=_remember,
-            help="Return when all running nodes answer with the new data.",
-        ),
-    )
-)
-"""Options of commands that write."""
-yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 for_option = click.option(
     "--for",
     "for_s",

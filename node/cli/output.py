@@ -17,7 +17,6 @@ from typing import Any, TextIO
 
 import click
 
-from node.cli.errors import usage
 from node.cli.terminal import Terminal, columns_of, printable
 from node.cli.times import ago
 
@@ -241,26 +240,13 @@ def tail(reply: Json) -> str:
     return "   ".join(parts)
 
 
-def report(out: Printer, verb: str, what: str, reply: Json, *, note: str = "", can_undo: bool = False) -> None:
+def report(out: Printer, verb: str, what: str, reply: Json, *, note: str = "") -> None:
     """Print the result of a write."""
     if not out.is_for_people:
         out.document(reply)
         return
     word = verb if reply.get("changed", True) else "unchanged"
     out.line("   ".join(part for part in (f"{word}  {what}", note, tail(reply)) if part))
-    if can_undo and reply.get("changed", True):
-        out.line(out.commands(f"undo: qdns undo {reply['index']}"))
-
-
-def confirm(action: str, name: str, *, yes: bool) -> None:
-    """Ask for the name before an irreversible action; without a terminal ``--yes`` is required. Raises ``Failure``."""
-    if yes:
-        return
-    if not sys.stdin.isatty():
-        raise usage("confirmation needs a terminal", "add --yes")
-    typed = click.prompt(f"Type {name} to {action} {name}", err=True, default="", show_default=False)
-    if typed.strip().rstrip(".").lower() != name.rstrip(".").lower():
-        raise usage("the name does not match")
 
 
 FIRST_S = 0.5

@@ -11,8 +11,8 @@ from node.util.text import pluralize
 Json = Mapping[str, Any]
 
 
-def show_overrides(out: Printer, word: str, reply: Json, undo: str) -> None:
-    """Print a line for each overridden endpoint, then the end time and the undo command."""
+def show_overrides(out: Printer, word: str, reply: Json) -> None:
+    """Print a line for each overridden endpoint, then the end time."""
     if not out.is_for_people:
         out.document(reply)
         return
@@ -26,12 +26,9 @@ def show_overrides(out: Printer, word: str, reply: Json, undo: str) -> None:
         if position == 0 and endpoint.get("ttl") is not None:
             line += f"; clients notice within about {endpoint['ttl']} s (TTL)"
         out.line(line)
-    undo = out.commands(undo)
     until = _override_end(endpoints)
     if until:
-        out.line(f"ends {clock(until)}" + (f"; undo: {undo}" if undo else ""))
-    elif undo:
-        out.line(f"undo: {undo}")
+        out.line(f"ends {clock(until)}")
 
 
 def _override_end(endpoints: Sequence[Json]) -> str | None:
@@ -61,9 +58,8 @@ def failover_line(reply: Json, fqdn: str, *, is_auto: bool) -> str:
     published = ", ".join(row["address"] for row in endpoints if row["published"]) or "nothing"
     withdrawn = ", ".join(row["address"] for row in endpoints if not row["published"]) or "nothing"
     until = _override_end(endpoints)
-    ends = f"until {clock(until)}, or: " if until else "until: "
-    undo = f"{ends}qdns service failover {fqdn} --auto"
-    return f"{fqdn}: {published} published, {withdrawn} withdrawn   index {reply['index']}   {undo}"
+    ends = f"   until {clock(until)}" if until else ""
+    return f"{fqdn}: {published} published, {withdrawn} withdrawn   index {reply['index']}{ends}"
 
 
 OVERRIDES = {"drain": "◌ drained", "up": "⚑ forced up", "down": "⚑ forced down"}

@@ -2,11 +2,14 @@
 
 import os
 import shlex
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+import click
 
 from node.cli import terminal, times
 from node.cli.errors import usage
@@ -34,6 +37,9 @@ class Settings:
     verbose: bool = False
     wait: str | None = None
     """With ``all``, a write returns when all nodes answer with the new data."""
+    dry_run: bool = False
+    yes: bool = False
+    reason: str = ""
 
     @property
     def connection_options(self) -> str:
@@ -47,6 +53,17 @@ class Settings:
 
 
 @dataclass
+class Writes:
+    """How a command sends its writes, and what the nodes have said about undoing them."""
+
+    reason: str = ""
+    is_dry_run: bool = False
+    undo_indexes: list[int] = field(default_factory=list)
+    is_irreversible: bool = False
+    """Whether ``qdns undo`` cannot reverse one of the writes."""
+
+
+@dataclass
 class Session:
     """Settings, environment, printer and API client of a command."""
 
@@ -56,6 +73,15 @@ class Session:
     """Nodes that have not confirmed a write, and why."""
     warnings: list[str] = field(default_factory=list)
     """Warnings of the nodes about accepted writes."""
+    undo_command: str = ""
+    """The command that reverses this one, if that is not ``qdns undo``."""
+    prints_secret: bool = False
+    """Whether standard output has a secret. People redirect it to a file, so nothing else may go there."""
+
+    @cached_property
+    def writes(self) -> Writes:
+        """Return the record of this command's writes."""
+        return Writes(self.settings.reason, self.settings.dry_run)
 
     @cached_property
     def out(self) -> Printer:
@@ -106,7 +132,25 @@ class Session:
             ca=ca,
             unconfirmed=unconfirmed,
             warnings=self.warnings,
+            writes=self.writes,
         )
+
+    def remark(self, text: str) -> None:
+        """Print a line for people after the result; nothing if the output is for programs."""
+        if self.out.is_for_people and self.prints_secret:
+            click.echo(self.out.commands(text), err=True)
+        elif self.out.is_for_people:
+            self.out.line(self.out.commands(text))
+
+    def confirm(self, action: str, name: str) -> None:
+        """Ask for the name before a destructive action; without a terminal ``--yes`` is required. Raises ``Failure``."""
+        if self.settings.yes or self.settings.dry_run:
+            return
+        if not sys.stdin.isatty():
+            raise usage("confirmation needs a terminal", "add --yes")
+        typed = click.prompt(f"Type {name} to {action} {name}", err=True, default="", show_default=False)
+        if typed.strip().rstrip(".").lower() != name.rstrip(".").lower():
+            raise usage("the name does not match")
 
     def show_list(self, path: str, columns: Sequence[Column], name: str) -> None:
         """Show the items of a list; ``name`` is the key of their names. Raises ``Failure``."""

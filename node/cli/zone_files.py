@@ -118,23 +118,23 @@ def _read_include(base: Path, name: str) -> str:
     return _read(path)
 
 
-def import_text(
-    session: Session, zone: str, path: Path, text: str, *, dry_run: bool, yes: bool, reason: str
-) -> None:
+def import_text(session: Session, zone: str, path: Path, text: str) -> None:
     """Show the changes, ask for confirmation, and import a zone file. Raises ``Failure``."""
     content = text.encode()
-    if yes and not dry_run:  # without a question the node reads the file only once
-        reply = _put(session, zone, path, content, {}, reason)
+    if (
+        session.settings.yes and not session.settings.dry_run
+    ):  # without a question the node reads the file only once
+        reply = _put(session, zone, path, content, {})
         if session.out.is_for_people:
             _show(session, zone, reply)
         report(session.out, "imported", f"{zone}  {pluralize(reply['records'], 'record')}", reply)
         return
-    plan = _put(session, zone, path, content, {"dry_run": "true"}, "")
+    plan = _put(session, zone, path, content, {"dry_run": "true"})
     changes = plan["rrsets_added"] + plan["rrsets_changed"] + plan["rrsets_removed"]
     is_for_people = session.out.is_for_people
     if is_for_people:
         _show(session, zone, plan)
-    if dry_run:
+    if session.settings.dry_run:
         if not is_for_people:
             session.out.document(plan)
         if changes:
@@ -144,7 +144,7 @@ def import_text(
         _ask(zone)
     # With the serial of the preview, the node refuses the import if the zone has changed since.
     condition = {} if plan["base_serial"] is None else {"if_serial": str(plan["base_serial"])}
-    reply = _put(session, zone, path, content, condition, reason)
+    reply = _put(session, zone, path, content, condition)
     report(session.out, "imported", f"{zone}  {pluralize(plan['records'], 'record')}", reply)
 
 
@@ -171,9 +171,7 @@ def _show(session: Session, zone: str, plan: Json) -> None:
     session.out.line(f"{zone}   {state}   {pluralize(plan['records'], 'record')} in the file; RRsets: {counts}")
 
 
-def _put(
-    session: Session, zone: str, path: Path, content: bytes, params: dict[str, str], reason: str
-) -> dict[str, Any]:
+def _put(session: Session, zone: str, path: Path, content: bytes, params: dict[str, str]) -> dict[str, Any]:
     _, stream = terminal.standard_streams()
     progress = Progress("sending" if "dry_run" in params else "importing", stream)
     try:
@@ -182,7 +180,6 @@ def _put(
             content,
             ZONE_FILE_TYPE,
             params=params,
-            reason=reason,
             sent=progress.add,
         )
     except Failure as failure:

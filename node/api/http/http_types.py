@@ -185,6 +185,8 @@ class Request:
     """Warnings about the commands that were accepted; the response has them in ``Qdns-Warning``."""
     missing_addresses: list[MissingAddresses] = field(default_factory=list)
     """The new host names of these commands whose first lookup failed or found nothing. They are warnings, too."""
+    changed_index: int = 0
+    """The log index of the last of these commands that made a difference; 0 if there is none."""
     is_tls: bool = False
     """Whether it came over TLS."""
     wait_disconnected: Callable[[], Awaitable[object]] = wait_forever
@@ -205,6 +207,11 @@ class Request:
     def is_write(self) -> bool:
         """Whether it may change something."""
         return self.method not in SAFE_METHODS
+
+    @property
+    def is_dry_run(self) -> bool:
+        """Whether the client only asks what a write would change."""
+        return self.is_write and self.query.get("dry_run") == "true"
 
     @property
     def reason(self) -> str:

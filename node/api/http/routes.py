@@ -61,6 +61,9 @@ _WAIT_ALL = Parameter(
     {"enum": ["all"]},
     "answer when all running nodes answer DNS queries from the new data, or after 10 s (202)",
 )
+DRY_RUN = Parameter(
+    "dry_run", FLAG, "change nothing; the response has changed, changes, events and can_undo instead"
+)
 
 
 class Route(Operation):
@@ -80,7 +83,9 @@ class Route(Operation):
         elif self.method == "GET":
             self.parameters = (*self.query, *lists, *_READ_PARAMETERS)
         else:
-            self.parameters = (*((_WAIT_ALL,) if self.can_wait else ()), *self.query)
+            wait = (_WAIT_ALL,) if self.can_wait else ()
+            dry_run = (DRY_RUN,) if self.accepts_key else ()
+            self.parameters = (*wait, *dry_run, *self.query)
         ROUTES.append(self)
         segments = self.pattern.strip("/").split("/")
         _BY_LENGTH[0 if segments[-1].endswith("...}") else len(segments)].append((segments, self))

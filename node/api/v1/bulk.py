@@ -176,13 +176,18 @@ def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) ->
         state = state_after(state, command, request, context)
 
 
-def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> None:
-    """Authorize and run commands on a copy of the State. Raises ``Problem`` if the commit would be refused."""
-    state = context.state().whole
+def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> Applied | None:
+    """Authorize and run commands on a copy of the State; return the result of the last one, if there is any.
+
+    Raises ``Problem`` if the commit would be refused.
+    """
+    state, applied = context.state().whole, None
     for command in until_cancelled(commands):
         require_allowed(request.identity, command, state)
         require_permitted_checks(context, request.identity, command, state)
-        state = state_after(state, command, request, context)
+        applied = _try_command(state, command, request, context)
+        state = applied.state
+    return applied
 
 
 def _unconditional(step: Step, base: State) -> Step:

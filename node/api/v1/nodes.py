@@ -13,12 +13,13 @@ from starlette.responses import Response
 from node.api.auth.authentication import authenticate_again
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
+from node.api.dry_run import DryRun, ExpectedEvent
 from node.api.http.field_types import Index, Timestamp, doc
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.query_params import list_page
 from node.api.http.request_body import read_model
-from node.api.http.routes import Route
+from node.api.http.routes import DRY_RUN, Route
 from node.api.monitoring import replication_history
 from node.api.monitoring.cluster_status import node_rows
 from node.api.monitoring.node_status import NodeStatus
@@ -233,7 +234,7 @@ class NodeAdded(NodesChanged):
     is_new: Annotated[bool, doc("false if it was a member already")]
 
 
-@Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=NodeAdded)
+@Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=NodeAdded, query=(DRY_RUN,))
 async def put_node(context: ApiContext, request: Request) -> Response:
     """Add a node, or change its addresses."""
     body, present = read_model(NodeBody, request), _named_member(context.state(), request)
@@ -244,32 +245,50 @@ async def put_node(context: ApiContext, request: Request) -> Response:
     )
     role: Literal["learner", "replica"] = "replica" if body.role == "replica" else "learner"
     is_new = present not in _members(context.state())
-    index = await change_nodes(context, request, "add", raft=_raft_address(body.raft), role=role, member=member)
+    raft = _raft_address(body.raft)
+    if request.is_dry_run:
+        return _preview(context, request, f"would have the Raft address {raft}", must_exist=False)
+    index = await change_nodes(context, request, "add", raft=raft, role=role, member=member)
     return _response(NodeAdded(index, changed=True, is_new=is_new))
 
 
-@Route("DELETE", "/v1/nodes/{name}", "cluster:admin", returns=NodesChanged)
+@Route("DELETE", "/v1/nodes/{name}", "cluster:admin", returns=NodesChanged, query=(DRY_RUN,))
 async def delete_node(context: ApiContext, request: Request) -> Response:
     """Remove a node from the cluster."""
+    if request.is_dry_run:
+        return _preview(context, request, "would be removed")
     return _response(NodesChanged(await change_nodes(context, request, "remove"), changed=True))
 
 
-@Route("POST", "/v1/nodes/{name}/replace", "cluster:admin", ReplaceBody, returns=NodesChanged)
+@Route("POST", "/v1/nodes/{name}/replace", "cluster:admin", ReplaceBody, returns=NodesChanged, query=(DRY_RUN,))
 async def replace_node(context: ApiContext, request: Request) -> Response:
     """Replace a node by one with an empty data directory."""
     body = read_model(ReplaceBody, request) if request.body else ReplaceBody()
     present = _named_member(context.state(), request)
     member = Member(present.name, api=body.api if body.api is not None else present.api, site=present.site)
     raft = _raft_address(body.raft) if body.raft else ""
+    if request.is_dry_run:
+        return _preview(context, request, "would be replaced by a node with an empty data directory")
     return _response(
         NodesChanged(await change_nodes(context, request, "replace", raft=raft, member=member), changed=True)
     )
 
 
-@Route("POST", "/v1/nodes/{name}/transfer-leader", "cluster:admin", returns=NodesChanged)
+@Route("POST", "/v1/nodes/{name}/transfer-leader", "cluster:admin", returns=NodesChanged, query=(DRY_RUN,))
 async def transfer_leader(context: ApiContext, request: Request) -> Response:
     """Transfer leadership to a node."""
+    if request.is_dry_run:
+        return _preview(context, request, "would become the leader")
     return _response(NodesChanged(await change_nodes(context, request, "lead"), changed=True))
+
+
+def _preview(context: ApiContext, request: Request, text: str, *, must_exist: bool = True) -> Response:
+    """Answer a dry run. Only the leader can tell whether the change is safe, when it makes it. Raises ``Problem``."""
+    member = _named_member(context.state(), request)
+    if must_exist and member not in _members(context.state()):
+        raise Problem("not_found", f"{member.name} is not a node of this cluster", "qdns node list")
+    event = ExpectedEvent("node.changed", member.name, f"{text}, unless the leader refuses")
+    return json_response(DryRun(changed=True, events=[event]))
 
 
 async def change_nodes(
@@ -320,4 +339,4 @@ def _raft_address(text: str) -> str:
 
 
 def _response(body: NodesChanged) -> Response:
-    return json_response(body, headers={"Qdns-Index": str(body.index)})
+    return json_response(body, headers={"Qdns-Index": str(body.index), "Qdns-Undo": "none"})

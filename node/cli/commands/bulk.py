@@ -4,23 +4,19 @@ import sys
 
 import click
 
-from node.cli.commands.plan import change_line, request_plan
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
-from node.cli.options import Duration, LogIndex, client_options, complete_zones, reason_option, yes_option
+from node.cli.options import Duration, LogIndex, complete_zones
 from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.times import grouped
+from node.cli.writes import CHANGES_SHOWN_MAX, change_line, show_changes, write_options
 from node.util.text import pluralize
 
-CHANGES_SHOWN_MAX = 60
 _zone_option = click.option(
     "--zone", default="", metavar="ZONE", shell_complete=complete_zones, help="Only this zone (all zones)."
 )
 _name_option = click.option("--name", default="", metavar="PATTERN", help="Name pattern; * matches anything.")
-_dry_run_option = click.option(
-    "--dry-run", is_flag=True, help="Show the changes only; exit code 12 if there are any."
-)
 
 
 @click.command("replace", cls=Command, example="qdns record replace A 192.0.2.80 192.0.2.81 --dry-run")
@@ -29,10 +25,7 @@ _dry_run_option = click.option(
 @click.argument("new")
 @_zone_option
 @_name_option
-@_dry_run_option
-@yes_option
-@reason_option
-@client_options
+@write_options
 def replace_records(
     session: Session,
     type_: str,
@@ -40,9 +33,6 @@ def replace_records(
     new: str,
     zone: str,
     name: str,
-    dry_run: bool,
-    yes: bool,
-    reason: str,
 ) -> int:
     """Replace a record in all zones.
 
@@ -50,7 +40,7 @@ def replace_records(
     Services, leased records and zones that are signed elsewhere are listed, but not changed.
     """
     body: Json = {"type": type_, "data": old, "new_data": new, "zone": zone, "name": name}
-    return _change(session, body, dry_run=dry_run, yes=yes, reason=reason)
+    return _change(session, body)
 
 
 @click.command(
@@ -63,10 +53,7 @@ def replace_records(
 @click.option("--type", "type_", default="", metavar="TYPE", help="Record type.")
 @_zone_option
 @_name_option
-@_dry_run_option
-@yes_option
-@reason_option
-@client_options
+@write_options
 def set_ttl(
     session: Session,
     ttl: float,
@@ -74,25 +61,19 @@ def set_ttl(
     type_: str,
     zone: str,
     name: str,
-    dry_run: bool,
-    yes: bool,
-    reason: str,
 ) -> int:
     """Set the TTL of many records.
 
     Lower it before you move a server. Afterwards, qdns undo restores the former TTLs and keeps the new addresses.
     """
     body: Json = {"new_ttl": int(ttl), "data": data, "type": type_, "zone": zone, "name": name}
-    return _change(session, body, dry_run=dry_run, yes=yes, reason=reason)
+    return _change(session, body)
 
 
 @click.command("undo", cls=Command, example="qdns undo 48240 --dry-run")
 @click.argument("indexes", metavar="INDEX...", type=LogIndex(), nargs=-1, required=True)
-@_dry_run_option
-@yes_option
-@reason_option
-@client_options
-def undo(session: Session, indexes: tuple[int, ...], dry_run: bool, yes: bool, reason: str) -> int:
+@write_options
+def undo(session: Session, indexes: tuple[int, ...]) -> int:
     """Undo changes by their log index.
 
     Undoes changes of records, zones, services and most other objects. Revoked tokens and former keys never return.
@@ -101,45 +82,39 @@ def undo(session: Session, indexes: tuple[int, ...], dry_run: bool, yes: bool, r
     """
     # The newest change is undone first, because an object that was changed again later is left alone.
     newest_first = sorted(set(indexes), reverse=True)
-    return max(_undo(session, index, dry_run=dry_run, yes=yes, reason=reason) for index in newest_first)
+    return max(_undo(session, index) for index in newest_first)
 
 
-def _undo(session: Session, index: int, *, dry_run: bool, yes: bool, reason: str) -> int:
+def _undo(session: Session, index: int) -> int:
     path = f"/v1/audit/{index}/undo"
     plan = session.client.get(path)
     left = [change_line(change).strip() for change in plan["changes"] if change["change"] == "left"]
     if left and len(left) == len(plan["changes"]):
         raise Failure(f"index {index} cannot be undone", ExitCode.CONFLICT, facts=left[:CHANGES_SHOWN_MAX])
-    return _make_changes(session, plan, path, {}, dry_run=dry_run, yes=yes, reason=reason)
+    return _make_changes(session, plan, path, {})
 
 
-def _change(session: Session, body: Json, *, dry_run: bool, yes: bool, reason: str) -> int:
-    plan = request_plan(session, "/v1/records/plan", body)
-    return _make_changes(session, plan, "/v1/records/apply", body, dry_run=dry_run, yes=yes, reason=reason)
+def _change(session: Session, body: Json) -> int:
+    plan = session.client.preview("POST", "/v1/records/plan", body)
+    return _make_changes(session, plan, "/v1/records/apply", body)
 
 
-def _make_changes(
-    session: Session, plan: Json, path: str, body: Json, *, dry_run: bool, yes: bool, reason: str
-) -> int:
+def _make_changes(session: Session, plan: Json, path: str, body: Json) -> int:
     """Show a plan, ask for confirmation, and make its changes. Raises ``Failure``."""
     out = session.out
     count = len(plan["changes"]) - plan["counts"]["left"]
     if out.is_for_people:
-        for change in plan["changes"][:CHANGES_SHOWN_MAX]:
-            out.line(change_line(change))
-        more = len(plan["changes"]) - CHANGES_SHOWN_MAX
-        if more > 0:
-            out.line(f"  ... and {more} more")
+        show_changes(out, plan["changes"])
         out.line(f"{grouped(count)} to change, all at once" if count else "no changes")
-    elif dry_run or not count:
+    elif session.settings.dry_run or not count:
         out.document(plan)
-    if dry_run or not count:
+    if session.settings.dry_run or not count:
         return ExitCode.DIFFERENT if count else ExitCode.DONE
-    if not yes:
+    if not session.settings.yes:
         _confirm(count)
     # "plan" identifies the changes that were shown. The node refuses the write if they would differ now.
-    reply = session.client.write("POST", path, body | {"plan": plan["plan"]}, reason=reason)
-    out.result(reply, f"changed, index {reply['index']}. Undo: qdns undo {reply['index']}")
+    reply = session.client.write("POST", path, body | {"plan": plan["plan"]})
+    out.result(reply, f"changed, index {reply['index']}")
     return ExitCode.DONE
 
 

@@ -12,10 +12,11 @@ import click
 from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.kind_commands import changed_spec, command_group, object_path
-from node.cli.options import client_options, complete_zones, reason_option
+from node.cli.options import client_options, complete_zones
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
+from node.cli.writes import write_options
 from node.state.apply.catalogs import CATALOG
 from node.util.addresses import is_any, is_loopback, join, parse_endpoint
 from node.util.text import pluralize
@@ -70,9 +71,8 @@ catalog = command_group(
 @catalog.command("move", example="qdns catalog move example.org second.invalid")
 @click.argument("zone", shell_complete=complete_zones)
 @click.argument("name", metavar="CATALOG")
-@reason_option
-@client_options
-def move_zone(session: Session, zone: str, name: str, reason: str) -> None:
+@write_options
+def move_zone(session: Session, zone: str, name: str) -> None:
     """Move a zone to another catalog.
 
     The old catalog names the new one (coo) until you run qdns catalog set on it.
@@ -95,7 +95,7 @@ def move_zone(session: Session, zone: str, name: str, reason: str) -> None:
                 "body": body,
             }
         )
-    reply = session.client.write("POST", "/v1/batch", {"operations": operations}, reason=reason)
+    reply = session.client.write("POST", "/v1/batch", {"operations": operations})
     report(session.out, "moved", f"zone {zone} to {name}", reply)
 
 

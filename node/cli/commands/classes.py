@@ -9,10 +9,11 @@ from node.cli.api_address import segment
 from node.cli.commands.record import write_rrsets
 from node.cli.errors import os_reason, usage
 from node.cli.kind_commands import command_group, object_path
-from node.cli.options import client_options, complete_classes, reason_option, yes_option
-from node.cli.output import Column, Json, Printer, confirm, report
+from node.cli.options import client_options, complete_classes
+from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.times import grouped
+from node.cli.writes import write_options
 from node.state.apply.classes import CLASS
 from node.util.text import split_list
 
@@ -70,10 +71,9 @@ def _write_class(row: Json, out: Printer) -> None:
 @click.argument("networks", nargs=-1, metavar="[NETWORK]...")
 @click.option("--sites", metavar="SITE,...", help="Sites, the nearest first; '' for none (present sites).")
 @click.option("--no-networks", is_flag=True, help="Remove its own networks.")
-@reason_option
-@client_options
+@write_options
 def set_class(
-    session: Session, name: str, networks: tuple[str, ...], sites: str | None, no_networks: bool, reason: str
+    session: Session, name: str, networks: tuple[str, ...], sites: str | None, no_networks: bool
 ) -> None:
     """Create a class or change it.
 
@@ -89,20 +89,18 @@ def set_class(
     }
     replaced = [f"{key} were: {' '.join(before[key])}" for key in body if before[key] not in ([], body[key])]
     note = f"({'; '.join(replaced)})" if replaced else ""
-    reply = session.client.write("PUT", path, body, reason=reason)
+    reply = session.client.write("PUT", path, body)
     report(session.out, "set", f"class {name}", reply, note=note)
 
 
 @class_.command("delete", example="qdns class delete office")
 @click.argument("name", shell_complete=complete_classes)
-@yes_option
-@reason_option
-@client_options
-def delete_class(session: Session, name: str, yes: bool, reason: str) -> None:
+@write_options
+def delete_class(session: Session, name: str) -> None:
     """Delete a class without records or maps."""
-    confirm("delete class", name, yes=yes)
-    reply = session.client.write("DELETE", object_path(CLASS, name), reason=reason)
-    report(session.out, "deleted", f"class {name}", reply, can_undo=True)
+    session.confirm("delete class", name)
+    reply = session.client.write("DELETE", object_path(CLASS, name))
+    report(session.out, "deleted", f"class {name}", reply)
 
 
 @class_.command("load", example="qdns class load regions world.mmdb --group eu=DE,FR --group us=US,CA")
@@ -121,9 +119,8 @@ def delete_class(session: Session, name: str, yes: bool, reason: str) -> None:
     metavar="CLASS=VALUE,...",
     help="Values of a class, * for all others; repeatable (a class for each value).",
 )
-@reason_option
-@client_options
-def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str, ...], reason: str) -> None:
+@write_options
+def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str, ...]) -> None:
     """Load networks of classes from a file.
 
     FILE is an MMDB database, a geofeed (RFC 8805), a CSV file of GeoLite2, IP2Location or IPinfo, or CSV with lines
@@ -143,7 +140,7 @@ def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str
         "data": base64.b64encode(compiled.data).decode(),
         "source": f"{file.name[:200]} by {by}",
     }
-    reply = session.client.write("PUT", f"/v1/class-maps/{segment(name)}", body, reason=reason)
+    reply = session.client.write("PUT", f"/v1/class-maps/{segment(name)}", body)
     note = f"ranges: {grouped(compiled.ranges)}, classes: {len(compiled.classes)}"
     report(session.out, "loaded", f"map {name}", reply, note=note)
     if compiled.unused_members:
@@ -163,11 +160,9 @@ def list_maps(session: Session) -> None:
 
 @class_.command("unload", example="qdns class unload regions --yes")
 @click.argument("name", metavar="MAP")
-@yes_option
-@reason_option
-@client_options
-def unload_map(session: Session, name: str, yes: bool, reason: str) -> None:
+@write_options
+def unload_map(session: Session, name: str) -> None:
     """Delete a map; its classes stay."""
-    confirm("delete map", name, yes=yes)
-    reply = session.client.write("DELETE", f"/v1/class-maps/{segment(name)}", reason=reason)
+    session.confirm("delete map", name)
+    reply = session.client.write("DELETE", f"/v1/class-maps/{segment(name)}")
     report(session.out, "deleted", f"map {name}", reply)

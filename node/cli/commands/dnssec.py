@@ -8,10 +8,11 @@ from node.cli.api_address import segment
 from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.errors import os_reason, usage
 from node.cli.main import Group
-from node.cli.options import client_options, complete_signed_zones, complete_zones, reason_option, yes_option
-from node.cli.output import Column, Json, Printer, confirm, report
+from node.cli.options import client_options, complete_signed_zones, complete_zones
+from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.times import until, utc_minute
+from node.cli.writes import write_options, yes_option
 
 KEY_BYTES_MAX = 10_000
 _PUBLIC_SUFFIX, _PRIVATE_SUFFIX = ".key", ".private"
@@ -55,16 +56,16 @@ def dnssec() -> None:
 @click.argument("zone", shell_complete=complete_zones)
 @click.option("--nsec3", is_flag=True, help="Deny names with NSEC3, which hides the list of names.")
 @click.option("--algorithm", type=click.Choice(["p256", "ed25519"]), help="Algorithm of the key (p256).")
-@reason_option
-@client_options
-def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None, reason: str) -> None:
+@write_options
+def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -> None:
     """Sign a zone with a new key."""
     body: Json = {"nsec3": nsec3}
     if algorithm:
         body["algorithm"] = algorithm
-    reply = session.client.write("PUT", _path(zone), body, reason=reason)
+    reply = session.client.write("PUT", _path(zone), body)
     _report_signed(session, f"zone {zone}", reply)
-    _show_next(session, f"qdns dnssec ds {zone}   shows the DS record for the registrar")
+    session.undo_command = f"qdns dnssec unsign {zone}"
+    session.remark(f"next: qdns dnssec ds {zone}   shows the DS record for the registrar")
 
 
 def _report_signed(session: Session, what: str, reply: Json) -> None:
@@ -79,11 +80,6 @@ def _warn(*rows: Json) -> None:
         warnings += row.get("warnings", ())
     for text in dict.fromkeys(warnings):
         click.echo(f"warning: {text}", err=True)
-
-
-def _show_next(session: Session, text: str) -> None:
-    if session.out.is_for_people:
-        session.out.line(session.out.commands(f"next: {text}"))
 
 
 @dnssec.command("status", example="qdns dnssec status")
@@ -163,14 +159,13 @@ def show_ds(session: Session, zone: str) -> None:
 @dnssec.command("ds-seen", example="qdns dnssec ds-seen example.org 12345")
 @zone_argument
 @click.argument("tag", type=click.IntRange(0, 65_535))
-@reason_option
-@client_options
-def confirm_ds(session: Session, zone: str, tag: int, reason: str) -> None:
+@write_options
+def confirm_ds(session: Session, zone: str, tag: int) -> None:
     """Confirm that the parent zone has a DS.
 
     Use it if the nodes cannot query the parent zone. TAG is the first number of the DS record.
     """
-    reply = session.client.write("POST", f"{_path(zone)}/ds-seen", {"tag": tag}, reason=reason)
+    reply = session.client.write("POST", f"{_path(zone)}/ds-seen", {"tag": tag})
     report(session.out, "confirmed", f"DS {tag} of {zone}", reply)
 
 
@@ -191,56 +186,49 @@ _EMERGENCY = (
     flag_value="p256",
     help="Change to this algorithm; alone: p256.",
 )
-@yes_option
-@reason_option
-@client_options
-def roll_key(
-    session: Session, zone: str, emergency: bool, algorithm: str | None, yes: bool, reason: str
-) -> None:
+@write_options
+def roll_key(session: Session, zone: str, emergency: bool, algorithm: str | None) -> None:
     """Replace the key of a zone.
 
     This takes days and needs one action: replace the DS at the registrar when qdns dnssec status asks for it.
     """
     if emergency:
         click.echo(f"warning: {_EMERGENCY}", err=True)
-        confirm("replace the key of", zone, yes=yes)
+        session.confirm("replace the key of", zone)
     body: Json = {"emergency": emergency}
     if algorithm:
         body["algorithm"] = algorithm
-    reply = session.client.write("POST", f"{_path(zone)}/roll", body, reason=reason)
+    reply = session.client.write("POST", f"{_path(zone)}/roll", body)
     report(session.out, "started", f"new key of {zone}", reply)
-    _show_next(session, f"qdns dnssec status {zone}")
+    session.remark(f"next: qdns dnssec status {zone}")
 
 
 @dnssec.command("unsign", example="qdns dnssec unsign example.org")
 @zone_argument
 @click.option("--force", is_flag=True, help="Remove the signatures at once, although the DS exists.")
-@yes_option
-@reason_option
-@client_options
-def unsign_zone(session: Session, zone: str, force: bool, yes: bool, reason: str) -> None:
+@write_options
+def unsign_zone(session: Session, zone: str, force: bool) -> None:
     """Stop signing a zone.
 
     Remove the DS at the registrar. The signatures are removed when resolvers have forgotten it.
     """
     if force:
         click.echo("warning: resolvers refuse the zone as long as the parent zone has a DS", err=True)
-    confirm("stop signing", zone, yes=yes)
-    reply = session.client.write("DELETE", _path(zone) + ("?force=true" if force else ""), reason=reason)
+    session.confirm("stop signing", zone)
+    reply = session.client.write("DELETE", _path(zone) + ("?force=true" if force else ""))
     if force:
         report(session.out, "removed", f"signatures of {zone}", reply)
     else:
         report(session.out, "started", f"to unsign {zone}", reply)
-        _show_next(session, f"qdns dnssec status {zone}")
+        session.remark(f"next: qdns dnssec status {zone}")
 
 
 @dnssec.command("import", example="qdns dnssec import example.org Kexample.org.+013+12345.private")
 @click.argument("zone", shell_complete=complete_zones)
 @click.argument("files", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path))
 @click.option("--nsec3", is_flag=True, help="Deny names with NSEC3, which hides the list of names.")
-@reason_option
-@client_options
-def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool, reason: str) -> None:
+@write_options
+def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool) -> None:
     """Sign a zone with existing keys.
 
     FILE is BIND's K*.private, the output of pdnsutil export-zone-key, or a PEM file of Knot DNS. Give the KSK, and the
@@ -259,7 +247,7 @@ def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool
                 "public_key": _read_key(beside) if has_public else "",
             }
         )
-    reply = session.client.write("PUT", _path(zone), {"keys": keys, "nsec3": nsec3}, reason=reason)
+    reply = session.client.write("PUT", _path(zone), {"keys": keys, "nsec3": nsec3})
     _report_signed(session, f"zone {zone} with {', '.join(path.name for path in paths)}", reply)
 
 
@@ -284,13 +272,13 @@ def _read_key(path: Path) -> str:
 )
 @yes_option
 @client_options
-def export_keys(session: Session, zone: str, out: Path | None, yes: bool) -> None:
+def export_keys(session: Session, zone: str, out: Path | None) -> None:
     """Export the private keys of a zone.
 
     The format is that of BIND: K*.key and K*.private. Without --out the private keys are printed.
     """
     if out is None:
-        confirm("show the private keys of", zone, yes=yes)
+        session.confirm("show the private keys of", zone)
     exported = session.client.get(f"{_path(zone)}/keys")
     if out is not None:
         files = {}

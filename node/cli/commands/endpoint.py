@@ -8,10 +8,11 @@ from node.cli import service_view
 from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.main import Group
-from node.cli.options import allow_empty_option, client_options, complete_services, for_option, reason_option
+from node.cli.options import allow_empty_option, client_options, complete_services, for_option
 from node.cli.output import Json, report
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, make_options
+from node.cli.writes import write_options
 
 _ADD = "qdns endpoint add www.example.org 192.0.2.12"
 
@@ -44,14 +45,12 @@ def _endpoint_options() -> list[click.Option]:
 @endpoint.command("add", cls=SpecCommand, load_options=_endpoint_options, example=_ADD)
 @click.argument("fqdn", shell_complete=complete_services)
 @click.argument("address")
-@reason_option
-@client_options
+@write_options
 def add_endpoint(
     session: Session,
     /,
     fqdn: str,
     address: str,
-    reason: str,
     **options: object,
 ) -> None:
     """Add or change an endpoint.
@@ -64,7 +63,7 @@ def add_endpoint(
     body: Json | None = given_keys(options) or None
     if body is not None:
         body = _present_settings(session, fqdn, address) | body
-    reply = session.client.write("PUT", _path(fqdn, address), body, reason=reason)
+    reply = session.client.write("PUT", _path(fqdn, address), body)
     report(session.out, "added", f"{fqdn} {address}", reply)
 
 
@@ -88,12 +87,11 @@ def _present_settings(session: Session, fqdn: str, address: str) -> Json:
 @endpoint.command("remove", example="qdns endpoint remove www.example.org 192.0.2.12")
 @click.argument("fqdn", shell_complete=complete_services)
 @click.argument("address")
-@reason_option
-@client_options
-def remove_endpoint(session: Session, fqdn: str, address: str, reason: str) -> None:
+@write_options
+def remove_endpoint(session: Session, fqdn: str, address: str) -> None:
     """Remove an endpoint from its service."""
-    reply = session.client.write("DELETE", _path(fqdn, address), reason=reason)
-    report(session.out, "removed", f"{fqdn} {address}", reply, can_undo=True)
+    reply = session.client.write("DELETE", _path(fqdn, address))
+    report(session.out, "removed", f"{fqdn} {address}", reply)
 
 
 _DRAIN = "qdns endpoint drain 'www.example.org/192.0.2.1*' --for 30m --reason 'kernel update'"
@@ -103,30 +101,27 @@ _DRAIN = "qdns endpoint drain 'www.example.org/192.0.2.1*' --for 30m --reason 'k
 @click.argument("places", nargs=-1, required=True, metavar="SERVICE/ENDPOINT...")
 @for_option
 @allow_empty_option
-@reason_option
-@client_options
-def drain(
-    session: Session, /, places: tuple[str, ...], for_s: float | None, allow_empty: bool, reason: str
-) -> None:
+@write_options
+def drain(session: Session, /, places: tuple[str, ...], for_s: float | None, allow_empty: bool) -> None:
     """Remove endpoints from DNS temporarily.
 
     ENDPOINT is an address, a name, a network, tag:TAG, site:SITE or a pattern. Either all or none are drained.
     """
-    reply = _override(session, places, "drain", for_s, reason, allow_empty=allow_empty)
-    service_view.show_overrides(session.out, "drained", reply, f"qdns endpoint undrain {shlex.join(places)}")
+    reply = _override(session, places, "drain", for_s, allow_empty=allow_empty)
+    service_view.show_overrides(session.out, "drained", reply)
+    session.undo_command = f"qdns endpoint undrain {shlex.join(places)}"
 
 
 @endpoint.command("undrain", example="qdns endpoint undrain 'www.example.org/*'")
 @click.argument("places", nargs=-1, required=True, metavar="SERVICE/ENDPOINT...")
-@reason_option
-@client_options
-def undrain(session: Session, places: tuple[str, ...], reason: str) -> None:
+@write_options
+def undrain(session: Session, places: tuple[str, ...]) -> None:
     """End drain and force.
 
     The votes decide again.
     """
-    reply = _override(session, places, "release", None, reason)
-    service_view.show_overrides(session.out, "undrained", reply, "")
+    reply = _override(session, places, "release", None)
+    service_view.show_overrides(session.out, "undrained", reply)
 
 
 @endpoint.command(
@@ -136,8 +131,7 @@ def undrain(session: Session, places: tuple[str, ...], reason: str) -> None:
 @click.argument("verdict", type=click.Choice(("up", "down", "auto")))
 @for_option
 @allow_empty_option
-@reason_option
-@client_options
+@write_options
 def force(
     session: Session,
     /,
@@ -145,7 +139,6 @@ def force(
     verdict: str,
     for_s: float | None,
     allow_empty: bool,
-    reason: str,
 ) -> None:
     """Force endpoints up or down.
 
@@ -154,12 +147,12 @@ def force(
     if verdict == "auto" and (for_s is not None or allow_empty):
         raise usage("--for and --allow-empty cannot be used with auto", "remove the option")
     if verdict == "auto":
-        action, word, undo = "release", "released", ""
+        action, word = "release", "released"
     else:
         action, word = f"force-{verdict}", f"forced {verdict}"
-        undo = f"qdns endpoint force {shlex.join(places)} auto"
-    reply = _override(session, places, action, for_s, reason, allow_empty=allow_empty)
-    service_view.show_overrides(session.out, word, reply, undo)
+        session.undo_command = f"qdns endpoint force {shlex.join(places)} auto"
+    reply = _override(session, places, action, for_s, allow_empty=allow_empty)
+    service_view.show_overrides(session.out, word, reply)
 
 
 @endpoint.command("heartbeat", example="qdns endpoint heartbeat www.example.org/192.0.2.12")
@@ -186,12 +179,11 @@ def heartbeat(session: Session, place: str) -> None:
 
 @endpoint.command("failback", example="qdns endpoint failback 'api.example.org/*'")
 @click.argument("places", nargs=-1, required=True, metavar="SERVICE/ENDPOINT...")
-@reason_option
-@client_options
-def failback(session: Session, places: tuple[str, ...], reason: str) -> None:
+@write_options
+def failback(session: Session, places: tuple[str, ...]) -> None:
     """Publish endpoints that are on hold."""
-    reply = _override(session, places, "failback", None, reason)
-    service_view.show_overrides(session.out, "back", reply, "")
+    reply = _override(session, places, "failback", None)
+    service_view.show_overrides(session.out, "back", reply)
 
 
 def _override(
@@ -199,7 +191,6 @@ def _override(
     places: tuple[str, ...],
     action: str,
     for_s: float | None,
-    reason: str,
     *,
     allow_empty: bool = False,
 ) -> Json:
@@ -208,7 +199,7 @@ def _override(
         body["for_s"] = for_s
     if allow_empty:
         body["allow_empty"] = True
-    return session.client.write("POST", "/v1/overrides", body, reason=reason)
+    return session.client.write("POST", "/v1/overrides", body)
 
 
 def _path(fqdn: str, address: str) -> str:

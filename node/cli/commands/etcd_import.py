@@ -134,9 +134,7 @@ FETCH_LIMITS = Limits(deadline_s=600.0, body_bytes=256 * 1024 * 1024, silence_s=
 SKIPPED_SHOWN_MAX = 100
 
 
-def import_tree(
-    session: Session, source: str, zone: str | None, *, dry_run: bool, yes: bool, reason: str
-) -> None:
+def import_tree(session: Session, source: str, zone: str | None) -> None:
     """Import the records by zone and list the keys that cannot be imported. Raises ``Failure``."""
     try:
         tree = read_tree(_fetch(source))
@@ -159,17 +157,17 @@ def import_tree(
         text = _merge_zone(session.client, apex, rrsets, is_new=apex not in existing)
         try:
             name = to_text(apex).removesuffix(".") or "."
-            import_text(session, name, Path(source), text, dry_run=dry_run, yes=yes, reason=reason)
+            import_text(session, name, Path(source), text)
         except click.exceptions.Exit as ended:
             is_different = is_different or ended.exit_code == ExitCode.DIFFERENT
-    if dry_run:
+    if session.settings.dry_run:
         if is_different:
             raise click.exceptions.Exit(ExitCode.DIFFERENT)
         return
     imported_names: set[Name] = set()
     for rrsets in by_zone.values():
         imported_names.update(rrset.name for rrset in rrsets)
-    _set_leases(session, tree, imported_names, reason)
+    _set_leases(session, tree, imported_names)
 
 
 def _fetch(source: str) -> Any:
@@ -235,14 +233,14 @@ def _apex_ns(apex: Name, rrsets: list[RRset]) -> dict[tuple[Name, int], RRset]:
     return {(apex, NS): make_rrset(apex, NS, DNS_TTL_S, [rdata[: end + 1]])}
 
 
-def _set_leases(session: Session, tree: Tree, names: set[Name], reason: str) -> None:
+def _set_leases(session: Session, tree: Tree, names: set[Name]) -> None:
     """Set leases with the remaining TTL of etcd."""
     for (name, type_), ttl_s in sorted(tree.leases.items()):
         text = to_text(name)
         if type_ == 0:
             if any(name in iter_ancestors(imported) for imported in names):
                 session.client.put_etcd_key(
-                    name_key(name), {"dir": "true", "prevExist": "true", "ttl": str(ttl_s)}, reason=reason
+                    name_key(name), {"dir": "true", "prevExist": "true", "ttl": str(ttl_s)}
                 )
                 session.out.line(f"leased  everything at and below {text} for {ttl_s} s")
             continue
@@ -250,9 +248,7 @@ def _set_leases(session: Session, tree: Tree, names: set[Name], reason: str) -> 
         if rrset is None or name not in names:
             continue
         key = f"{name_key(name)}/{type_to_text(type_)}"
-        session.client.put_etcd_key(
-            key, {"refresh": "true", "prevExist": "true", "ttl": str(ttl_s)}, reason=reason
-        )
+        session.client.put_etcd_key(key, {"refresh": "true", "prevExist": "true", "ttl": str(ttl_s)})
         session.out.line(f"leased  {text} {type_to_text(type_)} for {ttl_s} s")
 
 

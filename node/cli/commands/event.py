@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli import service_view, times
-from node.cli.commands.plan import change_line
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.options import LogIndex, client_options, complete_services
 from node.cli.output import Column, Json, Printer
 from node.cli.session import Session
 from node.cli.times import clock
+from node.cli.writes import change_line
 from node.util.text import pluralize
 
 if TYPE_CHECKING:

@@ -13,13 +13,13 @@ from node.cli.errors import ExitCode, Failure, usage
 from node.cli.import_preview import Preview, add_shadowed, read_zones, routing_of
 from node.cli.import_report import change_of, show_preview
 from node.cli.main import Command
-from node.cli.options import client_options, reason_option, yes_option
 from node.cli.output import Json, Progress
 from node.cli.session import Session
 from node.cli.sources import detect, geography
 from node.cli.sources.route53_checks import read_health_checks
 from node.cli.sources.source import SIGNED, Loss, Skipped, SourceOptions, plain_name
 from node.cli.sources.transfer import read_address
+from node.cli.writes import write_options
 from node.util.text import pluralize
 from node.zone.name import BadName, from_text
 
@@ -54,10 +54,7 @@ qdns import 192.0.2.53 --zone example.org --key transfer.key"""
     "--health-checks", type=click.Path(path_type=Path), metavar="FILE", help="Health checks of Route 53."
 )
 @click.option("--accept-loss", is_flag=True, help="Also import zones that cannot be taken over exactly.")
-@click.option("--dry-run", is_flag=True, help="Only show the changes; exit code 12 if there are any.")
-@yes_option
-@reason_option
-@client_options
+@write_options
 def import_(
     session: Session,
     source: str,
@@ -68,9 +65,6 @@ def import_(
     key: Path | None,
     health_checks: Path | None,
     accept_loss: bool,
-    dry_run: bool,
-    yes: bool,
-    reason: str,
 ) -> int:
     """Import the zones of another DNS server.
 
@@ -102,10 +96,10 @@ def import_(
     show_preview(session, preview)
     changed = [row for row in preview.rows if change_of(row) != "unchanged"]
     missing: list[Json] = []
-    if preview.rows and not dry_run:
-        if changed and not yes:
+    if preview.rows and not session.settings.dry_run:
+        if changed and not session.settings.yes:
             _confirm(len(changed))
-        missing = _commit(session, preview, len(changed), reason)
+        missing = _commit(session, preview, len(changed))
         if preview.missing_maps:  # a warning, so that no other error hides it
             session.warnings.append(
                 f"do not switch yet: answers by location are wrong until you load {', '.join(preview.missing_maps)}; "
@@ -113,7 +107,7 @@ def import_(
             )
     _raise_if_incomplete(preview)
     _raise_if_lookups_failed(missing)
-    if dry_run:
+    if session.settings.dry_run:
         return ExitCode.DIFFERENT if changed else ExitCode.DONE
     return ExitCode.DEGRADED if preview.missing_maps else ExitCode.DONE
 
@@ -175,7 +169,7 @@ def _compare(session: Session, preview: Preview, *, accept_loss: bool) -> None:
         preview.refuse_zones_with_losses()
     while preview.files:
         zone_count = len(preview.files)
-        reply = _send(session, preview, {"dry_run": "true"}, "", None)
+        reply = _send(session, preview, {"dry_run": "true"}, None)
         preview.rows = reply["zones"]
         for zone, reason in reply["refused"].items():
             preview.skipped.append(Skipped(zone, reason))
@@ -250,7 +244,7 @@ def _add_needed_maps(session: Session, preview: Preview) -> None:
             preview.missing_maps.append(name)
 
 
-def _commit(session: Session, preview: Preview, changed_count: int, reason: str) -> list[Json]:
+def _commit(session: Session, preview: Preview, changed_count: int) -> list[Json]:
     """Import the zones of the preview, and return the names that lack addresses. Raises ``Failure``."""
     conditions = {}
     for row in preview.rows:
@@ -264,7 +258,7 @@ def _commit(session: Session, preview: Preview, changed_count: int, reason: str)
             conditions[row["zone"]] = {"if_serial": row["base_serial"], "accepted_conflicts": accepted}
     if not conditions:
         return []
-    reply = _send(session, preview, {}, reason, conditions)
+    reply = _send(session, preview, {}, conditions)
     if reply["changed"] and session.out.is_for_people:
         session.out.line(f"imported {pluralize(changed_count, 'zone')}   index {reply['index']}")
     missing: list[Json] = reply["missing_addresses"]
@@ -278,7 +272,6 @@ def _send(
     session: Session,
     preview: Preview,
     params: dict[str, str],
-    reason: str,
     conditions: dict[str, Json] | None,
 ) -> Json:
     """Send the zone files; with ``conditions`` only those zones, each with these fields. Raises ``Failure``."""
@@ -295,7 +288,7 @@ def _send(
     progress = Progress("comparing" if conditions is None else "importing", stream)
     try:
         return session.client.upload(
-            "/v1/zone-files", content, "application/jsonl", params=params, reason=reason, sent=progress.add
+            "/v1/zone-files", content, "application/jsonl", params=params, sent=progress.add
         )
     finally:
         progress.end()

@@ -16,8 +16,9 @@ from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.ca import CA_KEY, REVOKED_HEAD, CaDirectory, check_host
 from node.cli.errors import ConfigFailure, usage
 from node.cli.main import Command
-from node.cli.options import NO_COLOR, VERBOSE, yes_option
+from node.cli.options import NO_COLOR, VERBOSE
 from node.cli.session import Session
+from node.cli.writes import yes_option
 from node.config.nodes import API_PORT, RAFT_PORT
 from node.config.toml import toml_value
 from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address
@@ -272,7 +273,6 @@ def init(
     /,
     out: Path,
     ca_key: Path | None,
-    yes: bool,
     replica: bool,
     hosts: tuple[str, ...],
     **options: object,
@@ -307,7 +307,7 @@ def init(
         else:
             _change_certificates(session, ca, actions[0], str(options[actions[0]]), hosts)
     else:
-        _create_cluster(session, _cluster_options(options, may_ask=not yes), out)
+        _create_cluster(session, _cluster_options(options, may_ask=not session.settings.yes), out)
 
 
 def _load(out: Path) -> "Config":

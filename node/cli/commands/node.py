@@ -11,10 +11,11 @@ from node.cli.api_address import load_config, segment
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.options import CONFIG, client_options, complete_nodes
-from node.cli.output import Json, confirm, report
+from node.cli.output import Json, report
 from node.cli.session import Session
 from node.cli.status_view import NODE_STATES, node_columns
 from node.cli.times import age_s, clock, span
+from node.cli.writes import dry_run_option, member_write_options, yes_option
 from node.util.text import pluralize
 
 LEVELS = ("debug", "info", "warning", "error")
@@ -79,7 +80,7 @@ def show_node(session: Session, name: str) -> None:
 @click.option("--url", metavar="URL", help="API address, until the node announces its own.")
 @click.option("--site", metavar="NAME", help="Site of the node.")
 @click.option("--replica", is_flag=True, help="A node that never votes.")
-@client_options
+@member_write_options
 def add_node(
     session: Session, name: str, raft: str, url: str | None, site: str | None, *, replica: bool
 ) -> None:
@@ -89,43 +90,43 @@ def add_node(
     """
     body = {"raft": raft, "api": _api_url(url), "site": site, "role": "replica" if replica else "voter"}
     body = {key: value for key, value in body.items() if value is not None}
-    answer = session.client.request("PUT", _path(name), body=body)
-    if not answer.value["is_new"]:
-        report(session.out, "updated", f"node {name}", answer.value, note=f"its Raft address is {raft}")
+    reply = session.client.write_once("PUT", _path(name), body)
+    if not reply["is_new"]:
+        report(session.out, "updated", f"node {name}", reply, note=f"its Raft address is {raft}")
         return
+    session.undo_command = f"qdns node delete {name}"
     note = "start it now" if replica else "start it now; it votes after it has caught up"
-    report(session.out, "added", f"node {name}", answer.value, note=note)
+    report(session.out, "added", f"node {name}", reply, note=note)
 
 
 @node.command("remove", example="qdns node remove ns3")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_options
-def remove_node(session: Session, name: str, *, yes: bool) -> None:
+@member_write_options
+def remove_node(session: Session, name: str) -> None:
     """Remove a node from the cluster.
 
     Refused if the other nodes would have no majority.
     """
-    confirm("remove node", name, yes=yes)
-    report(session.out, "removed", f"node {name}", session.client.request("DELETE", _path(name)).value)
+    session.confirm("remove node", name)
+    report(session.out, "removed", f"node {name}", session.client.write_once("DELETE", _path(name)))
 
 
 @node.command("replace", example="qdns node replace ns3")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
 @click.option("--raft", metavar="HOST:PORT", help="Raft address of the node.")
 @click.option("--url", metavar="URL", help="API address, until the node announces its own.")
-@client_options
+@member_write_options
 def replace_node(session: Session, name: str, raft: str | None, url: str | None) -> None:
     """Replace a node that lost its data."""
     body = {key: value for key, value in (("raft", raft), ("api", _api_url(url))) if value is not None}
-    answer = session.client.request("POST", f"{_path(name)}/replace", body=body)
+    reply = session.client.write_once("POST", f"{_path(name)}/replace", body)
     note = "start it with an empty data directory; it votes after it has caught up"
-    report(session.out, "replaced", f"node {name}", answer.value, note=note)
+    report(session.out, "replaced", f"node {name}", reply, note=note)
 
 
 @node.command("transfer-leader", example="qdns node transfer-leader ns2")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
-@client_options
+@member_write_options
 def transfer_leader(session: Session, name: str) -> None:
     """Transfer leadership to a node.
 
@@ -133,7 +134,8 @@ def transfer_leader(session: Session, name: str) -> None:
     """
     before = session.client.get("/v1/status")
     find_node(before, name)
-    session.client.request("POST", f"{_path(name)}/transfer-leader", body={})
+    session.client.write_once("POST", f"{_path(name)}/transfer-leader", {})
+    session.undo_command = f"qdns node transfer-leader {before['leader']}"
     deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
     while (status := session.client.get("/v1/status"))["leader"] != name:
         if time.monotonic() > deadline_s:
@@ -148,10 +150,11 @@ def transfer_leader(session: Session, name: str) -> None:
 
 @node.command("force-new-cluster", example="qdns node force-new-cluster -c cluster.toml --node ns1")
 @click.option("--node", "name", metavar="NAME", help="Node to recover (LOCAL_NODE, or by address).")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@dry_run_option
+@yes_option
 @CONFIG
 @click.pass_obj
-def force_new_cluster(session: Session, name: str | None, *, yes: bool) -> None:
+def force_new_cluster(session: Session, name: str | None) -> None:
     """Recover after losing the majority for good.
 
     Creates a new cluster from the data of one node. Stop the node and run this on its machine. Writes that this node never
@@ -165,7 +168,9 @@ def force_new_cluster(session: Session, name: str | None, *, yes: bool) -> None:
     lost = ", ".join(survey.lost) or "nobody"
     out.line(f"{settings.node} has the log up to index {survey.last_index}; committed: {survey.commit_index}.")
     out.line(f"Removed nodes: {lost}. Their writes after index {survey.last_index} are lost.")
-    confirm("create a new cluster from", settings.node, yes=yes)
+    if session.settings.dry_run:
+        raise click.exceptions.Exit(ExitCode.DIFFERENT)
+    session.confirm("create a new cluster from", settings.node)
     force_new_cluster(settings)
     out.line(f"{settings.node} is now a cluster of one node, starting at index {survey.last_index + 1}")
     out.line(out.commands(f"  start it:            qdns run --node {settings.node}"))

@@ -11,11 +11,11 @@ from node.cli.options import (
     client_options,
     complete_receivers,
     read_secret,
-    reason_option,
 )
 from node.cli.output import Column, Json, age_column, report, state_column
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
+from node.cli.writes import write_options
 from node.state.apply.sealed_tables import RECEIVER
 from node.util.addresses import parse_url
 
@@ -74,9 +74,8 @@ def _add_options() -> list[click.Option]:
 @click.option(
     "--password-file", type=SECRET_FILE, metavar="FILE", help="File with the user's password (prompt)."
 )
-@reason_option
-@client_options
-def add_notify(session: Session, receiver: str, type_: str, reason: str, **options: Any) -> None:
+@write_options
+def add_notify(session: Session, receiver: str, type_: str, **options: Any) -> None:
     """Add a notification receiver.
 
     The cluster stores it encrypted. TYPE chat sends to Slack, Teams, Telegram, Matrix, ntfy, PagerDuty and others.
@@ -84,7 +83,7 @@ def add_notify(session: Session, receiver: str, type_: str, reason: str, **optio
     secrets = _take_secrets(type_, options)
     body = given_keys(options) | secrets | {"type": type_}
     hint = f"qdns notify delete {receiver}   or choose another name"
-    reply = create(session, RECEIVER, receiver, body, reason=reason, hint=hint)
+    reply = create(session, RECEIVER, receiver, body, hint=hint)
     report(session.out, "added", f"receiver {receiver}", reply)
     if session.out.is_for_people:
         click.echo(f"test it: {session.out.commands(f'qdns notify test {receiver}')}", err=True)

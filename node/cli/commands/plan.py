@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli.api_address import load_config
-from node.cli.errors import ExitCode, Failure, usage
+from node.cli.errors import ExitCode, usage
 from node.cli.main import Command
-from node.cli.options import client_options, reason_option, yes_option
+from node.cli.options import client_options
 from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.times import grouped
+from node.cli.writes import change_line, write_options
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.config.model import Config
 
-_SIGNS = {"added": "+", "removed": "-", "changed": "~", "left": "!"}
 _LEFT_SHOWN_MAX = 3
 _FILE = click.option(
     "-f",
@@ -47,7 +47,7 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
     challenges. Objects that are not in the file are kept, unless you use --prune.
     """
     config = _load(session, file)
-    planned = request_plan(session, "/v1/plan", _body(config, prune=prune))
+    planned = session.client.preview("POST", "/v1/plan", _body(config, prune=prune))
     _show(session, config, planned)
     if not _has_changes(planned):
         return ExitCode.DONE
@@ -65,26 +65,26 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
 @click.command(cls=Command, example="qdns apply -f cluster.toml --reason 'two more web servers'")
 @_FILE
 @_PRUNE
-@yes_option
-@reason_option
-@client_options
-def apply(session: Session, file: Path | None, prune: bool, yes: bool, reason: str) -> None:
+@write_options
+def apply(session: Session, file: Path | None, prune: bool) -> None:
     """Change the cluster to match a file.
 
     All changes take effect together. Shows them first and asks before it deletes anything.
     """
     config = _load(session, file)
-    planned = request_plan(session, "/v1/plan", _body(config, prune=prune))
+    planned = session.client.preview("POST", "/v1/plan", _body(config, prune=prune))
     if session.out.is_for_people:
         _show(session, config, planned)
     if not _has_changes(planned):
         if not session.out.is_for_people:
             session.out.document(planned | {"changed": False})
         return
-    _confirm(planned, yes=yes)
-    reply = session.client.write(
-        "POST", "/v1/apply", _body(config, prune=prune, agreed=planned["plan"]), reason=reason
-    )
+    if session.settings.dry_run:
+        session.out.result(planned, f"dry run: {summary(planned)}")
+        raise click.exceptions.Exit(ExitCode.DIFFERENT)
+    if not session.settings.yes:
+        _confirm(planned)
+    reply = session.client.write("POST", "/v1/apply", _body(config, prune=prune, agreed=planned["plan"]))
     if session.out.is_for_people:
         session.out.line(f"{summary(planned)}: applied, index {reply['index']}")
     else:
@@ -103,17 +103,6 @@ def _load(session: Session, file: Path | None) -> "Config":
         if warning.code == "bad-record":
             click.echo(printable(f"warning: {warning.file}:{warning.line}: {warning.message}"), err=True)
     return config
-
-
-def request_plan(session: Session, path: str, body: Json | bytes) -> Json:
-    """Request a plan. Raises ``Failure``, but never with an unknown outcome, as a plan changes nothing."""
-    try:
-        value = session.client.request("POST", path, body=body).value
-    except Failure as failure:
-        if failure.code is not ExitCode.UNKNOWN:
-            raise
-        raise Failure("no node returned a plan", ExitCode.UNREACHABLE, hint="run it again") from None
-    return dict(value)
 
 
 def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
@@ -148,11 +137,6 @@ def _show(session: Session, config: "Config", planned: Json) -> None:
         out.line("no differences")
 
 
-def change_line(change: Json) -> str:
-    """Return a difference on one line."""
-    return f"  {_SIGNS[change['change']]} {change['kind']} {change['name']}   {change['text']}".rstrip()
-
-
 def summary(planned: Json) -> str:
     """Return the number of changes by kind."""
     counts = planned["counts"]
@@ -160,10 +144,10 @@ def summary(planned: Json) -> str:
     return ", ".join(f"{grouped(counts[key])} to {word}" for key, word in words if counts[key])
 
 
-def _confirm(planned: Json, *, yes: bool) -> None:
+def _confirm(planned: Json) -> None:
     """Ask before objects are deleted. Raises ``Failure``."""
     removed = planned["counts"]["removed"]
-    if yes or not removed:
+    if not removed:
         return
     if not sys.stdin.isatty():
         raise usage(

@@ -12,13 +12,13 @@ from node.cli.options import (
     client_options,
     complete_targets,
     read_secret,
-    reason_option,
 )
 from node.cli.output import Column, Json, Printer, age_column, report, state_column
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
+from node.cli.writes import write_options
 from node.state.apply.push_targets import TARGET
 from node.state.model.target_types import TARGET_TYPES
 
@@ -105,15 +105,13 @@ push = command_group(
 @click.argument("type_", metavar="TYPE", type=click.Choice(TARGET_TYPES))
 @click.option("--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the API token (prompt).")
 @click.option("--all-records", is_flag=True, help="Push all records, not only those of services.")
-@reason_option
-@client_options
+@write_options
 def add_push(
     session: Session,
     target: str,
     type_: str,
     secret_file: Path | None,
     all_records: bool,
-    reason: str,
     **options: Any,
 ) -> None:
     """Add a push target.
@@ -124,7 +122,7 @@ def add_push(
     if type_ != "rfc2136" or secret_file:
         body["token"] = read_secret(secret_file, "--secret-file", "API token")
     hint = f"qdns push delete {target}   or choose another name"
-    reply = create(session, TARGET, target, body, reason=reason, hint=hint)
+    reply = create(session, TARGET, target, body, hint=hint)
     report(session.out, "added", target, reply)
 
 
@@ -163,16 +161,17 @@ def diff_push(session: Session, target: str) -> int:
     return ExitCode.DIFFERENT if reply["changes"] else ExitCode.DONE
 
 
-def _add_action(action: str, verb: str, about: str, example: str) -> None:
+def _add_action(action: str, verb: str, about: str, example: str, opposite: str = "") -> None:
     """Add a command that sends an action to a push target."""
 
     @push.command(action, help=about, example=example)
     @click.argument("target", shell_complete=complete_targets)
-    @reason_option
-    @client_options
-    def send_action(session: Session, target: str, reason: str) -> None:
-        reply = session.client.write("POST", f"{object_path(TARGET, target)}/{action}", reason=reason)
+    @write_options
+    def send_action(session: Session, target: str) -> None:
+        reply = session.client.write("POST", f"{object_path(TARGET, target)}/{action}")
         report(session.out, verb, target, reply)
+        if opposite:
+            session.undo_command = f"qdns push {opposite} {target}"
 
 
 _add_action(
@@ -186,12 +185,14 @@ _add_action(
     "paused",
     "Pause a push target.",
     "qdns push pause knot-eu --reason migration",
+    opposite="resume",
 )
 _add_action(
     "resume",
     "resumed",
     "Resume a paused push target.\n\nIt receives all changes made in the meantime.",
     "qdns push resume knot-eu",
+    opposite="pause",
 )
 _add_action(
     "release",

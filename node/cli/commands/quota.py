@@ -11,9 +11,10 @@ import click
 from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.main import Group
-from node.cli.options import client_options, complete_tokens, complete_zones, reason_option
+from node.cli.options import client_options, complete_tokens, complete_zones
 from node.cli.output import Column, Json, report, size
 from node.cli.session import Session
+from node.cli.writes import write_options
 
 _UNITS = {"": 1, "B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
 _COUNT = click.IntRange(min=0)
@@ -101,9 +102,8 @@ def list_quotas(session: Session) -> None:
 @click.option(
     "--generated-records", type=_COUNT, metavar="N", help="Records from $GENERATE in a client's import."
 )
-@reason_option
-@client_options
-def set_quota(session: Session, zone: str | None, client: str | None, reason: str, **given: int | None) -> None:
+@write_options
+def set_quota(session: Session, zone: str | None, client: str | None, **given: int | None) -> None:
     """Raise or lower limits of a zone or client.
 
     The limits that you do not give stay. The zone or client need not exist yet. Administrators have no quota of writes.
@@ -115,18 +115,17 @@ def set_quota(session: Session, zone: str | None, client: str | None, reason: st
     present = session.client.get(path)
     for limit in limits.keys() - present["limits"].keys():
         raise usage(f"a {present['kind']} has no limit --{limit.replace('_', '-')}", "qdns quota set --help")
-    report(session.out, "set", what, session.client.write("PUT", path, present["own"] | limits, reason=reason))
+    report(session.out, "set", what, session.client.write("PUT", path, present["own"] | limits))
 
 
 @quota.command("reset", example="qdns quota reset --zone example.org")
 @zone_option
 @client_option
-@reason_option
-@client_options
-def reset_quota(session: Session, zone: str | None, client: str | None, reason: str) -> None:
+@write_options
+def reset_quota(session: Session, zone: str | None, client: str | None) -> None:
     """Give a zone or client the default quota."""
     path, what = _subject(zone, client)
-    report(session.out, "reset", what, session.client.write("PUT", path, {}, reason=reason))
+    report(session.out, "reset", what, session.client.write("PUT", path, {}))
 
 
 def _subject(zone: str | None, client: str | None) -> tuple[str, str]:

@@ -13,9 +13,10 @@ from node.cli.api_address import segment
 from node.cli.commands.bulk import replace_records, set_ttl
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command, Group
-from node.cli.options import Duration, client_options, complete_classes, complete_zones, reason_option
+from node.cli.options import Duration, client_options, complete_classes, complete_zones
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
+from node.cli.writes import write_options
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -148,8 +149,7 @@ def get_record(
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
 @_FOR
-@reason_option
-@client_options
+@write_options
 def set_record(
     session: Session,
     name: str,
@@ -162,7 +162,6 @@ def set_record(
     lease: float | None,
     zone: str | None,
     class_name: str | None,
-    reason: str,
 ) -> None:
     """Replace all records of a name and type.
 
@@ -184,7 +183,7 @@ def set_record(
         if chosen_ttl is not None:  # for the output only: the node limits the TTL to half of the lease
             chosen_ttl = min(chosen_ttl, max(1, math.ceil(lease) // 2))
     path = _path(zone, name, type_, class_name) + ("?replace=true" if replace else "")
-    reply = session.client.write("PUT", path, body, reason=reason)
+    reply = session.client.write("PUT", path, body)
     ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
@@ -218,8 +217,7 @@ def _text_note(type_: str, values: tuple[str, ...]) -> str:
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
 @_FOR
-@reason_option
-@client_options
+@write_options
 def add_record(
     session: Session,
     name: str,
@@ -229,7 +227,6 @@ def add_record(
     lease: float | None,
     zone: str | None,
     class_name: str | None,
-    reason: str,
 ) -> None:
     """Add records to a name and type.
 
@@ -240,7 +237,7 @@ def add_record(
         body["ttl"] = int(ttl)
     if lease is not None:
         body["lease_s"] = math.ceil(lease)
-    reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body, reason=reason)
+    reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body)
     shown = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}"
     report(session.out, "added", shown, reply, note=_text_note(type_, values))
 
@@ -251,8 +248,7 @@ def add_record(
 @click.argument("values", nargs=-1)
 @_ZONE
 @_FOR
-@reason_option
-@client_options
+@write_options
 def remove_record(
     session: Session,
     name: str,
@@ -260,7 +256,6 @@ def remove_record(
     values: tuple[str, ...],
     zone: str | None,
     class_name: str | None,
-    reason: str,
 ) -> None:
     """Remove records of a name and type.
 
@@ -268,11 +263,11 @@ def remove_record(
     """
     path = _path(zone, name, type_, class_name)
     if values:
-        reply = session.client.write("PATCH", path, {"remove": _records(type_, values)}, reason=reason)
+        reply = session.client.write("PATCH", path, {"remove": _records(type_, values)})
     else:
-        reply = session.client.write("DELETE", path, reason=reason)
+        reply = session.client.write("DELETE", path)
     what = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}".strip()
-    report(session.out, "removed", what, reply, can_undo=True)
+    report(session.out, "removed", what, reply)
 
 
 def _match_note(row: Json) -> str:

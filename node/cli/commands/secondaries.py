@@ -10,11 +10,12 @@ import click
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure
 from node.cli.main import Command
-from node.cli.options import client_options, complete_tsig_keys, complete_zones, reason_option, yes_option
-from node.cli.output import Column, Json, confirm, report, state_column
+from node.cli.options import client_options, complete_tsig_keys, complete_zones
+from node.cli.output import Column, Json, report, state_column
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.times import ago, span, until
+from node.cli.writes import write_options
 from node.util.text import pluralize
 
 _STATES = {
@@ -115,9 +116,8 @@ def _follow_options() -> list[click.Option]:
 @click.argument("name", metavar="ZONE")
 @click.option("--tsig", metavar="KEY", shell_complete=complete_tsig_keys, help="Name of the TSIG key.")
 @click.option("--replace", is_flag=True, help="Give up a zone of the cluster, with its records.")
-@reason_option
-@client_options
-def follow_zone(session: Session, name: str, replace: bool, reason: str, **given: object) -> None:
+@write_options
+def follow_zone(session: Session, name: str, replace: bool, **given: object) -> None:
     """Be a secondary for another server's zone.
 
     Run it again to change the primaries; --tsig and --tls stay, unless you give ''. Exit code 10 if the transfer fails.
@@ -126,7 +126,7 @@ def follow_zone(session: Session, name: str, replace: bool, reason: str, **given
     present = (session.client.find(path) or {}).get("source") or {}
     kept = {"tsig": present.get("tsig"), "tls": present.get("tls"), "catalog": present.get("is_catalog")}
     query = "?replace=true" if replace else ""
-    reply = session.client.write("PUT", f"{path}/source{query}", kept | given_keys(given), reason=reason)
+    reply = session.client.write("PUT", f"{path}/source{query}", kept | given_keys(given))
     report(session.out, "following", f"zone {name}", reply)
     _await_refresh(session, name, reply["index"])
 
@@ -147,14 +147,12 @@ def refresh_zone(session: Session, name: str, force: bool) -> None:
 
 @click.command("promote", cls=Command, example="qdns zone promote example.net")
 @click.argument("name", metavar="ZONE", shell_complete=complete_zones)
-@yes_option
-@reason_option
-@client_options
-def promote_zone(session: Session, name: str, yes: bool, reason: str) -> None:
+@write_options
+def promote_zone(session: Session, name: str) -> None:
     """Make a secondary zone the cluster's own.
 
     Transfers end; records and serial stay. For a catalog, all its members are promoted, and the catalog is deleted.
     """
-    confirm("promote zone", name, yes=yes)
-    reply = session.client.write("POST", f"/v1/zones/{segment(name)}/promote", reason=reason)
+    session.confirm("promote zone", name)
+    reply = session.client.write("POST", f"/v1/zones/{segment(name)}/promote")
     report(session.out, "promoted", f"zone {name}", reply)

@@ -15,17 +15,16 @@ from node.cli.options import (
     client_options,
     complete_services,
     for_option,
-    reason_option,
     watch_option,
-    yes_option,
 )
-from node.cli.output import Column, Json, Printer, confirm, report
+from node.cli.output import Column, Json, Printer, report
 from node.cli.service_view import failover_line, maintenance_line
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, make_options
 from node.cli.status_view import split_replicas
 from node.cli.times import age_s, clock, parse, short_span
 from node.cli.watch import watch
+from node.cli.writes import write_options
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -43,11 +42,8 @@ if TYPE_CHECKING:
 @click.option(
     "--from", "begins", metavar="TIME", help="Start time: 2h from now, or 2026-11-22T22:00:00Z (now)."
 )
-@reason_option
-@client_options
-def maintenance(
-    session: Session, /, fqdn: str, switch: str, for_s: float | None, begins: str | None, reason: str
-) -> None:
+@write_options
+def maintenance(session: Session, /, fqdn: str, switch: str, for_s: float | None, begins: str | None) -> None:
     """Freeze a service's DNS records.
 
     Probes continue, but no endpoint is withdrawn or published and no alert is sent.
@@ -56,9 +52,9 @@ def maintenance(
     if switch == "off":
         if for_s is not None or begins is not None:
             raise usage("--for and --from can only be used with on", f"qdns service maintenance {fqdn} off")
-        reply = session.client.write("DELETE", path, reason=reason)
+        reply = session.client.write("DELETE", path)
     else:
-        reply = session.client.write("PUT", path, _duration_field(for_s) | _start_field(begins), reason=reason)
+        reply = session.client.write("PUT", path, _duration_field(for_s) | _start_field(begins))
     session.out.result(reply, maintenance_line(reply))
 
 
@@ -73,8 +69,7 @@ def maintenance(
 @click.option("--auto", is_flag=True, help="End the failover.")
 @for_option
 @allow_empty_option
-@reason_option
-@client_options
+@write_options
 def failover(
     session: Session,
     /,
@@ -83,7 +78,6 @@ def failover(
     auto: bool,
     for_s: float | None,
     allow_empty: bool,
-    reason: str,
 ) -> None:
     """Publish only some endpoints of a service.
 
@@ -97,12 +91,13 @@ def failover(
         )
     path = f"{_path(fqdn)}/failover"
     if target is None:
-        reply = session.client.write("DELETE", path, reason=reason)
+        reply = session.client.write("DELETE", path)
     else:
         body: Json = {"to": target} | _duration_field(for_s)
         if allow_empty:
             body["allow_empty"] = True
-        reply = session.client.write("PUT", path, body, reason=reason)
+        session.undo_command = f"qdns service failover {fqdn} --auto"
+        reply = session.client.write("PUT", path, body)
     session.out.result(reply, failover_line(reply, fqdn, is_auto=target is None))
 
 
@@ -260,8 +255,7 @@ def _create_options() -> list[click.Option]:
 @click.argument("fqdn")
 @click.argument("addresses", nargs=-1, metavar="ADDRESS...")
 @click.option("--replace", is_flag=True, help="Replace the existing service or records of the name.")
-@reason_option
-@client_options
+@write_options
 def create_service(
     session: Session,
     /,
@@ -269,7 +263,6 @@ def create_service(
     addresses: tuple[str, ...],
     check: str,
     replace: bool,
-    reason: str,
     **options: Any,
 ) -> None:
     """Create a service with its endpoints.
@@ -288,10 +281,10 @@ def create_service(
     body = {"healthcheck": pop_check(check, options), "endpoints": list(addresses)}
     body |= given_keys(options)
     if replace:
-        reply = session.client.write("PUT", f"{_path(fqdn)}?replace_records=true", body, reason=reason)
+        reply = session.client.write("PUT", f"{_path(fqdn)}?replace_records=true", body)
     else:
         hint = f"qdns service show {fqdn}   or add --replace"
-        reply = session.client.create(f"service {fqdn}", _path(fqdn), body, reason=reason, hint=hint)
+        reply = session.client.create(f"service {fqdn}", _path(fqdn), body, hint=hint)
     report(session.out, "set" if replace else "created", f"service {fqdn}", reply)
 
 
@@ -312,16 +305,14 @@ def _path(fqdn: str) -> str:
 @service.command("delete", example="qdns service delete www.example.org --yes")
 @click.argument("fqdn", shell_complete=complete_services)
 @click.option("--keep-records", is_flag=True, help="Keep the published addresses as ordinary records.")
-@yes_option
-@reason_option
-@client_options
-def delete_service(session: Session, fqdn: str, keep_records: bool, yes: bool, reason: str) -> None:
+@write_options
+def delete_service(session: Session, fqdn: str, keep_records: bool) -> None:
     """Delete a service and its records."""
-    confirm("delete service", fqdn, yes=yes)
+    session.confirm("delete service", fqdn)
     path = _path(fqdn) + ("?keep_records=true" if keep_records else "")
-    reply = session.client.write("DELETE", path, reason=reason)
+    reply = session.client.write("DELETE", path)
     what = "; its addresses remain as records" if keep_records else " and its records"
-    report(session.out, "deleted", f"service {fqdn}{what}", reply, can_undo=True)
+    report(session.out, "deleted", f"service {fqdn}{what}", reply)
 
 
 service.add_command(maintenance)

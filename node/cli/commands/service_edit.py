@@ -18,12 +18,13 @@ from typing import NoReturn
 import click
 
 from node.cli.api_address import segment
-from node.cli.errors import ExitCode, Failure, os_reason, usage
+from node.cli.errors import DryRunResult, ExitCode, Failure, os_reason, usage
 from node.cli.main import Command
-from node.cli.options import client_options, complete_services, reason_option
+from node.cli.options import complete_services
 from node.cli.output import Json, report
 from node.cli.session import Session
 from node.cli.terminal import printable
+from node.cli.writes import write_options
 
 TEXT_BYTES_MAX = 1024 * 1024
 NEAR_CHARACTERS_MAX = 60
@@ -164,9 +165,8 @@ def _no_constant(text: str) -> NoReturn:
 
 @click.command("edit", cls=Command, example="EDITOR=nano qdns service edit www.example.org")
 @click.argument("fqdn", shell_complete=complete_services)
-@reason_option
-@client_options
-def edit(session: Session, fqdn: str, reason: str) -> None:
+@write_options
+def edit(session: Session, fqdn: str) -> None:
     """Edit a service in your editor.
 
     Opens VISUAL or EDITOR. The service is saved when you close the editor, unless it changed in the meantime. Invalid text
@@ -176,10 +176,13 @@ def edit(session: Session, fqdn: str, reason: str) -> None:
     editor = find_editor(session.environ, is_terminal=is_terminal)
     path = f"/v1/services/{segment(fqdn)}"
     row = session.client.get(path)
-    edited = _ServiceEdit(session, path, row, reason)
+    edited = _ServiceEdit(session, path, row)
     draft = EditedFile(write_text(edited.before, edited.comments()))
     try:
         reply = _edit(draft, editor, edited, is_terminal=is_terminal)
+    except DryRunResult:
+        draft.remove()
+        raise
     except Failure as failure:
         raise _with_saved_path(failure, draft) from None
     draft.remove()
@@ -195,7 +198,6 @@ class _ServiceEdit:
     session: Session
     path: str
     row: Json
-    reason: str
 
     @property
     def before(self) -> Json:
@@ -212,9 +214,7 @@ class _ServiceEdit:
         return [*(f"ERROR {error}" for error in errors), "", *about]
 
     def write(self, value: Json) -> Json:
-        return self.session.client.write(
-            "PUT", self.path, value, reason=self.reason, unchanged_since=self.row["index"]
-        )
+        return self.session.client.write("PUT", self.path, value, unchanged_since=self.row["index"])
 
 
 def _edit(draft: EditedFile, editor: list[str], edited: _ServiceEdit, *, is_terminal: bool) -> Json | None:

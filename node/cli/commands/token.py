@@ -6,10 +6,11 @@ import secrets
 import click
 
 from node.cli.kind_commands import command_group, create
-from node.cli.options import client_options, for_option, reason_option
+from node.cli.options import for_option
 from node.cli.output import Column, Json, age_column
 from node.cli.session import Session
 from node.cli.times import until
+from node.cli.writes import write_options
 from node.state.apply.tokens import TOKEN
 
 SECRET_BYTES = 32
@@ -57,11 +58,8 @@ list_tokens = token.commands["list"]
     help="Permission: read, records:write [zone= name= type=], acme [zone=], heartbeat [zone= name=], endpoints:operate, services:write, write or admin; repeatable.",
 )
 @for_option
-@reason_option
-@client_options
-def create_token(
-    session: Session, name: str, scopes: tuple[str, ...], for_s: float | None, reason: str
-) -> None:
+@write_options
+def create_token(session: Session, name: str, scopes: tuple[str, ...], for_s: float | None) -> None:
     """Create an API token and print its secret.
 
     The secret cannot be shown again.
@@ -71,10 +69,11 @@ def create_token(
     if for_s is not None:
         body["expires_in_s"] = max(1, round(for_s))
     hint = f"qdns token revoke {name}   or choose another name"
-    reply = create(session, TOKEN, name, body, reason=reason, hint=hint)
+    reply = create(session, TOKEN, name, body, hint=hint)
     if not session.out.is_for_people:
         session.out.document({"name": name, "token": secret, **reply})
         return
+    session.prints_secret = True
     session.out.line(secret)
     click.echo(f"created  token {name}   index {reply['index']}", err=True)
     click.echo(

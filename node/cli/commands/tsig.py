@@ -15,11 +15,11 @@ from node.cli.options import (
     client_options,
     complete_tsig_keys,
     read_secret,
-    reason_option,
 )
 from node.cli.output import Column, Json
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
+from node.cli.writes import write_options
 from node.state.apply.sealed_tables import TSIG_KEY
 
 
@@ -66,9 +66,8 @@ def _create_options() -> list[click.Option]:
     metavar="FILE",
     help="Existing key: its secret in base64, or a key file of BIND, which also sets the algorithm.",
 )
-@reason_option
-@client_options
-def create_tsig(session: Session, name: str, secret_file: Path | None, reason: str, **options: Any) -> None:
+@write_options
+def create_tsig(session: Session, name: str, secret_file: Path | None, **options: Any) -> None:
     """Create a TSIG key and print it.
 
     The output is a key clause, which BIND, dig -k and nsupdate -k read. The secret cannot be shown again.
@@ -89,10 +88,11 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, reason: s
                 )
     body = given_keys(options) | {"secret": secret, "algorithm": algorithm}
     hint = f"qdns tsig delete {name}   or choose another name"
-    reply = create(session, TSIG_KEY, name, body, reason=reason, hint=hint)
+    reply = create(session, TSIG_KEY, name, body, hint=hint)
     if not session.out.is_for_people:
         session.out.document({"name": name, "algorithm": algorithm, "secret": secret, **reply})
         return
+    session.prints_secret = True
     session.out.line(f'key "{name}" {{ algorithm {algorithm}; secret "{secret}"; }};')
     click.echo(f"created  TSIG key {name}   index {reply['index']}", err=True)
     click.echo("save it now, it is not shown again", err=True)

@@ -6,9 +6,9 @@ import click
 
 from node.cli.errors import usage
 from node.cli.kind_commands import command_group, create, object_path
-from node.cli.options import client_options, reason_option
 from node.cli.output import Column, Json, age_column, report
 from node.cli.session import Session
+from node.cli.writes import write_options
 from node.state.apply.users import USER
 
 COLUMNS = (
@@ -42,16 +42,15 @@ list_users = user.commands["list"]
     metavar="SCOPE",
     help="Permission as of a token; repeatable.",
 )
-@reason_option
-@client_options
-def create_user(session: Session, name: str, scopes: tuple[str, ...], reason: str) -> None:
+@write_options
+def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
     """Create a user; asks for the password.
 
     Without a terminal, standard input is the password.
     """
     body: Json = {"scopes": list(scopes), "password_hash": _read_password_hash(name)}
     hint = f"qdns user change {name}   or choose another name"
-    reply = create(session, USER, name, body, reason=reason, hint=hint)
+    reply = create(session, USER, name, body, hint=hint)
     report(session.out, "created", f"user {name}", reply)
 
 
@@ -67,9 +66,8 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...], reason: st
 @click.option(
     "--password", "has_password", is_flag=True, help="Ask for a new password, which ends all sessions."
 )
-@reason_option
-@client_options
-def change_user(session: Session, name: str, scopes: tuple[str, ...], has_password: bool, reason: str) -> None:
+@write_options
+def change_user(session: Session, name: str, scopes: tuple[str, ...], has_password: bool) -> None:
     """Change the scopes or password of a user."""
     if not scopes and not has_password:
         raise usage("nothing to change", f"qdns user change {name} --password")
@@ -78,17 +76,16 @@ def change_user(session: Session, name: str, scopes: tuple[str, ...], has_passwo
         body["password_hash"] = _read_password_hash(name)
     path = object_path(USER, name)
     present = session.client.get(path)
-    reply = session.client.write("PUT", path, body, reason=reason, unchanged_since=present["index"])
+    reply = session.client.write("PUT", path, body, unchanged_since=present["index"])
     report(session.out, "changed", f"user {name}", reply)
 
 
 @user.command("logout", example="qdns user logout alice")
 @click.argument("name")
-@reason_option
-@client_options
-def log_out_user(session: Session, name: str, reason: str) -> None:
+@write_options
+def log_out_user(session: Session, name: str) -> None:
     """End all sessions of a user."""
-    reply = session.client.write("DELETE", f"{object_path(USER, name)}/sessions", reason=reason)
+    reply = session.client.write("DELETE", f"{object_path(USER, name)}/sessions")
     report(session.out, "logged out", f"user {name}", reply)
 
 

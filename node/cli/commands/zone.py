@@ -22,9 +22,10 @@ from node.cli.commands.secondaries import (
 )
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command, Group
-from node.cli.options import Duration, client_options, complete_zones, reason_option, yes_option
-from node.cli.output import Column, Json, Printer, confirm, report
+from node.cli.options import Duration, client_options, complete_zones
+from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
+from node.cli.writes import write_options
 from node.cli.zone_files import (
     ZONE_FILE_TYPE,
     bad_lines,
@@ -52,18 +53,12 @@ zone_option = click.option("--zone", "zone", metavar="ZONE", help="Zone name ($O
 @click.argument("what", metavar="[ZONE] FILE", nargs=-1)
 @zone_option
 @click.option("--etcd", metavar="URL|FILE", help="URL of an etcd v2 API with HelixDNS data, or a dump of it.")
-@click.option("--dry-run", is_flag=True, help="Show the changes only; exit code 12 if there are any.")
-@yes_option
-@reason_option
-@client_options
+@write_options
 def import_zone(
     session: Session,
     what: tuple[str, ...],
     zone: str | None,
     etcd: str | None,
-    dry_run: bool,
-    yes: bool,
-    reason: str,
 ) -> None:
     """Replace a zone with a zone file.
 
@@ -78,11 +73,11 @@ def import_zone(
             raise usage("--etcd cannot be combined with FILE", _IMPORT.splitlines()[-1])
         from node.cli.commands.etcd_import import import_tree
 
-        import_tree(session, etcd, zone, dry_run=dry_run, yes=yes, reason=reason)
+        import_tree(session, etcd, zone)
         return
     if any(Path(name).is_dir() for name in what) or len(_files(what, zone)) > 1:
         raise usage("name one zone file", "qdns import FOLDER")
-    _import_all(session, what, zone, dry_run=dry_run, yes=yes, reason=reason)
+    _import_all(session, what, zone)
 
 
 @click.command("diff", cls=Command, example="qdns zone diff example.org ./example.org.zone")
@@ -94,19 +89,18 @@ def diff_zone(session: Session, what: tuple[str, ...], zone: str | None) -> None
 
     Exit code 12 if they differ.
     """
-    _import_all(session, what, zone, dry_run=True, yes=True, reason="")
+    session.settings.dry_run = True
+    _import_all(session, what, zone)
 
 
-def _import_all(
-    session: Session, what: tuple[str, ...], zone: str | None, *, dry_run: bool, yes: bool, reason: str
-) -> None:
+def _import_all(session: Session, what: tuple[str, ...], zone: str | None) -> None:
     """Import or compare all files. Raises ``Failure``."""
 
     def import_file(path: Path, given: str | None) -> None:
         text = read_text(path)
         name = zone_of(path, text, given)
         whole = _with_includes(session, path, text, name)
-        import_text(session, name, path, whole, dry_run=dry_run, yes=yes, reason=reason)
+        import_text(session, name, path, whole)
 
     _for_each(_files(what, zone), import_file)
 
@@ -354,8 +348,7 @@ def _seconds(value: int | None) -> str | None:
     type=click.Choice(["increment", "unixtime", "date", "keep"]),
     help="How the serial number changes (increment).",
 )
-@reason_option
-@client_options
+@write_options
 def create_zone(
     session: Session,
     name: str,
@@ -365,7 +358,6 @@ def create_zone(
     default_ttl: float | None,
     negative_ttl: float | None,
     serial_policy: str | None,
-    reason: str,
 ) -> None:
     """Create a zone with SOA and NS records.
 
@@ -380,19 +372,17 @@ def create_zone(
     ttls = {"default_ttl": default_ttl, "negative_ttl": negative_ttl}
     body |= {key: int(ttl) for key, ttl in ttls.items() if ttl is not None}
     hint = f"qdns zone show {name}"
-    reply = session.client.create(f"zone {name}", _path(name), body, reason=reason, hint=hint)
+    reply = session.client.create(f"zone {name}", _path(name), body, hint=hint)
     report(session.out, "created", f"zone {name}", reply)
 
 
 @zone.command("delete", example="qdns zone delete example.org --yes")
 @click.argument("name", metavar="ZONE", shell_complete=complete_zones)
-@yes_option
-@reason_option
-@client_options
-def delete_zone(session: Session, name: str, yes: bool, reason: str) -> None:
+@write_options
+def delete_zone(session: Session, name: str) -> None:
     """Delete a zone and all its records."""
-    confirm("delete zone", name, yes=yes)
-    reply = session.client.write("DELETE", _path(name), reason=reason)
+    session.confirm("delete zone", name)
+    reply = session.client.write("DELETE", _path(name))
     report(session.out, "deleted", f"zone {name} and all its records", reply)
 
 

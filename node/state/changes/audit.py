@@ -111,6 +111,20 @@ def read_changes(entry: AuditEntry) -> AuditedChanges:
     return _decode_changes(entry.changes) if entry.changes else AuditedChanges()
 
 
+class _Omissions(msgspec.Struct):
+    """The fields of ``AuditedChanges`` that say what was not kept. Decoding skips the others, which can be large."""
+
+    missing: str = ""
+    class_maps: tuple[str, ...] = ()
+
+
+def is_undoable(entry: AuditEntry) -> bool:
+    """Return whether an entry has kept all that an undo needs."""
+    if not entry.changes:
+        return False
+    return msgspec.msgpack.decode(entry.changes, type=_Omissions) == _Omissions()
+
+
 def object_changes(audited: AuditedChanges) -> list[Change[Any]]:
     """Return the changes of objects that have a kind, with their specs as ``BaseKind.redact`` left them."""
     decoded = []

@@ -42,6 +42,9 @@ class FakeNode:
                     written = node.requests[-1].body
                     rdatas = [each for key in ("rdatas", "add", "remove") for each in written.get(key, ())]
                     answer = answer | {"body": answer["body"] | {"rdatas": rdatas}}
+                reply = answer.get("body")
+                if self.command != "GET" and isinstance(reply, dict) and reply.get("changed"):
+                    answer = {"headers": {"Qdns-Undo": str(reply["index"])}} | answer
                 if answer.get("drop"):
                     self.close_connection = True
                     return

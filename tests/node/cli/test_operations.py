@@ -38,7 +38,7 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
     assert (
         "drained  www.example.com 192.0.2.10   out of DNS at index 48230; clients notice within about 5 s (TTL)\n"
         "drained  www.example.com 192.0.2.11   out of DNS at index 48230\n"
-        "ends 14:45:12; undo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
+        "ends 14:45:12\nundo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
     ) == result.out
     (request,) = node.writes
     assert {"endpoints": ["www.example.com/192.0.2.1*"], "action": "drain", "for_s": 1800.0} == request.body
@@ -97,8 +97,8 @@ def test_failover(qdns: Qdns, serve: Serve) -> None:
     reply = response(endpoint("192.0.2.21", published=True), endpoint("192.0.2.20", kind="down"))
     serve({f"PUT {WWW}/failover": reply})
     assert (
-        "www.example.com: 192.0.2.21 published, 192.0.2.20 withdrawn   index 48230   "
-        "until: qdns service failover www.example.com --auto\n"
+        "www.example.com: 192.0.2.21 published, 192.0.2.20 withdrawn   index 48230\n"
+        "undo: qdns service failover www.example.com --auto\n"
     ) == qdns("service", "failover", "www.example.com", "--to", "192.0.2.21").out
     assert 2 == qdns("service", "failover", "www.example.com").code
 

@@ -73,7 +73,7 @@ def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: Fak
     change = "  ~ record mail.example.org A   300 192.0.2.25 -> 300 192.0.2.26\n1 to change, all at once\n"
     assert (12, change) == (dry_run.code, dry_run.out)
     assert (2, True) == (unasked.code, "nothing was changed: confirmation needs a terminal" in unasked.err)
-    assert (0, True) == (lowered.code, "Undo: qdns --api http://127.0.0.1" in lowered.out)
+    assert (0, True) == (lowered.code, "undo: qdns --api http://127.0.0.1" in lowered.out)
     assert (0, True) == (moved.code, f" undo {index + 2}\n" in moved.out)
     assert "30 192.0.2.26 -> 300 192.0.2.26" in restored.out
     assert (0, "no changes\n") == (again.code, again.out)

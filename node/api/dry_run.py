@@ -1,0 +1,58 @@
+"""What a write would change (``?dry_run=true``), and whether a write can be undone."""
+
+import msgspec
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Proposal, Request, json_response
+from node.api.v1.bulk import PlanChange, change_row, try_commands
+from node.state.changes.audit import is_undoable
+from node.state.changes.audit_log import find_entry
+from node.state.changes.undo import find_differences
+from node.state.state import State, ZoneView
+from node.state.zone_view import find_readable_entry
+
+
+class ExpectedEvent(msgspec.Struct):
+    """An event that a write would cause."""
+
+    kind: str
+    subject: str
+    text: str
+
+
+class DryRun(msgspec.Struct, kw_only=True):
+    """The response to a dry run. Some writes, such as pausing a push target, have events but no ``changes``."""
+
+    dry_run: bool = True
+    changed: bool
+    changes: list[PlanChange] = []
+    events: list[ExpectedEvent] = []
+    can_undo: bool = False
+
+
+def preview(context: ApiContext, request: Request, proposal: Proposal) -> Response:
+    """Apply a proposal to a copy of the State, and answer with what the audit log would record.
+
+    ``context`` is that of the client. Raises ``Problem`` if the write would be refused.
+    """
+    visible = context.state()
+    applied = try_commands((*proposal.staging, proposal.command), request, context)
+    assert applied is not None
+    after = applied.state
+    if isinstance(visible, ZoneView):
+        after = msgspec.structs.replace(visible, source=after)
+    body = DryRun(changed=getattr(applied.result, "changed", False))
+    entry = find_readable_entry(after, applied.state.index)
+    if entry is not None:
+        body.changes = [change_row(difference) for difference in find_differences(entry, raise_if_cancelled)]
+        body.events = [ExpectedEvent(*event) for event in entry.events]
+        body.can_undo = is_undoable(entry)
+    return json_response(body, visible.index)
+
+
+def undo_header(state: State, index: int) -> str:
+    """Return ``Qdns-Undo`` for the write at this log index: the index, or ``none`` if it cannot be undone."""
+    entry = find_entry(state.audit, index)
+    return str(index) if entry is not None and is_undoable(entry) else "none"

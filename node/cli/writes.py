@@ -1,0 +1,94 @@
+"""What all commands that write have in common: ``--dry-run``, ``--yes``, ``--reason`` and the line with the undo.
+
+A command only needs ``@write_options`` in place of ``@client_options``. Its API client then sends the reason with each
+write. In a dry run, the first write raises ``DryRunResult``, so the rest of the command never runs. After a real write,
+the node says whether ``qdns undo`` can reverse it; a command with another way back sets ``session.undo_command``.
+"""
+
+from collections.abc import Callable
+from functools import wraps
+from typing import Any
+
+import click
+
+from node.cli.errors import DryRunResult, ExitCode
+from node.cli.options import client_options, setting_option
+from node.cli.output import Json, Printer
+from node.cli.session import Session
+
+CHANGES_SHOWN_MAX = 60
+_SIGNS = {"added": "+", "removed": "-", "changed": "~", "left": "!"}
+
+dry_run_option = setting_option(
+    "--dry-run", is_flag=True, help="Only show the changes; exit code 12 if there are any."
+)
+yes_option = setting_option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+_reason_option = setting_option("--reason", metavar="TEXT", help="Reason, stored in the audit log.")
+_wait_option = setting_option(
+    "--wait",
+    type=click.Choice(["all"]),
+    metavar="all",
+    help="Return when all running nodes answer with the new data.",
+)
+
+
+def write_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options of commands that change zones, services or other data of the cluster, and pass the session."""
+    return dry_run_option(yes_option(_reason_option(_wait_option(client_options(_as_write(function))))))
+
+
+def member_write_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Like ``write_options``, for changes of the nodes. They change no DNS answer, so there is no ``--wait``."""
+    return dry_run_option(yes_option(_reason_option(client_options(_as_write(function)))))
+
+
+def _as_write(function: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(function)
+    def run(session: Session, /, **values: Any) -> Any:
+        try:
+            return function(session, **values)
+        except DryRunResult as result:
+            session.out.show(result.reply, _show_dry_run)
+            return ExitCode.DIFFERENT if result.reply["changed"] else ExitCode.DONE
+        finally:  # also after an error: a command can fail after its write, such as the transfer of a new zone
+            _show_undo(session)
+
+    return run
+
+
+def _show_dry_run(reply: Json, out: Printer) -> None:
+    if not reply["changed"]:
+        out.line("dry run: nothing would change")
+        return
+    show_changes(out, reply["changes"])
+    if not reply["changes"]:
+        for event in reply["events"]:
+            out.line(f"  ~ {event['subject']}   {event['text'] or event['kind']}")
+    out.line(
+        "dry run: nothing was changed" + ("" if reply["can_undo"] else "; qdns undo could not reverse this")
+    )
+
+
+def _show_undo(session: Session) -> None:
+    indexes = session.writes.undo_indexes
+    if session.undo_command and (indexes or session.writes.is_irreversible):
+        lines = [f"undo: {session.undo_command}"]
+    else:
+        lines = [f"undo: qdns undo {' '.join(map(str, indexes))}"] if indexes else []
+        if session.writes.is_irreversible:
+            lines.append("a part of this cannot be undone" if indexes else "undo: not possible")
+    for line in lines:
+        session.remark(line)
+
+
+def show_changes(out: Printer, changes: list[Json]) -> None:
+    """Print the first changes of a plan or dry run."""
+    for change in changes[:CHANGES_SHOWN_MAX]:
+        out.line(change_line(change))
+    if len(changes) > CHANGES_SHOWN_MAX:
+        out.line(f"  ... and {len(changes) - CHANGES_SHOWN_MAX} more")
+
+
+def change_line(change: Json) -> str:
+    """Return a difference on one line."""
+    return f"  {_SIGNS[change['change']]} {change['kind']} {change['name']}   {change['text']}".rstrip()

@@ -1,25 +1,36 @@
-"""Probe results per minute, and load of the prober.
+"""Latency and availability over time, as this node saw them.
 
-The measurements are local to each node.
+Latency comes from the probes of this node. Availability comes from the verdicts of the cluster, for the time in which
+this node ran and had a current State; any other time is unknown. ``node.probe.history_recorder`` feeds and saves it.
 """
 
+import threading
 import time
-from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Literal
 
 from msgspec import Struct
 
+from node.probe.rings import Ring, Span, Tracks
+from node.state.state import ServiceState, State, is_alias
 from node.zone.name import Name
 
-MINUTES_MAX = 24 * 60
-MINUTES_OF_MANY = 60
-"""Minutes of history for each endpoint after the first ``LONG_TRACKS_MAX``, which get a day."""
-LONG_TRACKS_MAX = 1_000
-TRACKS_MAX = 50_000
+LATENCY_SPANS = {"1h": Span(60, 60), "24h": Span(96, 900), "7d": Span(84, 7200), "30d": Span(90, 28_800)}
+AVAILABILITY_SPANS = {"24h": Span(48, 1800), "90d": Span(90, 86_400)}
+TRACKS_MAX = 10_000
+"""Maximum number of services, and of endpoints, that have a history."""
+GAP_S = 10.0
+"""The time between two observations is unknown if it is longer than this, as when the process was paused."""
 _LATENCY_MS_MAX = 65_535
-_COUNT_MAX = 65_535
-_NEVER = 0xFFFFFFFF
+_SUM_MS_MAX = 2**32 - 1 - _LATENCY_MS_MAX
+_SEEN_SHARE_MIN = 0.95
+
+# The four counters of a slot.
+_PROBES, _GOOD, _SUM_MS, _LONGEST_MS = range(4)
+_UP, _DEGRADED, _DOWN, _MAINTENANCE = range(4)
+
+BarState = Literal["up", "partial", "degraded", "down", "maintenance", "unknown"]
 
 
 class Cell(Struct, frozen=True):
@@ -33,146 +44,171 @@ class Cell(Struct, frozen=True):
     """Longest latency of the good probes; 0 without any."""
 
 
-class _Track:
-    """A ring buffer of minutes for one endpoint."""
+@dataclass(slots=True)
+class Bar:
+    """The seconds that a service or endpoint spent in each state during one period."""
 
-    __slots__ = ("good", "longest_ms", "minutes", "probes", "size", "sum_ms")
+    start_s: int
+    """Seconds since 1970 UTC. Days begin at midnight UTC."""
+    length_s: int
+    """For the current period, the part that has passed."""
+    up_s: int
+    degraded_s: int
+    """An endpoint of the service was down, and another one served its users."""
+    down_s: int
+    maintenance_s: int
 
-    def __init__(self, size: int) -> None:
-        self.size = size
-        self.minutes = array("I", [_NEVER]) * size
-        self.probes = array("H", [0]) * size
-        self.good = array("H", [0]) * size
-        self.sum_ms = array("I", [0]) * size
-        self.longest_ms = array("H", [0]) * size
+    @property
+    def unknown_s(self) -> int:
+        """The time without a verdict, or that this node did not see."""
+        return max(0, self.length_s - self.up_s - self.degraded_s - self.down_s - self.maintenance_s)
 
-    def add(self, minute: int, up: bool, latency_ms: int) -> None:
-        position = minute % self.size
-        if self.minutes[position] != minute:  # the slot still holds a minute of the previous lap
-            self.minutes[position] = minute
-            self.probes[position] = self.good[position] = self.sum_ms[position] = self.longest_ms[position] = 0
-        if self.probes[position] == _COUNT_MAX:
-            return
-        self.probes[position] += 1
-        if up:
-            self.good[position] += 1
-            self.sum_ms[position] += latency_ms
-            self.longest_ms[position] = max(self.longest_ms[position], latency_ms)
+    @property
+    def state(self) -> BarState:
+        """The worst state of the period. ``partial`` is up whenever it was seen, with over 5 % unknown."""
+        if self.down_s:
+            return "down"
+        if self.degraded_s:
+            return "degraded"
+        if self.maintenance_s:
+            return "maintenance"
+        if not self.up_s:
+            return "unknown"
+        return "up" if self.up_s + GAP_S >= _SEEN_SHARE_MIN * self.length_s else "partial"
 
-    def cell(self, first: int, last: int) -> Cell | None:
-        """Return the sum of the minutes from first to last, or None without probes."""
-        positions = [
-            minute % self.size
-            for minute in range(max(first, last - self.size + 1), last + 1)
-            if self.minutes[minute % self.size] == minute
-        ]
-        probes = sum(self.probes[position] for position in positions)
-        if not probes:
-            return None
-        good = sum(self.good[position] for position in positions)
-        mean_ms = round(sum(self.sum_ms[position] for position in positions) / good) if good else 0
-        return Cell(probes, good, mean_ms, max(self.longest_ms[position] for position in positions))
+
+def uptime_percent(bars: Sequence[Bar]) -> float | None:
+    """Return the share of time in which users were served, without unknown time and maintenance; None if none is left."""
+    served_s = sum(bar.up_s + bar.degraded_s for bar in bars)
+    known_s = served_s + sum(bar.down_s for bar in bars)
+    return 100 * served_s / known_s if known_s else None
 
 
 class History:
-    """Results by endpoint."""
+    """The history of all services. Any thread may read it; one thread at a time calls ``observe`` and ``settle``."""
 
-    def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
-        self._clock_s = clock_s
-        self._tracks: dict[tuple[Name, str], _Track] = {}
+    def __init__(self, wall_s: Callable[[], float] = time.time) -> None:
+        self._wall_s = wall_s
+        self.latency = Tracks(LATENCY_SPANS, TRACKS_MAX)
+        self.endpoint_uptime = Tracks(AVAILABILITY_SPANS, TRACKS_MAX)
+        self.service_uptime = Tracks(AVAILABILITY_SPANS, TRACKS_MAX)
+        self._lock = threading.Lock()
+        """Guards the periods and the rings of uptime. It is held for one of them at a time."""
+        self._periods: dict[tuple[Name, str], tuple[int, int]] = {}
+        """The counter of the present state, and the time up to which the rings have it."""
+        self._services: Mapping[Name, ServiceState] | None = None
+        self._seen_s = 0
 
     def add(self, fqdn: Name, address: str, *, up: bool, latency_ms: int) -> None:
-        """Add a result; endpoints beyond ``TRACKS_MAX`` are ignored."""
-        track = self._tracks.get((fqdn, address))
-        if track is None:
-            if len(self._tracks) >= TRACKS_MAX:
-                return
-            size = MINUTES_MAX if len(self._tracks) < LONG_TRACKS_MAX else MINUTES_OF_MANY
-            track = self._tracks[fqdn, address] = _Track(size)
-        track.add(self._minute(), up, max(0, min(latency_ms, _LATENCY_MS_MAX)))
+        """Add the result of a probe."""
+        now_s, latency_ms = int(self._wall_s()), max(0, min(latency_ms, _LATENCY_MS_MAX))
+        for ring in self.latency.make(fqdn, address).values():
+            counters, offset = ring.counters, ring.open(now_s)
+            if counters[offset + _SUM_MS] > _SUM_MS_MAX:
+                continue
+            counters[offset + _PROBES] += 1
+            if up:
+                counters[offset + _GOOD] += 1
+                counters[offset + _SUM_MS] += latency_ms
+                counters[offset + _LONGEST_MS] = max(counters[offset + _LONGEST_MS], latency_ms)
 
-    def forget(self, fqdn: Name, address: str) -> None:
-        self._tracks.pop((fqdn, address), None)
+    def cells(self, fqdn: Name, address: str, span: str) -> list[Cell | None]:
+        """Return the probes in a span of ``LATENCY_SPANS``, oldest first; the last cell is not complete."""
+        slots = self.latency.find(fqdn, address, span).read(int(self._wall_s()))
+        return [
+            Cell(probes, good, round(sum_ms / good) if good else 0, longest_ms) if probes else None
+            for _, probes, good, sum_ms, longest_ms in slots
+        ]
 
-    def cells(self, fqdn: Name, address: str, count: int, minutes: int) -> list[Cell | None]:
-        """Return the latest ``count`` spans of ``minutes`` minutes, oldest first; the last is not complete."""
-        track, now = self._tracks.get((fqdn, address)), self._minute()
-        if track is None:
-            return [None] * count
-        ends = (now - minutes * back for back in range(count - 1, -1, -1))
-        return [track.cell(max(0, end - minutes + 1), end) if end >= 0 else None for end in ends]
+    def availability(self, fqdn: Name, address: str = "", span: str = "24h") -> list[Bar]:
+        """Return the bars of an endpoint, or of the service without ``address``, oldest first.
 
-    def _minute(self) -> int:
-        return int(self._clock_s() // 60)
+        The span ``24h`` has 48 bars of half an hour, and ``90d`` has 90 days. See also ``uptime_percent``.
+        """
+        now_s, step_s = int(self._wall_s()), AVAILABILITY_SPANS[span].step_s
+        with self._lock:
+            self._settle(fqdn, address)
+            slots = self._uptime(address).find(fqdn, address, span).read(now_s)
+        return [Bar(start_s, min(step_s, now_s - start_s), *seconds) for start_s, *seconds in slots]
+
+    def observe(self, state: State | None) -> None:
+        """Note the present verdicts; None if the node does not know them. Call it about once a second."""
+        now_s = int(self._wall_s())
+        if state is None or not 0 <= now_s - self._seen_s <= GAP_S:
+            for fqdn, address in list(self._periods):
+                self._change(fqdn, address, None)
+            self._services = None
+        self._seen_s = now_s
+        if state is None or state.services is self._services:
+            return
+        before = self._services or {}
+        is_redefined = self._services is None or len(before) != len(state.services)
+        for fqdn, stored in state.services.items():
+            previous = before.get(fqdn)
+            if stored is previous or is_alias(state, fqdn):
+                continue
+            is_redefined = is_redefined or previous is None or previous.index != stored.index
+            for address, counter in _present_counters(stored):
+                self._change(fqdn, address, counter)
+        self._services = state.services
+        if is_redefined:
+            self._forget_removed(state)
+
+    def settle(self) -> None:
+        """Add the periods that have not ended to the rings, so that these can be saved."""
+        for fqdn, address in list(self._periods):
+            with self._lock:
+                self._settle(fqdn, address)
+
+    def _uptime(self, address: str) -> Tracks:
+        return self.endpoint_uptime if address else self.service_uptime
+
+    def _change(self, fqdn: Name, address: str, counter: int | None) -> None:
+        with self._lock:
+            self._settle(fqdn, address)
+            if counter is None:
+                self._periods.pop((fqdn, address), None)
+            else:
+                self._periods[fqdn, address] = counter, self._seen_s
+
+    def _settle(self, fqdn: Name, address: str) -> None:
+        period, seen_s = self._periods.get((fqdn, address)), self._seen_s
+        if period is None or period[1] >= seen_s:
+            return
+        counter, since_s = period
+        for ring in self._uptime(address).make(fqdn, address).values():
+            _add_seconds(ring, counter, since_s, seen_s)
+        self._periods[fqdn, address] = counter, seen_s
+
+    def _forget_removed(self, state: State) -> None:
+        present = {(fqdn, "") for fqdn in state.services if not is_alias(state, fqdn)}
+        for fqdn, _ in list(present):
+            present.update((fqdn, address) for address, _ in state.services[fqdn].endpoints)
+        for fqdn, address in self._periods.keys() - present:
+            self._change(fqdn, address, None)
+        for tracks in (self.latency, self.endpoint_uptime, self.service_uptime):
+            tracks.keep(present)
 
 
-LATE_S = 0.1
-"""Seconds of delay after which a probe counts as late."""
-WINDOW_S = 10.0
-BEHIND_PERCENT = 1.0
-"""Percentage of late probes above which a warning is logged."""
+def _present_counters(stored: ServiceState) -> Iterator[tuple[str, int | None]]:
+    """Yield the counter that runs for each endpoint, and for the service under ``""``; None for unknown."""
+    is_checked = stored.service.check.kind != "none"
+    for address, endpoint in stored.endpoints:
+        yield address, {"up": _UP, "down": _DOWN}.get(endpoint.verdict) if is_checked else None
+    verdicts = {endpoint.verdict for _, endpoint in stored.endpoints}
+    if stored.maintenance is not None and stored.maintenance.active:
+        yield "", _MAINTENANCE
+    elif stored.is_down:
+        yield "", _DOWN
+    elif is_checked and "up" in verdicts:
+        yield "", _DEGRADED if "down" in verdicts else _UP
+    else:
+        yield "", None
 
 
-@dataclass(slots=True)
-class Window:
-    """Counters of one window."""
-
-    started: int = 0
-    late: int = 0
-    delay_s: float = 0.0
-    running_s: float = 0.0
-
-
-class Meter:
-    """Counts probes and delays in windows of ``WINDOW_S``."""
-
-    def __init__(self, probes_max: int) -> None:
-        self.probes = 0
-        self.failures = 0
-        self.started_late = 0
-        self.load_factor = 0.0
-        self._probes_max = probes_max
-        self._window = Window()
-        self._before = Window()
-        self._since: tuple[float, float] | None = None
-        """Clock time and processor time in seconds at the start of the window."""
-
-    def start(self, delay_s: float) -> None:
-        """Count a probe that starts ``delay_s`` seconds after it was due."""
-        window, is_late = self._window, delay_s > LATE_S
-        self.started_late += is_late
-        window.started += 1
-        window.late += is_late
-        window.delay_s = max(window.delay_s, delay_s)
-
-    def finish(self, up: bool, running_s: float) -> None:
-        """Count a probe that has ended after ``running_s`` seconds."""
-        self.probes += 1
-        self.failures += not up
-        self._window.running_s += running_s
-
-    def turn(self, now_s: float, busy_s: float) -> bool:
-        """Start a new window if the current one is over, and return whether it is; ``busy_s`` is the thread's processor time."""
-        if self._since is None:
-            self._since = now_s, busy_s
-            return False
-        length_s = now_s - self._since[0]
-        if length_s < WINDOW_S:
-            return False
-        # The load is that of the scarcer resource: slots for concurrent probes, or processor time.
-        running_share = self._window.running_s / (length_s * self._probes_max)
-        self.load_factor = max(running_share, (busy_s - self._since[1]) / length_s)
-        self._since = now_s, busy_s
-        self._before, self._window = self._window, Window()
-        return True
-
-    @property
-    def schedule_delay_s(self) -> float:
-        """Longest delay in the current and the previous window."""
-        return max(self._window.delay_s, self._before.delay_s)
-
-    @property
-    def late_percent(self) -> float:
-        """Share of late probes in the current and the previous window."""
-        started = self._window.started + self._before.started
-        return 100 * (self._window.late + self._before.late) / started if started else 0.0
+def _add_seconds(ring: Ring, counter: int, start_s: int, end_s: int) -> None:
+    step_s = ring.span.step_s
+    while start_s < end_s:
+        until_s = min(end_s, start_s - start_s % step_s + step_s)
+        ring.counters[ring.open(start_s) + counter] += until_s - start_s
+        start_s = until_s

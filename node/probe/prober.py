@@ -21,10 +21,11 @@ from node.probe.checks import ProbeResources
 from node.probe.credential_sources import credential_sources
 from node.probe.endpoint_probe import EndpointProbe, Schedule
 from node.probe.heartbeats import Heartbeats
-from node.probe.history import BEHIND_PERCENT, History, Meter
+from node.probe.history import History
 from node.probe.host_lookups import HostLookups
 from node.probe.host_probe import probe_host, with_host
 from node.probe.isolation import IsolationDetector
+from node.probe.meter import BEHIND_PERCENT, Meter
 from node.probe.permissions import CheckPermissions
 from node.probe.probed_endpoints import ProbedEndpoints
 from node.probe.resolver import Resolver
@@ -111,7 +112,7 @@ class Prober:
             {name: credentials.networks for name, credentials in table.credentials.items()},
             {name: program.networks for name, program in table.exec.items()},
         )
-        self.history = History(clock_s)
+        self.history = History(wall_s)
         self._isolation = IsolationDetector(limits.isolation_hold_s)
         self._probed = ProbedEndpoints(node, self._isolation, tuple(table.references), is_local)
         self._voter = Voter(
@@ -302,7 +303,6 @@ class Prober:
         for probe in changes.removed:
             self._schedule.remove(probe)
             self._shares.remove(probe)
-            self.history.forget(probe.fqdn, probe.address)
             self._heartbeats.forget(probe.fqdn, probe.address)
             if probe.task is not None:
                 probe.task.cancel()

@@ -10,6 +10,7 @@ from node.api.context import ApiContext, FileSettings, Token
 from node.api.http.watchers import Watchers
 from node.api.peers import PeerDirectory, Peers
 from node.metrics.counters import NodeCounters, ProbeSummary
+from node.probe.history import History
 from node.probe.host_lookups import HostLookups
 from node.state.state import State
 from node.util.egress import EgressPolicy
@@ -79,7 +80,7 @@ def _stub_components() -> dict[str, Any]:
         "leases": SimpleNamespace(left_s=lambda _key: None),
         "prober": SimpleNamespace(
             summary=ProbeSummary,
-            history=SimpleNamespace(cells=lambda _fqdn, _address, count, _minutes: [None] * count),
+            history=History(),
             permissions=SimpleNamespace(refusal=lambda *_, **__: None),
             lookups=HostLookups("", State, StubResolver(), EgressPolicy(), time.monotonic, list),
             record_heartbeat=lambda _fqdn, _address: False,

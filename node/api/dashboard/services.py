@@ -25,13 +25,14 @@ from node.api.v1 import overrides
 from node.api.v1.event_rows import newest_event_rows
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import EndpointRow, ServiceSummary, full_row, service_row
-from node.api.v1.services import SPANS, find_service
+from node.api.v1.services import find_service
 from node.health.verdict import quorum
-from node.probe.history import Cell
+from node.probe.history import LATENCY_SPANS, Cell
 from node.state.state import Event, ServiceState, ZoneView, listed_services
 from node.util.text import split_list
 from node.zone.name import plain, to_text
 
+SPANS = {name: (span.slots, span.step_s // 60) for name, span in LATENCY_SPANS.items()}
 EVENTS_SHOWN = 12
 SERVICES_SHOWN = 50
 SERVICE_EVENTS_SHOWN = 30
@@ -222,10 +223,8 @@ def _probe_histories(
     context: ApiContext, stored: ServiceState, answers: Answers, span: str
 ) -> dict[str, Probes]:
     """Return the probes of each node by address."""
-    fqdn, (count, minutes) = stored.service.fqdn, SPANS[span]
-    own = {
-        address: context.prober.history.cells(fqdn, address, count, minutes) for address, _ in stored.endpoints
-    }
+    fqdn, (count, _) = stored.service.fqdn, SPANS[span]
+    own = {address: context.prober.history.cells(fqdn, address, span) for address, _ in stored.endpoints}
     return {name: _read_history(answer, count) for name, answer in answers.items()} | {context.node: own}
 
 

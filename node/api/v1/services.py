@@ -39,7 +39,7 @@ from node.health import combinations
 from node.health.check import describe_check
 from node.health.service import Endpoint, Service, Simulated, canonical_endpoint, find_endpoint, service_problem
 from node.health.verdict import HealthVerdict
-from node.probe.history import Cell
+from node.probe.history import LATENCY_SPANS, Cell
 from node.state.apply.aliases import target_of
 from node.state.apply.signing import find_own_rrset
 from node.state.changes.simulation import Comparison, Withdrawal, simulate
@@ -358,10 +358,6 @@ def post_heartbeat(context: ApiContext, request: Request) -> Response:
     return json_response(row, state.index)
 
 
-SPANS = {"1h": (60, 1), "24h": (96, 15)}
-"""For each span of the probe history: the number of cells, and the minutes in one cell."""
-
-
 class ProbeHistoryRow(Struct):
     """Probes of a service by one node, oldest first."""
 
@@ -379,7 +375,7 @@ class ProbeHistoryRow(Struct):
     returns=ProbeHistoryRow,
     query=(
         Parameter("service", {"type": "string", "examples": ["www.example.org"]}, "required"),
-        Parameter("span", {"enum": ["1h", "24h"], "default": "1h"}, "length of the history"),
+        Parameter("span", {"enum": list(LATENCY_SPANS), "default": "1h"}, "length of the history"),
     ),
 )
 def get_probe_history(context: ApiContext, request: Request) -> Response:
@@ -388,15 +384,14 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
     if not text:
         raise Problem("bad_request", "service is missing: /v1/probe-history?service=www.example.org&span=1h")
     stored, span = find_service(context.state(), text), request.query.get("span", "1h")
-    fqdn, (count, minutes) = stored.service.fqdn, SPANS[span]
+    fqdn = stored.service.fqdn
     row = ProbeHistoryRow(
         name=context.node,
         service=plain(fqdn),
         span=span,
-        step_s=minutes * 60,
+        step_s=LATENCY_SPANS[span].step_s,
         endpoints={
-            address: context.prober.history.cells(fqdn, address, count, minutes)
-            for address, _ in stored.endpoints
+            address: context.prober.history.cells(fqdn, address, span) for address, _ in stored.endpoints
         },
     )
     return json_response(row, context.state().index)

@@ -29,6 +29,7 @@ ALLOWED = {
     "liveness.check",
     # These concern one object, which the handler has found in ``context.state()``.
     "leases.left_s",
+    "prober.history.availability",
     "prober.history.cells",
     "prober.permissions.refusal",
     "prober.record_heartbeat",

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from node.api.context import Token
-from node.probe.history import Cell
+from node.probe.history import LATENCY_SPANS, Cell
 from node.push.delivery import Replacement
 from node.push.errors import PushError
 from node.state.model.command import PutZone
@@ -49,7 +49,8 @@ def test_pages_are_complete_and_small(api: Api, path: str) -> None:
 def test_service_page(cluster: FakeCluster) -> None:
     """Strips by node and verdict, shares of good probes, latencies in words, and uptime as far as it is known."""
 
-    def series(_fqdn: bytes, address: str, count: int, _minutes: int) -> list[Cell | None]:
+    def series(_fqdn: bytes, address: str, span: str) -> list[Cell | None]:
+        count = LATENCY_SPANS[span].slots
         cells: list[Cell | None] = [None] * (count - 3)
         return [*cells, Cell(30, 30, 12, 20), Cell(30, 15, 14, 20), Cell(30, 0, 0, 0)]
 

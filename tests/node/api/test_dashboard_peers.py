@@ -7,7 +7,7 @@ import httpx
 import pytest
 
 from node.api.server import ApiServer
-from node.probe.history import Cell
+from node.probe.history import LATENCY_SPANS, Cell
 from tests.node.api.conftest import FakeCluster
 from tests.support.api.pages import text
 from tests.support.api.server import SETTINGS
@@ -18,7 +18,8 @@ SERVICE = "/services/www.example.org"
 def measured(good: int) -> Any:
     """Return a node's own series: a minute with 10 probes, so many of them good."""
 
-    def series(_fqdn: bytes, address: str, count: int, _minutes: int) -> list[Cell | None]:
+    def series(_fqdn: bytes, address: str, span: str) -> list[Cell | None]:
+        count = LATENCY_SPANS[span].slots
         last = Cell(10, good, 7, 9) if address == "192.0.2.10" else None
         return [None] * (count - 1) + [last]
 
@@ -59,7 +60,7 @@ def test_probes_of_each_node(cluster: FakeCluster, span: str, words: str) -> Non
 def test_unexpected_answer_of_peer(cluster: FakeCluster) -> None:
     """A node of another version that tells another number of cells spoils nothing."""
 
-    def short(_fqdn: bytes, _address: str, _count: int, _minutes: int) -> list[Cell | None]:
+    def short(_fqdn: bytes, _address: str, _span: str) -> list[Cell | None]:
         return [Cell(10, 4, 7, 9)]
 
     page = page_with(cluster, short)

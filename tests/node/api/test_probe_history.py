@@ -1,14 +1,15 @@
 """``/v1/probe-history``: this node's own measurements, by endpoint."""
 
-from node.probe.history import Cell
+from node.probe.history import LATENCY_SPANS, Cell
 from tests.node.api.conftest import Api, FakeCluster
 
 
 def test_series(cluster: FakeCluster) -> None:
     """Each endpoint has as many cells as the span; null is no probe."""
 
-    def series(_fqdn: bytes, address: str, count: int, minutes: int) -> list[Cell | None]:
-        return [None] * (count - 1) + [Cell(30, 29, minutes, 70) if address == "192.0.2.10" else None]
+    def series(_fqdn: bytes, address: str, span: str) -> list[Cell | None]:
+        count = LATENCY_SPANS[span].slots
+        return [None] * (count - 1) + [Cell(30, 29, 1, 70) if address == "192.0.2.10" else None]
 
     api = Api(cluster, prober__history__cells=series)
     row = api.get("/v1/probe-history?service=www.example.org").json()

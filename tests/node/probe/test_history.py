@@ -1,72 +1,192 @@
-"""The history of probe results per minute."""
+"""The history of latency and uptime, and its files."""
 
 import asyncio
+import threading
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from node.probe.history import LONG_TRACKS_MAX, MINUTES_OF_MANY, Cell, History
+from node.health.service import Maintenance
+from node.probe import history as history_module
+from node.probe import history_recorder
+from node.probe.history import LATENCY_SPANS, Cell, History, uptime_percent
+from node.probe.history_recorder import HistoryRecorder
+from node.state.model.command import DeleteService
+from node.state.state import EndpointState
+from node.util.faults import faults
 from node.zone.name import from_text
 from tests.node.probe.virtual_time import REFUSED, UP, World, service
 from tests.support.probe.probers import run_probers
 
 WWW = from_text("www.example.test")
+FIRST, SECOND = "192.0.2.1", "192.0.2.2"
+DAY_S = 86_400
 
 
-class ReferenceHistory:
-    """All probes in a list."""
+class Observer:
+    """A history with a clock that starts at midnight, and a service with two endpoints."""
 
-    def __init__(self):
-        self.probes: list[tuple[int, bool, int]] = []
+    def __init__(self, now_s=20_000 * DAY_S):
+        self.now_s = now_s
+        self.history = History(lambda: self.now_s)
+        self.world = World(service("www", FIRST, SECOND))
 
-    def cells(self, now: int, count: int, minutes: int) -> list[Cell | None]:
-        cells: list[Cell | None] = []
-        for offset in range(count - 1, -1, -1):
-            end = now - offset * minutes
-            probes = [each for each in self.probes if end - minutes < each[0] <= end]
-            good = [latency for _, up, latency in probes if up]
-            mean_ms = round(sum(good) / len(good)) if good else 0
-            cells.append(Cell(len(probes), len(good), mean_ms, max(good, default=0)) if probes else None)
-        return cells
+    def state(self, first, second, **fields):
+        endpoints = ((FIRST, EndpointState(verdict=first)), (SECOND, EndpointState(verdict=second)))
+        state = self.world.state
+        stored = replace(state.services[WWW], endpoints=endpoints, is_down=first == second == "down", **fields)
+        return replace(state, services=state.services.set(WWW, stored))
+
+    def watch(self, seconds, state):
+        self.history.observe(state)
+        for _ in range(seconds // 10):
+            self.now_s += 10
+            self.history.observe(state)
+
+    def restart(self, data_dir):
+        """Start and stop a recorder, which loads and saves."""
+
+        async def run():
+            recorder = HistoryRecorder(self.history, lambda: None, data_dir)
+            await recorder.start()
+            await recorder.stop()
+
+        asyncio.run(run())
 
 
 @given(
-    st.lists(st.tuples(st.integers(0, 30), st.booleans(), st.integers(0, 70_000)), max_size=30),
-    st.integers(1, 20),
-    st.integers(1, 15),
+    st.lists(st.tuples(st.integers(0, 70), st.booleans(), st.integers(0, 70_000)), max_size=30),
+    st.sampled_from(list(LATENCY_SPANS)),
+    st.integers(0, 100),
 )
-def test_history_agrees_with_reference(steps, count, minutes):
-    now_s = 0.0
-    history, reference = History(lambda: now_s), ReferenceHistory()
+def test_latency_agrees_with_a_list_of_all_probes(steps, span, last_pause):
+    observer, probes = Observer(), []
+    slots, step_s = LATENCY_SPANS[span]
     for pause, up, latency_ms in steps:
-        now_s += pause * 30
-        history.add(WWW, "192.0.2.1", up=up, latency_ms=latency_ms)
-        reference.probes.append((int(now_s // 60), up, min(latency_ms, 65_535)))
-    assert reference.cells(int(now_s // 60), count, minutes) == history.cells(WWW, "192.0.2.1", count, minutes)
+        observer.now_s += pause * step_s // 3
+        observer.history.add(WWW, FIRST, up=up, latency_ms=latency_ms)
+        probes.append((observer.now_s // step_s, up, min(latency_ms, 65_535)))
+    observer.now_s += last_pause * step_s
+    expected = []
+    for period in range(observer.now_s // step_s - slots + 1, observer.now_s // step_s + 1):
+        count = sum(probe[0] == period for probe in probes)
+        good = [latency_ms for at, up, latency_ms in probes if up and at == period]
+        mean_ms = round(sum(good) / len(good)) if good else 0
+        expected.append(Cell(count, len(good), mean_ms, max(good, default=0)) if count else None)
+    assert expected == observer.history.cells(WWW, FIRST, span)
 
 
-def test_history_is_shorter_for_many_endpoints():
-    """A day for the first thousand endpoints, an hour for the others."""
-    now_s = 0.0
-    history = History(lambda: now_s)
-    for number in range(LONG_TRACKS_MAX + 1):
-        history.add(WWW, f"{number}", up=True, latency_ms=1)
-    now_s = 60.0 * MINUTES_OF_MANY
-    for number in (0, LONG_TRACKS_MAX):
-        history.add(WWW, f"{number}", up=True, latency_ms=1)
-    first, last = (history.cells(WWW, f"{number}", 61, 1) for number in (0, LONG_TRACKS_MAX))
-    assert (Cell(1, 1, 1, 1), None) == (first[0], last[0])
-    history.forget(WWW, "0")
-    assert [None] * 61 == history.cells(WWW, "0", 61, 1)
+def test_bars_show_the_worst_state_and_unseen_time_is_unknown():
+    observer = Observer()
+    up = observer.state("up", "up")
+    observer.watch(1800, observer.state("undecided", "undecided"))
+    observer.watch(1800, up)
+    observer.watch(1800, observer.state("up", "down"))
+    observer.watch(60, observer.state("down", "down"))
+    observer.watch(1740, up)
+    observer.now_s += 1800 + 900  # the process is paused
+    observer.watch(900, up)
+    observer.watch(1800, None)  # no quorum
+    observer.watch(1790, observer.state("down", "down", maintenance=Maintenance(1, 1)))
+    bars = observer.history.availability(WWW)
+    expected = ["unknown", "up", "degraded", "down", "unknown", "partial", "unknown", "maintenance"]
+    assert ["unknown"] * 40 + expected == [bar.state for bar in bars]
+    assert (
+        100 * 6240 / 6300
+        == uptime_percent(bars)
+        == uptime_percent(observer.history.availability(WWW, span="90d"))
+    )
+    assert ["up", "down"] == [
+        observer.history.availability(WWW, address)[42].state for address in (FIRST, SECOND)
+    ]
+
+
+def test_days_last_90_days():
+    observer = Observer()
+    observer.watch(60, observer.state("down", "down"))
+    observer.now_s += 89 * DAY_S
+    assert 60 == observer.history.availability(WWW, span="90d")[0].down_s
+    observer.now_s += DAY_S
+    observer.watch(60, observer.state("up", "up"))
+    assert 100 == uptime_percent(observer.history.availability(WWW, span="90d"))
+
+
+def test_recording_continues_after_the_clock_was_wrong():
+    observer = Observer()
+    observer.watch(60, observer.state("down", "down"))
+    observer.now_s -= 400 * DAY_S
+    observer.watch(60, observer.state("up", "up"))
+    assert 100 == uptime_percent(observer.history.availability(WWW))
+
+
+def test_deleted_service_loses_its_history():
+    observer = Observer()
+    observer.watch(60, observer.state("up", "up"))
+    observer.history.add(WWW, FIRST, up=True, latency_ms=1)
+    observer.world.do(DeleteService(WWW))
+    observer.watch(60, observer.world.state)
+    assert uptime_percent(observer.history.availability(WWW)) is None
+    assert not any(observer.history.cells(WWW, FIRST, "1h"))
+
+
+def test_number_of_endpoints_is_limited(monkeypatch):
+    monkeypatch.setattr(history_module, "TRACKS_MAX", 1)
+    history = History()
+    for address in (FIRST, SECOND):
+        history.add(WWW, address, up=True, latency_ms=1)
+    assert [True, False] == [any(history.cells(WWW, address, "1h")) for address in (FIRST, SECOND)]
+
+
+def test_files_survive_a_restart_and_damage_and_do_not_grow(tmp_path, monkeypatch):
+    writers, replace_file = set(), history_recorder.replace_file
+    monkeypatch.setattr(
+        history_recorder,
+        "replace_file",
+        lambda *arguments: (writers.add(threading.current_thread()), replace_file(*arguments)),
+    )
+    before, path = Observer(), tmp_path / "history" / "latency"
+    before.watch(600, before.state("up", "down"))
+    for address in (FIRST, SECOND):
+        before.history.add(WWW, address, up=True, latency_ms=7)
+    before.restart(tmp_path)
+    content = path.read_bytes()
+    assert writers
+    assert threading.current_thread() not in writers
+
+    path.write_bytes(content[:700] + b"\xff" + content[701:] + b"rest")
+    after = Observer(before.now_s + 29 * DAY_S)
+    after.restart(tmp_path)
+    assert 600 == after.history.availability(WWW, span="90d")[-30].degraded_s
+    assert not any(after.history.cells(WWW, FIRST, "30d"))
+    assert Cell(1, 1, 7, 7) in after.history.cells(WWW, SECOND, "30d")
+    assert "history_damaged" in [fault.code for fault in faults.present()]
+    faults.end_all("history_damaged")
+
+    for _ in range(200):
+        after.now_s += DAY_S // 2
+        after.history.add(WWW, FIRST, up=True, latency_ms=7)
+    after.restart(tmp_path)
+    assert len(content) == path.stat().st_size
+
+
+def test_failed_save_is_a_problem_until_one_succeeds(tmp_path):
+    (tmp_path / "history").touch()
+    Observer().restart(tmp_path)
+    assert "history_not_saved" in [fault.code for fault in faults.present()]
+    faults.end_all("history_damaged")
+    (tmp_path / "history").unlink()
+    Observer().restart(tmp_path)
+    assert "history_not_saved" not in [fault.code for fault in faults.present()]
 
 
 def test_prober_records_results():
-    world = World(service("www", "192.0.2.1", "192.0.2.2", interval_ms=2000))
-    world.answers = {"192.0.2.1": UP, "192.0.2.2": REFUSED}
+    world = World(service("www", FIRST, SECOND, interval_ms=2000))
+    world.answers = {FIRST: UP, SECOND: REFUSED}
 
     async def script(prober):
         await asyncio.sleep(150)
-        return [prober.history.cells(WWW, address, 3, 1)[1] for address in ("192.0.2.1", "192.0.2.2")]
+        return [prober.history.cells(WWW, address, "1h")[-2] for address in (FIRST, SECOND)]
 
     good, bad = run_probers(world, script)
     assert (good.probes, 3, 3) == (good.good, good.mean_ms, good.longest_ms)

@@ -7,7 +7,6 @@ and its sites are these lists in a row. With several maps, a site is named after
 import hashlib
 import ipaddress
 import re
-import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -17,7 +16,13 @@ from typing import Any
 import maxminddb
 
 from node.cli.sources.gdnsd.syntax import BadConfiguration, ConfigurationFiles, Value
-from node.cli.sources.geography import is_region_code, site_of_location
+from node.cli.sources.geography import (
+    NeededMap,
+    is_region_code,
+    map_of_all_clients,
+    map_of_places,
+    site_of_location,
+)
 from node.cli.sources.source import Loss
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -82,7 +87,8 @@ def read_map(name: str, settings: Value, files: ConfigurationFiles) -> GeoMap:
         if site_of_location(continent.upper()) is None:
             geo_map.notes.append(f"{part.place}: {continent} is left out: gdnsd finds no such continent")
             continue
-        _add_area(geo_map, (continent.upper(),), part)
+        if not _add_area(geo_map, (continent.upper(),), part):
+            continue
         for country, country_part in _parts_of(part).items():
             if not re.fullmatch("[A-Za-z]{2}", country):
                 geo_map.notes.append(
@@ -90,8 +96,8 @@ def read_map(name: str, settings: Value, files: ConfigurationFiles) -> GeoMap:
                 )
                 continue
             area = (continent.upper(), country.upper())
-            _add_area(geo_map, area, country_part)
-            countries.append((area, country_part))
+            if _add_area(geo_map, area, country_part):
+                countries.append((area, country_part))
     if any(_parts_of(part) for _, part in countries) and _reads_regions(geo_map, settings, files):
         for area, part in countries:
             _add_regions(geo_map, area, part)
@@ -110,9 +116,15 @@ def _parts_of(area: Value) -> dict[str, Value]:
     return area.without("default") if isinstance(area.content, dict) else {}
 
 
-def _add_area(geo_map: GeoMap, area: Area, value: Value) -> None:
-    # gdnsd ignores the case of codes, and takes the first entry that matches.
-    geo_map.areas.setdefault(area, _read_area(geo_map, value, geo_map.for_area(area)))
+def _add_area(geo_map: GeoMap, area: Area, value: Value) -> bool:
+    """Return whether the area is new. gdnsd ignores the case of codes, and looks only into the first match."""
+    if area in geo_map.areas:
+        geo_map.notes.append(
+            f"{value.place}: {area[-1]} is left out: gdnsd uses the earlier entry with this code"
+        )
+        return False
+    geo_map.areas[area] = _read_area(geo_map, value, geo_map.for_area(area))
+    return True
 
 
 def _add_regions(geo_map: GeoMap, country: Area, value: Value) -> None:
@@ -121,8 +133,7 @@ def _add_regions(geo_map: GeoMap, country: Area, value: Value) -> None:
         if not is_region_code(key) or key not in (key.upper(), key.lower()):
             geo_map.losses.append(Loss(_TOO_FINE, part.place, f"{country[1]}: {key}"))
             continue
-        _add_area(geo_map, (*country, key.upper()), part)
-        if inner := _parts_of(part):
+        if _add_area(geo_map, (*country, key.upper()), part) and (inner := _parts_of(part)):
             geo_map.losses.append(Loss(_TOO_FINE, part.place, f"{country[1]}-{key}: {', '.join(inner)}"))
 
 
@@ -171,10 +182,10 @@ class ClientClasses:
     def __init__(self, maps: dict[str, GeoMap], uses: Iterable[tuple[str, bool]]) -> None:
         self.maps = maps
         self.losses: list[Loss] = []
+        self.needed_maps: list[NeededMap] = []
         self._uses = sorted(set(uses))
         self._networks: dict[tuple[str, ...], list[str]] = defaultdict(list)
         """By the sites of a class."""
-        self._load_notes: list[str] = []
         self._add_networks()
         self._add_areas()
         self.losses += self._iter_overlaps()
@@ -193,17 +204,17 @@ class ClientClasses:
         }
 
     def notes(self) -> Iterator[str]:
-        """Yield the notes of the maps, and the commands that load their areas."""
+        """Yield the notes of the maps."""
         for geo_map in self.maps.values():
             yield from geo_map.notes
-        yield from self._load_notes
 
     def _add_class(self, lists: dict[str, Datacenters], networks: Iterable[Network] = ()) -> str:
         """Add the class for one list of each map, and return its name."""
         sites = []
         for map_name, skips_first in self._uses:
             datacenters = without_first(lists[map_name]) if skips_first else lists[map_name]
-            sites += [self.site(map_name, name, skips_first=skips_first) for name in datacenters]
+            # gdnsd accepts a list that repeats a datacenter, but a class has each site once.
+            sites += [self.site(map_name, name, skips_first=skips_first) for name in dict.fromkeys(datacenters)]
         self._networks[tuple(sites)] += map(str, networks)
         return _class_name(tuple(sites))
 
@@ -225,11 +236,10 @@ class ClientClasses:
             self._add_class(lists, [network])
 
     def _add_areas(self) -> None:
-        """Add classes for the areas and for all other clients, and the commands that load them."""
+        """Add classes for the areas and for all other clients, and the maps that fill them."""
         areas = sorted({area for geo_map in self.maps.values() for area in geo_map.areas})
         if not areas:
             return
-        commands = []
         # Maps of the cluster count in the order of their names, so the smallest areas come first.
         for number, by in enumerate(reversed(_LEVELS), 1):
             groups: dict[str, list[str]] = defaultdict(list)
@@ -237,17 +247,10 @@ class ClientClasses:
                 if _LEVELS[len(area) - 1] == by:
                     # With its continent: gdnsd ignores a country that the database has on another one.
                     groups[self._add_area_class(area)].append("-".join(area))
-            options = [f"--group {shlex.quote(name + '=' + ','.join(codes))}" for name, codes in groups.items()]
-            if options:
-                commands.append(f"qdns class load gdnsd-{number} FILE --by {by} {' '.join(options)}")
-        # As networks of a class, these two would come before all areas.
-        default = self._add_area_class(())
-        rows = "".join(rf"{network},{default}\n" for network in _EVERYBODY)
-        commands.append(f"printf '{rows}' > rest.csv; qdns class load gdnsd-4 rest.csv --by class")
-        kind = "cities" if any(len(area) == len(_LEVELS) for area in areas) else "countries"
-        self._load_notes = [
-            f"geoip needs maps; run with a database of {kind}: {command}" for command in commands
-        ]
+            if groups:
+                self.needed_maps.append(map_of_places(f"gdnsd-{number}", by, groups))
+        # As own networks of a class, 0.0.0.0/0 and ::/0 would come before all areas.
+        self.needed_maps.append(map_of_all_clients(f"gdnsd-{len(_LEVELS) + 1}", self._add_area_class(())))
 
     def _add_area_class(self, area: Area) -> str:
         return self._add_class({name: geo_map.for_area(area) for name, geo_map in self.maps.items()})

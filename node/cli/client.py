@@ -27,7 +27,7 @@ from node.cli.api_address import UNIX_SCHEME
 from node.cli.api_errors import WRITE_METHODS, RetryLater, value_of
 from node.cli.errors import BusyFailure, DryRunResult, ExitCode, Failure, PreconditionFailure
 from node.cli.output import Json
-from node.cli.session import Writes
+from node.cli.write_state import Writes
 
 T = TypeVar("T")
 

@@ -14,6 +14,7 @@ import click
 from node.cli import terminal, times
 from node.cli.errors import usage
 from node.cli.output import FORMATS, Column, Printer
+from node.cli.write_state import Writes
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -50,17 +51,6 @@ class Settings:
             if value:
                 words += [name, str(value)]
         return shlex.join(words)
-
-
-@dataclass
-class Writes:
-    """How a command sends its writes, and what the nodes have said about undoing them."""
-
-    reason: str = ""
-    is_dry_run: bool = False
-    undo_indexes: list[int] = field(default_factory=list)
-    is_irreversible: bool = False
-    """Whether ``qdns undo`` cannot reverse one of the writes."""
 
 
 @dataclass

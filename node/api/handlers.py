@@ -19,7 +19,10 @@ import node.api.dashboard.service_edit
 import node.api.dashboard.services
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens
-import node.api.dashboard.zone_edit
+import node.api.dashboard.zone_dnssec
+import node.api.dashboard.zone_history
+import node.api.dashboard.zone_records
+import node.api.dashboard.zone_settings
 import node.api.dashboard.zones
 import node.api.etcd.reads
 import node.api.etcd.writes

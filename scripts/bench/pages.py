@@ -22,7 +22,8 @@ from tests.support.process import Process
 ZONE = "big.example"
 RECORDS_PATH = f"/zones/{ZONE}"
 LIMIT_MS = 100
-DOWNLOADS = ("/file", "/export")
+WHOLE_READS = ("/file", "/export", "/check", "/verify")
+"""Downloads and checks read everything, so they are no pages in this sense."""
 TYPED = {RECORDS_PATH: ("app4711", "10.0.", "a p 1 0"), "/zones": ("zone47",), "/services": ("web47",)}
 
 
@@ -109,7 +110,7 @@ def iter_pages() -> Iterator[tuple[str, str]]:
     values = {"zone": ZONE, "fqdn": f"web1.{ZONE}"}
     for route in ROUTES:
         is_page = route.method == "GET" and route.render_problem is render_problem_page
-        if is_page and not route.pattern.endswith(DOWNLOADS):
+        if is_page and not route.pattern.endswith(WHOLE_READS):
             yield route.pattern, re.sub(r"\{(\w+)\}", lambda match: values.get(match[1], match[0]), route.pattern)
     yield "/zones/{zone}, last page", f"{RECORDS_PATH}?page=1000000"
     yield "/zones/{zone}, one type", f"{RECORDS_PATH}?type=A"

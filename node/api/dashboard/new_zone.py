@@ -7,22 +7,19 @@ from typing import Any
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
-from node.api.dashboard.zone_edit import FILE_BYTES_MAX, import_file
-from node.api.dashboard.zones import read_field
+from node.api.dashboard.layout import form, page, redirect_after, render_page
+from node.api.dashboard.zone_settings import FILE_BYTES_MAX, import_file
+from node.api.dashboard.zones import read_field, zone_path
 from node.api.http.http_types import Handler, Proposal, Reply, Request
 from node.api.http.names import read_name
 from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import state_after, with_state
 from node.api.v1.responses import write_response
-from node.api.v1.service_rows import service_row
 from node.api.v1.services import put_service
 from node.api.v1.zones import put_zone
 from node.state.model.command import BatchCommand, Step
-from node.state.state import State, listed_services
 from node.util.text import split_list
 from node.zone.name import Name, plain, sort_key
-from node.zone.rrset import rdata_to_text, type_to_text
 
 TEMPLATES_SHOWN = 100
 _FIELDS = ("template", "check", "nameservers", "endpoints")
@@ -33,14 +30,14 @@ def get_new_zone(context: ApiContext, request: Request) -> Response:
     """Show the form for a new zone."""
     names = sorted(context.state().zones, key=lambda name: (len(sort_key(name)), sort_key(name)))
     return render_page(
-        "new_zone.html.j2", context, request, part="zones", command="qdns zone create ZONE --template ZONE",
+        "new_zone.html.j2", context, request, part="zones", command="qdns zone create ZONE --ns NAME",
         templates=[plain(name) for name in names[:TEMPLATES_SHOWN]],
     )  # fmt: skip
 
 
 @form("/new-zone", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX)
 def post_new_zone(context: ApiContext, request: Request) -> Reply:
-    """Preview the new zone, or create it: ``step`` is preview or commit."""
+    """Create a zone. One from a zone file gets a preview first."""
     sent = request.form
     if not sent.get("name"):
         raise invalid_body([("/name", "enter the name of the zone")])
@@ -49,27 +46,18 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
         raise invalid_body([("/name", f"{plain(apex)} exists already")])
     if sent.get("file"):
         return import_file(context, request, apex)
-    steps, state = _plan(context, request, apex)
-    if sent.get("step") == "commit":
-        return redirect_after(
-            Proposal(BatchCommand(tuple(steps)), write_response), f"/zones/{url_part(plain(apex))}"
-        )
-    new_services = [fqdn for fqdn in listed_services(state) if fqdn not in context.state().services]
-    lines = []
-    for rrset in state.zones[apex].iter_rrsets():
-        if rrset.name in new_services:
-            continue  # the preview lists services separately
-        head = f"{plain(rrset.name)} {rrset.ttl} {type_to_text(rrset.type)}"
-        lines += [f"{head} {rdata_to_text(rrset.type, rdata)}" for rdata in rrset.rdatas]
-    return render_page(
-        "new_zone_preview.html.j2", context, request, part="zones", command=f"qdns zone create {plain(apex)}",
-        zone=plain(apex), lines=lines, services=[service_row(state.services[fqdn]) for fqdn in new_services],
-        sent={key: sent.get(key, "") for key in ("name", *_FIELDS)},
-    )  # fmt: skip
+    if sent.get("start") == "file":
+        raise invalid_body([("/file", "paste a zone file, or open one")])
+    if sent.get("start") == "template" and not sent.get("template"):
+        raise invalid_body([("/template", "enter the zone to copy")])
+    if not sent.get("nameservers") and not sent.get("template"):
+        raise invalid_body([("/nameservers", "enter at least one name server")])
+    proposal = Proposal(BatchCommand(tuple(_plan(context, request, apex))), write_response)
+    return redirect_after(proposal, zone_path(apex), f"Zone {plain(apex)} added.")
 
 
-def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[list[Step], State]:
-    """Return the commands for the zone and its service, and the State after them. Raises ``Problem``."""
+def _plan(context: ApiContext, request: Request, apex: Name) -> list[Step]:
+    """Return the commands for the zone and its service. Raises ``Problem``."""
     template, check, servers, addresses = (request.form.get(key, "") for key in _FIELDS)
     zone = {"nameservers": split_list(servers), "template": template}
     service = {"healthcheck": check, "endpoints": split_list(addresses)}
@@ -94,4 +82,4 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[list[Step]
         steps += command.steps if isinstance(command, BatchCommand) else [command]
     if check and not state.services[read_name(f"www.{plain(apex)}")].service.endpoints:
         raise invalid_body([("/endpoints", "enter the addresses of www")])
-    return steps, state
+    return steps

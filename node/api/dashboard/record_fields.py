@@ -1,5 +1,6 @@
 """The fields in which the record editor shows and reads the data of each type."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
@@ -65,11 +66,18 @@ def field_values(type_: int, rdata: bytes) -> dict[str, str]:
         return {"type": type_text, PLAIN_FIELD.name: text}
     fields = TYPE_FIELDS.get(type_text, ())
     parts = text.split(" ", len(fields) - 1)
-    if type_ == CAA and "\\" not in text and not text.endswith('""'):
-        parts[-1] = parts[-1].strip('"')
+    if type_ == CAA and re.fullmatch(r'"[^\\ ]([^\\]*[^\\ ])?"', parts[-1]):
+        parts[-1] = parts[-1][1:-1]  # other values need their quotes
     if not fields or text.startswith("\\#"):
         return {"type": OTHER_TYPE, "other_type": type_text, PLAIN_FIELD.name: text}
+    if fields[-1].kind == "host" and _looks_like_address(parts[-1]):
+        parts[-1] += "."
     return {"type": type_text} | {field.name: part for field, part in zip(fields, parts, strict=True)}
+
+
+def _looks_like_address(text: str) -> bool:
+    """Return whether a host name is rather an IP address or a URL. With a final dot, it is taken as meant."""
+    return not text.endswith(".") and (":" in text or re.fullmatch(r"([0-9]+\.){3}[0-9]+", text) is not None)
 
 
 def read_data(sent: Mapping[str, str], apex: Name) -> tuple[int, bytes]:
@@ -111,9 +119,7 @@ def _read_part(field: DataField, text: str, apex: Name) -> str:
     if field.kind == "word" and not (text.isascii() and text.isalnum()):
         raise Problem("invalid", f"enter one word, such as {field.example}")
     if field.kind == "host":
-        # Both are valid names, but nobody means them: "192.0.2.1" as a mail server, or a pasted URL.
-        is_address = ":" in text or (text.count(".") == 3 and text.replace(".", "").isdigit())
-        if is_address or len(text.split()) > 1:
+        if _looks_like_address(text) or len(text.split()) > 1:
             raise Problem("invalid", f"enter a host name, such as {field.example}")
         read_host(text, apex)
     return text

@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page
-from node.api.dashboard.zones import read_seconds
+from node.api.dashboard.record_fields import read_seconds
 from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.request_body import read_model
 from node.api.v1.bulk import plan_row, propose_plan, try_plan

@@ -28,7 +28,7 @@ def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
     zone = named_zone(state, request.values["zone"])
     may_sign = allows(request.identity.scopes, Need("records:write", zone.name))
     return render_zone_page(
-        "dnssec.html.j2", context, request, state, zone, command=f"qdns dnssec status {quote(plain(zone.name))}",
+        "dnssec.html.j2", context, request, state, zone, tab="dnssec", command=f"qdns dnssec status {quote(plain(zone.name))}",
         is_signed=zone.is_signed, may_sign=may_sign and not is_automatic(state, zone.name),
         dnssec=signing_row(state, zone.name) if zone.name in state.signing else None,
     )  # fmt: skip

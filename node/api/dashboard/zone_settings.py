@@ -1,12 +1,16 @@
-"""Change the settings of a zone, replace it by a zone file, and delete it."""
+"""The Settings tab of a zone: SOA, import, export, check and deletion."""
 
+from dataclasses import replace
+from shlex import quote
 from uuid import uuid4
 
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.dashboard.layout import form, page, render_page, url_part
-from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.api.dashboard.layout import form, page, redirect_after
+from node.api.dashboard.preview import call_api, propose_or_preview
+from node.api.dashboard.record_fields import read_seconds, write_seconds
+from node.api.dashboard.zones import render_zone_page, zone_path
 from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
@@ -14,24 +18,42 @@ from node.api.v1 import zone_files
 from node.api.v1.responses import write_response
 from node.api.v1.zone_rows import zone_row
 from node.api.v1.zones import delete_zone, put_zone
+from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.changes.staging import PART_CHANGES
-from node.state.state import count_rrsets
+from node.state.state import is_read_only
 from node.util.text import pluralize, split_list
 from node.zone.name import Name, plain
+from node.zone.zone import Zone
 
 FILE_BYTES_MAX = 1024 * 1024
 """Longer zone files need ``qdns zone import``. A form encodes some characters with three bytes."""
-POLICIES = ("increment", "date", "unixtime", "keep")
+FINDINGS_SHOWN = 500
+_POLICIES = {
+    "increment": "Count up",
+    "date": "Date (YYYYMMDDnn)",
+    "unixtime": "Unix time",
+    "keep": "Keep those of imports",
+}
+_TIMES = {
+    "default_ttl": ("Default TTL", "For new records without their own."),
+    "negative_ttl": ("Negative TTL", "How long resolvers remember that a name does not exist."),
+    "refresh_s": ("Refresh", "How often secondaries look for changes."),
+    "retry_s": ("Retry", "How soon they try again after a failure."),
+    "expire_s": ("Expire", "How long they answer without contact."),
+}
 
 
-@page("/zones/{zone}/edit")
-def get_zone_edit(context: ApiContext, request: Request) -> Response:
+@page("/zones/{zone}/settings")
+def get_zone_settings(context: ApiContext, request: Request) -> Response:
     """Show the forms for a whole zone."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
-    return render_page(
-        "zone_edit.html.j2", context, request, part="zones", command=f"qdns zone show {plain(zone.name)}",
-        zone=zone_row(state, zone), policies=POLICIES,
+    row = zone_row(state, zone)
+    return render_zone_page(
+        "zone_settings.html.j2", context, request, state, zone, tab="settings",
+        command=f"qdns zone show {quote(row.zone)}", policies=_POLICIES, is_read_only=is_read_only(state, zone),
+        times=[(key, label, about, write_seconds(getattr(row, key))) for key, (label, about) in _TIMES.items()],
+        usage=zone_usage(state, zone.name), quota=zone_limits(state, zone.name),
     )  # fmt: skip
 
 
@@ -40,13 +62,15 @@ def get_zone_check(context: ApiContext, request: Request) -> Compute:
     """Show what is wrong with the records of a zone."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
-    name = plain(zone.name)
-    return Compute(
-        lambda: render_page(
-            "zone_check.html.j2", context, request, part="zones", command=f"qdns zone check {name}",
-            zone=name, findings=zone_files.finding_rows(state, zone),
-        )
-    )  # fmt: skip
+
+    def show() -> Response:
+        findings = zone_files.finding_rows(state, zone)
+        return render_zone_page(
+            "zone_check.html.j2", context, request, state, zone, tab="settings",
+            command=f"qdns zone check {quote(plain(zone.name))}", findings=findings[:FINDINGS_SHOWN], count=len(findings),
+        )  # fmt: skip
+
+    return Compute(show)
 
 
 @page("/zones/{zone}/file")
@@ -55,32 +79,36 @@ def get_zone_file(context: ApiContext, request: Request) -> Download:
     return zone_files.get_file(context, request)
 
 
-@form("/zones/{zone}/edit", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX)
-def post_zone_edit(context: ApiContext, request: Request) -> Reply:
-    """Preview or make a change: ``action`` is settings, import or delete."""
-    sent, state = request.form, context.state()
-    zone = named_zone(state, request.values["zone"])
+@form("/zones/{zone}/settings", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX)
+def post_zone_settings(context: ApiContext, request: Request) -> Reply:
+    """Save the settings, or preview and make an import or the deletion: ``action`` says which."""
+    zone, action = named_zone(context.state(), request.values["zone"]), request.form.get("action")
     name = plain(zone.name)
-    path, action = f"/zones/{url_part(name)}", sent.get("action")
     if action == "import":
         return import_file(context, request, zone.name)
     if action == "delete":
-        proposal = call_api(delete_zone, context, request, {"zone": name})
         return propose_or_preview(
-            context, request, proposal, part="zones", title=f"Delete zone {name}", command=f"qdns zone delete {name}",
-            next_path="/zones", notes=[f"{pluralize(count_rrsets(state, zone), 'RRset')} will be deleted."],
+            context, request, call_api(delete_zone, context, request, {"zone": name}), part="zones",
+            title=f"Delete zone {name}", command=f"qdns zone delete {quote(name)}", next_path="/zones",
+            notes=[f"This deletes {pluralize(zone.record_count, 'record')}."], message=f"Zone {name} deleted.",
         )  # fmt: skip
     if action != "settings":
         raise Problem("bad_request", f"{action!r} is none of settings, import, delete")
-    row = zone_row(state, zone)
-    body: dict[str, object] = {"refresh_s": row.refresh_s, "retry_s": row.retry_s, "expire_s": row.expire_s}
-    body |= read_numbers(sent, "default_ttl", "negative_ttl")
+    return _save_settings(context, request, zone)
+
+
+def _save_settings(context: ApiContext, request: Request, zone: Zone) -> Proposal:
+    sent, row = request.form, zone_row(context.state(), zone)
+    if sent.get("index", str(row.index)) != str(row.index):
+        detail = "Someone else changed the SOA or other records at the top of this zone in the meantime."
+        raise Problem("precondition", detail, "See the History tab, or save again to replace their settings.")
+    body: dict[str, object] = {"nameservers": split_list(sent.get("nameservers", ""))}
+    for key in _TIMES:
+        seconds = read_seconds(sent, key)
+        body[key] = getattr(row, key) if seconds is None else seconds
     body |= {key: sent[key] for key in ("contact", "serial_policy") if sent.get(key)}
-    body["nameservers"] = split_list(sent.get("nameservers", ""))
-    return propose_or_preview(
-        context, request, call_api(put_zone, context, request, {"zone": name}, body), part="zones",
-        title=f"Settings of {name}", command=f"qdns zone show {name}", next_path=path,
-    )  # fmt: skip
+    proposal = replace(call_api(put_zone, context, request, {"zone": row.zone}, body), can_replan=True)
+    return redirect_after(proposal, f"{zone_path(zone.name)}/settings", "Settings saved.")
 
 
 def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal | Response:
@@ -108,7 +136,7 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     else:
         proposal = Proposal(command, write_response)
     return propose_or_preview(
-        context, request, proposal, part="zones", title=f"Import zone file of {name}",
-        command=f"qdns zone import {name} FILE", next_path=f"/zones/{url_part(name)}",
+        context, request, proposal, part="zones", title=f"Import {name}", message="Zone file imported.",
+        command=f"qdns zone import {name} FILE", next_path=zone_path(apex),
         lines=row.diff, notes=notes,
     )  # fmt: skip

@@ -1,0 +1,251 @@
+"""The record editor, the list of zones, and the history of a zone."""
+
+import html
+import re
+from typing import Any
+
+import httpx
+import pytest
+
+from node.api.dashboard.record_fields import field_values, read_data
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
+from node.zone.name import from_text
+from node.zone.rrset import A, make_rrset, rdata_from_text, type_from_text
+from tests.node.api.conftest import ZONE, Api
+from tests.support.api.forms import fields, hidden
+from tests.support.api.pages import text
+
+PATH = "/zones/example.org"
+
+
+def put(api: Api, name: str, type_: str, *rdatas: str, **more: Any) -> None:
+    body = {"rdatas": rdatas, "ttl": 60, **more}
+    api.put(f"/v1/zones/example.org/rrsets/{name}.example.org/{type_}", json=body).raise_for_status()
+
+
+def stored(api: Api, name: str, type_: str = "A") -> dict[str, Any] | None:
+    response = api.get(f"/v1/zones/example.org/rrsets/{name}.example.org/{type_}")
+    return response.json() if response.is_success else None
+
+
+def rdatas(api: Api, name: str, type_: str = "A") -> list[str]:
+    return list((stored(api, name, type_) or {}).get("rdatas", []))
+
+
+def keys(api: Api, query: str) -> list[str]:
+    return re.findall(r'name="selected" value="([^"]+)"', api.get(PATH, params={"q": query}).text)
+
+
+def post(api: Api, **sent: Any) -> httpx.Response:
+    return api.call("POST", PATH, data=fields(api.get(PATH), form_id="record", action="save") | sent)
+
+
+def key_in_form(page: httpx.Response) -> str:
+    return str(re.findall(r'name="record" value="([^"]*)"', page.text)[0])
+
+
+def names(page: httpx.Response) -> list[str]:
+    return [text(name) for name in re.findall(r'<th scope="row">(.*?)</th>', page.text)]
+
+
+@pytest.mark.parametrize(
+    ("sent", "rdata"),
+    [
+        ({"type": "AAAA", "ipv6": "2001:DB8::1"}, "2001:db8::1"),
+        ({"type": "MX", "mx_priority": "20", "mx_server": "mx2"}, "20 mx2.example.org."),
+        ({"type": "TXT", "text": 'say "a"; b'}, '"say \\"a\\"; b"'),
+        ({"type": "TXT", "text": "k" * 300}, f'"{"k" * 255}" "{"k" * 45}"'),
+        ({"type": "CAA", "caa_flags": "0", "caa_tag": "issue", "caa_value": "ca.test; a=1"}, '0 issue "ca.test; a=1"'),
+        ({"type": "SRV", "srv_priority": "1", "srv_weight": "2", "srv_port": "3", "srv_target": "a.test"}, "1 2 3 a.test."),
+        ({"type": "SSHFP", "data": f"4 2 {'ab' * 32}"}, f"4 2 {'ab' * 32}"),
+        ({"type": "Other", "other_type": "hinfo", "data": "a b"}, '"a" "b"'),
+    ],
+)  # fmt: skip
+def test_add_with_the_fields_of_the_type(api: Api, sent: dict[str, str], rdata: str) -> None:
+    saved = post(api, name="new", ttl="1h30m", **sent)
+    type_ = sent.get("other_type", sent["type"]).upper()
+    assert {"rdatas": [rdata], "ttl": 5400}.items() <= (stored(api, "new", type_) or {}).items()
+    assert f"{type_} record added. Undo" in text(api.get(saved.headers["location"]).text)
+
+
+@pytest.mark.parametrize(
+    ("type_text", "written"),
+    [
+        ("CAA", '128 issue ";"'),
+        ("CAA", '0 issue ""'),
+        ("CAA", '0 issue " a"'),
+        ("CAA", '0 iodef "a\\"b\\200"'),
+        ("TXT", '"a" "b"'),
+        ("MX", "0 ."),
+        ("SRV", "0 0 1 localhost."),
+        ("CNAME", "1.2.3.4."),
+        ("CNAME", "a\\032b.test."),
+        ("PTR", "Printer\\ 2:a._ipp._tcp.test."),
+        ("HTTPS", "1 . alpn=h2"),
+        ("TYPE999", "\\# 1 00"),
+    ],
+)
+def test_an_untouched_form_keeps_the_data(type_text: str, written: str) -> None:
+    type_ = type_from_text(type_text)
+    rdata = rdata_from_text(type_, written, ZONE)
+    sent = {name: value.strip() for name, value in field_values(type_, rdata).items()}
+    assert (type_, rdata) == read_data(sent, ZONE)
+
+
+@pytest.mark.parametrize(
+    ("sent", "field", "reason"),
+    [
+        ({"name": "www.example.net."}, "name", "is not in example.org"),
+        ({"name": "a b"}, "name", "cannot contain spaces"),
+        ({"ipv4": "300.1.1.1"}, "ipv4", "300.1.1.1 is not an IPv4 address"),
+        ({"ttl": "long"}, "ttl", "a time such as"),
+        ({"type": "MX", "mx_priority": "70000", "mx_server": "mx"}, "mx_priority", "from 0 to 65535"),
+        ({"type": "MX", "mx_priority": "1", "mx_server": "192.0.2.9"}, "mx_server", "a host name"),
+        ({"type": "Other", "other_type": "NOPE", "data": "x"}, "other_type", "not a record type"),
+    ],
+)
+def test_an_error_stands_at_its_field(api: Api, sent: dict[str, str], field: str, reason: str) -> None:
+    before = api.cluster.state
+    page = post(api, **{"name": "a", "type": "A", "ipv4": "192.0.2.1"} | sent)
+    assert (422, before) == (page.status_code, api.cluster.state)
+    (control,) = re.findall(r'<input[^>]*aria-invalid[^>]*>\s*<p[^>]*>[^<]*', page.text)
+    assert (True, True, True) == (f'name="{field}"' in control, f'"{sent[field]}"' in control, reason in control)
+
+
+def test_adding_keeps_the_other_records_with_their_ttl_and_comment(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1", comment="rack 7")
+    post(api, name="a.example.org", type="A", ipv4="192.0.2.2")
+    expected = {"rdatas": ["192.0.2.1", "192.0.2.2"], "ttl": 60, "comment": "rack 7"}
+    assert expected.items() <= (stored(api, "a") or {}).items()
+    assert "exists already" in post(api, name="a", type="A", ipv4="192.0.2.2").text
+    saved = post(api, name="a", type="A", ipv4="192.0.2.3", ttl="5m")
+    assert "All A records of this name now have its TTL." in api.get(saved.headers["location"]).text
+
+
+def test_a_new_name_moves_the_record_in_one_entry_and_undo_moves_it_back(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1", "192.0.2.2")
+    index = api.cluster.state.index
+    saved = post(api, record=keys(api, "192.0.2.2")[0], name="b", type="A", ipv4="192.0.2.2", view="q=192&page=1")
+    assert (["192.0.2.1"], ["192.0.2.2"], index + 1) == (rdatas(api, "a"), rdatas(api, "b"), api.cluster.state.index)
+    assert saved.headers["location"].startswith(f"{PATH}?q=192&page=1&")
+    api.call("POST", f"/undo/{index + 1}", data=fields(api.get(PATH)))
+    assert (["192.0.2.1", "192.0.2.2"], []) == (rdatas(api, "a"), rdatas(api, "b"))
+
+
+def test_an_address_becomes_a_cname(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1")
+    post(api, record=keys(api, "a.example.org")[0], name="a", type="CNAME", cname="example.net")
+    assert ([], ["example.net."]) == (rdatas(api, "a"), rdatas(api, "a", "CNAME"))
+
+
+def test_disable_and_delete_one_record(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1", "192.0.2.2")
+    post(api, record=keys(api, "192.0.2.2")[0], name="a", type="A", ipv4="192.0.2.2", disabled="on")
+    assert {"rdatas": ["192.0.2.1"], "disabled_rdatas": ["192.0.2.2"]}.items() <= (stored(api, "a") or {}).items()
+    assert "192.0.2.2 Disabled" in text(api.get(PATH).text)
+    post(api, action="delete", record=keys(api, "a.example.org")[0])
+    assert {"rdatas": ["192.0.2.2"], "disabled": True}.items() <= (stored(api, "a") or {}).items()
+
+
+def test_editing_keeps_the_lease(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1", lease_s=600)
+    post(api, record=keys(api, "a.example.org")[0], name="a", type="A", ipv4="192.0.2.2", ttl="60")
+    assert {"rdatas": ["192.0.2.2"], "lease_s": 600}.items() <= (stored(api, "a") or {}).items()
+
+
+@pytest.mark.parametrize("is_race", [False, True])
+def test_two_editors_of_one_record(api: Api, is_race: bool) -> None:
+    put(api, "a", "A", "192.0.2.1")
+    mine = {"record": keys(api, "a.example.org")[0], "name": "a", "type": "A", "ipv4": "192.0.2.3"}
+    theirs = ChangeZone(ZONE, (PutRRset(make_rrset(from_text("a", ZONE), A, 60, [bytes((192, 0, 2, 2))])),))
+    if is_race:
+        api.cluster.before = lambda: api.cluster.do(theirs)
+    else:
+        api.cluster.do(theirs)
+    page = post(api, **mine)
+    assert (412, ["192.0.2.2"]) == (page.status_code, rdatas(api, "a"))
+    assert (True, True) == ("It is now 192.0.2.2" in page.text, 'value="192.0.2.3"' in page.text)
+    post(api, **mine | {"record": key_in_form(page)})
+    assert ["192.0.2.3"] == rdatas(api, "a")
+
+
+def test_a_record_that_was_deleted_meanwhile_can_be_added_again(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1")
+    mine = {"record": keys(api, "a.example.org")[0], "name": "a", "type": "A", "ipv4": "192.0.2.3"}
+    api.call("DELETE", "/v1/zones/example.org/rrsets/a.example.org/A")
+    page = post(api, **mine)
+    assert ("Someone else deleted" in page.text, "", []) == (True, key_in_form(page), rdatas(api, "a"))
+
+
+def test_editors_of_different_records_of_one_name_do_not_conflict(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1", "192.0.2.2")
+    for key, address in zip(keys(api, "a.example.org"), ("192.0.2.3", "192.0.2.4"), strict=True):
+        post(api, record=key, name="a", type="A", ipv4=address, ttl="60")
+    assert ["192.0.2.3", "192.0.2.4"] == rdatas(api, "a")
+
+
+def test_selected_records_get_a_preview(api: Api) -> None:
+    for number in range(100):
+        put(api, f"app{number}", "A", f"10.0.0.{number}")
+    for action, ttl in (("set-ttl", 300), ("delete-selected", None)):
+        before, selected = api.cluster.state, keys(api, "app")[1:]
+        preview = post(api, form_id="bulk", action=action, selected=selected, new_ttl="5m")
+        assert (200, before, True) == (preview.status_code, api.cluster.state, "99 records" in preview.text)
+        assert all(key in html.unescape(preview.text) for key in selected)
+        api.call("POST", PATH, data=hidden(preview) | {"selected": selected})
+        ttls = [(stored(api, name) or {}).get("ttl") for name in ("app0", "app1", "app99")]
+        assert ([60, ttl, ttl], before.index + 1) == (ttls, api.cluster.state.index)
+
+
+def test_pages_and_types(api: Api) -> None:
+    rrsets = [make_rrset(from_text(f"app{number}", ZONE), A, 60, [bytes(4)]) for number in range(150)]
+    api.cluster.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))))
+    for page in ("2", "9"):
+        assert [f"app{number}" for number in range(100, 150)] == names(api.get(f"{PATH}?q=app&page={page}"))
+    assert ["@"] == names(api.get(f"{PATH}?type=NS"))
+    assert "No records match" in api.get(f"{PATH}?q=nothing").text
+
+
+def test_rows_of_services_and_addresses(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1")
+    api.cluster.vote("192.0.2.10", up=True)
+    page = api.get(PATH).text
+    assert "1 of 3 up" in page
+    assert ('href="/services/www.example.org"' in page, keys(api, "www")) == (True, [])
+    assert "/new-service?from=a.example.org&amp;type=A" in page
+
+
+def test_history_shows_the_records_that_changed(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1", "192.0.2.2")
+    post(api, record=keys(api, "192.0.2.2")[0], name="a", type="A", ipv4="192.0.2.3", ttl="60", reason="CHG-7")
+    index = api.cluster.state.index
+    api.put("/v1/zones/sub.example.net", json={"nameservers": ["ns1"]})
+    page = api.get(f"{PATH}/history").text
+    assert "local − removed: a 1m A 192.0.2.2 + added: a 1m A 192.0.2.3 Reason: CHG-7" in text(page)  # noqa: RUF001
+    assert (True, False) == (f"/undo/{index}" in page, "example.net" in page)
+
+
+def test_history_continues_on_older_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.api.dashboard.zone_history.ENTRIES_SHOWN", 1)
+    for address in ("192.0.2.1", "192.0.2.2"):
+        put(api, f"a{address[-1]}", "A", address)
+    first = api.get(f"{PATH}/history").text
+    second = api.get(re.findall(r'href="([^"]*before=\d+)"', first)[0]).text
+    assert [["192.0.2.2"], ["192.0.2.1"]] == [re.findall(r"192\.0\.2\.\d\b", page) for page in (first, second)]
+
+
+def test_list_of_zones(api: Api) -> None:
+    for name in ("b10.test", "b2.test", "a.zone"):
+        api.put(f"/v1/zones/{name}", json={"nameservers": ["ns1"]})
+    assert ["a.zone", "b2.test", "b10.test", "example.org"] == names(api.get("/zones"))
+    assert "b2.test Not signed 2 1 0 s ago by local" in text(api.get("/zones?q=B2").text)
+
+
+def test_the_delegation_has_a_badge_only_if_the_parent_is_here(api: Api) -> None:
+    api.put("/v1/zones/sub.example.org", json={"nameservers": ["ns.example.net"]})
+    assert "Delegation" not in api.get(PATH).text
+    put(api, "sub", "NS", "ns.example.net")
+    assert "Delegation matches" in api.get("/zones/sub.example.org").text
+    put(api, "sub", "NS", "old.example.net")
+    assert "Parent has other name servers" in api.get("/zones/sub.example.org").text

@@ -91,12 +91,12 @@ def test_it_is_no_service(api: Api) -> None:
 
 
 def test_dashboard(api: Api) -> None:
-    assert "now 198.51.100.1" in api.get("/zones/example.org").text
+    assert 'title="198.51.100.1">→ 1 address' in api.get("/zones/example.org").text
 
 
 def test_the_dashboard_warns_of_a_target_without_addresses(api: Api) -> None:
     api.context.prober.lookups.resolver = StubResolver()
-    fields = {"name": "new", "type": "ALIAS", "rdatas": "typo.example.net.", "ttl": "60", "step": "commit"}
+    fields = {"name": "new", "type": "ALIAS", "alias": "typo.example.net.", "action": "save"}
     location = forms.send(api, "/zones/example.org", **fields).headers["Location"]
     warning = "new.example.org: typo.example.net has no address"
     assert warning in api.get(location).text

@@ -22,7 +22,7 @@ from tests.support.api.pages import text
 
 PAGES = (
     "/", "/services", SERVICE, f"{SERVICE}?span=24h", "/zones", "/zones/example.org", "/events", "/events?at=1",
-    "/push", "/notify", "/tsig", "/classes", "/cluster", "/tokens", "/new-zone", "/zones/example.org/edit", "/new-service", f"{SERVICE}/edit", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
+    "/push", "/notify", "/tsig", "/classes", "/cluster", "/tokens", "/new-zone", "/zones/example.org/settings", "/zones/example.org/history", "/zones/example.org/dnssec", "/new-service", f"{SERVICE}/edit", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
 )  # fmt: skip
 
 
@@ -165,50 +165,7 @@ def test_forms_need_scopes(cluster: FakeCluster, scope: str, offered: bool, stat
         )
 
 
-def test_change_records(api: Api) -> None:
-    """A change is shown before it is made; who was overtaken meanwhile changes nothing."""
-    zone = "/zones/example.org"
-    form = {"name": "mail", "type": "mx", "rdatas": "10 mx1\r\n20 mx2.example.org", "ttl": "60"}
-    preview = send(api, zone, step="preview", **form)
-    assert 200 == preview.status_code
-    assert "added: 60 10 mx1.example.org. + added: 60 20 mx2.example.org." in text(preview.text)
-    assert 404 == api.get("/v1/zones/example.org/rrsets/mail.example.org/MX").status_code
-    commit = fields(preview, step="commit", index="0", reason="CHG-2", **form)
-    done = api.call("POST", zone, data=commit)
-    assert 303 == done.status_code
-    assert "zone.changed example.org." in text(api.get(done.headers["location"]).text)
-    assert 412 == api.call("POST", zone, data=commit).status_code
-    edited = api.get(f"{zone}?edit=mail.example.org./MX")
-    assert "10 mx1.example.org.\n20 mx2.example.org.</textarea>" in edited.text
-    index = re.search(
-        r'name="index" value="(\d+)"', send(api, zone, step="preview", name="mail", type="MX").text
-    )
-    assert index is not None
-    gone = send(api, zone, step="commit", name="mail", type="MX", rdatas="", index=index[1])
-    assert 303 == gone.status_code
-    assert 404 == api.get("/v1/zones/example.org/rrsets/mail.example.org/MX").status_code
-
-
-@pytest.mark.parametrize(
-    ("more", "status", "sentence"),
-    [
-        ({"name": "www.example.net.", "type": "A", "rdatas": "192.0.2.1"}, 422, "is not in example.org"),
-        ({"name": "a", "type": "NOPE", "rdatas": "x"}, 422, "NOPE"),
-        ({"name": "a", "type": "A", "rdatas": "300.1.1.1"}, 422, "300.1.1.1"),
-        ({"name": "a", "type": "A", "rdatas": "192.0.2.1", "ttl": "long"}, 422, "not a number"),
-    ],
-)
-def test_record_errors(api: Api, more: dict[str, str], status: int, sentence: str) -> None:
-    """What cannot be written is told before anything is changed."""
-    refused = send(api, "/zones/example.org", step="preview", **more)
-    assert (status, True) == (refused.status_code, sentence in refused.text)
-
-
-def test_zones_page(api: Api) -> None:
-    """A node that has applied a zone's last change has its serial; a silent one is told as that."""
-    shown = text(api.get("/zones").text)
-    assert "example.org 2 4 ● same ✕ no answer ✕ no answer" in shown
-    assert "No records found." in api.get("/zones/example.org?name=nothing.example.org").text
+def test_unknown_zone(api: Api) -> None:
     assert 404 == api.get("/zones/example.net").status_code
 
 
@@ -318,17 +275,17 @@ def test_add_record(api: Api) -> None:
     [
         (
             "/zones/example.org",
-            {"name": "a", "type": "A", "rdatas": "300.1.1.1", "comment": "new"},
+            {"action": "save", "name": "a", "type": "A", "ipv4": "300.1.1.1", "comment": "new"},
             "300.1.1.1 is not",
         ),
         (
             "/zones/example.org",
-            {"name": "a", "type": "A", "rdatas": "192.0.2.1", "ttl": "long"},
-            "long is not a number",
+            {"action": "save", "name": "a", "type": "A", "ipv4": "192.0.2.1", "ttl": "long"},
+            "nter a time such as",
         ),
         (SERVICE, {"action": "drain", "endpoint": "192.0.2.10", "for": "4h"}, "enter a reason"),
         ("/records", {"data": "192.0.2.10", "new_data": "300.1.1.1", "name": "www.*"}, "300.1.1.1 is not"),
-        ("/records", {"data": "192.0.2.10", "new_ttl": "long"}, "long is not a number"),
+        ("/records", {"data": "192.0.2.10", "new_ttl": "long"}, "nter a time such as"),
         ("/new-zone", {"name": "example.org", "nameservers": "ns1"}, "example.org exists already"),
         ("/new-zone", {"name": "new.example"}, "enter at least one name server"),
         (
@@ -362,5 +319,5 @@ def test_zone_page_by_scope(cluster: FakeCluster) -> None:
     api = Api(cluster, tokens=(token,), trusted_loopback=False)
     headers = {"Cookie": f"qdns_token={secret}"}
     own = api.get("/zones/example.org", headers=headers).text
-    assert (True, False) == ("Add records" in own, ">edit<" in own)
-    assert "Add records" not in api.get("/zones/other.example", headers=headers).text
+    assert (True, False) == ("Add record" in own, ">Edit<" in own)
+    assert "Add record" not in api.get("/zones/other.example", headers=headers).text

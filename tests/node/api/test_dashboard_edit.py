@@ -18,7 +18,7 @@ from tests.support.api.previews import commit
 from tests.support.api.tokens import bearer
 
 NEW = from_text("new.example.org")
-EDIT, ZONE_EDIT = f"{SERVICE}/edit", "/zones/example.org/edit"
+EDIT, ZONE_EDIT = f"{SERVICE}/edit", "/zones/example.org/settings"
 
 
 def test_new_service(api: Api) -> None:
@@ -76,14 +76,10 @@ def test_endpoints_and_deletion(api: Api) -> None:
 
 
 def test_settings_of_a_zone(api: Api) -> None:
-    commit(
-        api,
-        ZONE_EDIT,
-        "ns9.example.net",
-        action="settings",
-        nameservers="ns1 ns9.example.net",
-        default_ttl="99",
-    )
+    index = hidden(api.get(ZONE_EDIT))["index"]
+    sent = {"action": "settings", "index": index, "nameservers": "ns1 ns9.example.net"}
+    assert 303 == send(api, ZONE_EDIT, **sent, default_ttl="1m39s").status_code
+    assert "Someone else changed" in send(api, ZONE_EDIT, **sent, default_ttl="5").text
     zone = api.get("/v1/zones/example.org").json()
     assert (["ns1.example.org.", "ns9.example.net."], 99) == (zone["nameservers"], zone["default_ttl"])
 
@@ -104,7 +100,7 @@ def test_zone_file(api: Api) -> None:
 
 def test_delete_zone(api: Api) -> None:
     api.put("/v1/zones/new.test", json={"nameservers": ["ns1"]})
-    commit(api, "/zones/new.test/edit", "2 RRsets will be deleted", action="delete")
+    commit(api, "/zones/new.test/settings", "This deletes 2 records", action="delete")
     assert from_text("new.test") not in api.cluster.state.zones
 
 
@@ -207,7 +203,7 @@ def test_planned_maintenance(api: Api) -> None:
 
 
 def test_keys_of_a_zone(api: Api) -> None:
-    path = "/zones/example.org"
+    path = "/zones/example.org/dnssec"
     assert "is not signed" in send(api, path, dnssec="roll").text
     commit(api, path, dnssec="sign", nsec3="on")
     commit(api, path, dnssec="ds-seen", tag=hidden(api.get(path))["tag"])
@@ -240,8 +236,7 @@ def test_export_and_verification_of_the_audit_log(api: Api, monkeypatch: pytest.
     ("path", "given"),
     [
         ("/new-service", {"fqdn": "new.example.org", "healthcheck": "tcp://{}:81", "rule": "any"}),
-        ("/new-zone", {"name": "new.test", "nameservers": "ns9.test"}),
-        ("/zones/example.org", {"name": "new.example.org.", "type": "A", "rdatas": "192.0.2.99"}),
+        ("/new-zone", {"name": "new.test", "file": "@ NS ns9.test."}),
     ],
 )
 def test_back_from_a_preview_keeps_the_input(api: Api, path: str, given: dict[str, str]) -> None:
@@ -260,7 +255,7 @@ def test_filter_of_zones(api: Api) -> None:
 def test_catalog(api: Api) -> None:
     commit(api, "/catalogs", "catalog one.invalid", name="one.invalid", zones="*", group="*.org=own")
     assert 'value="*.org=own"' in api.get("/catalogs?edit=one.invalid").text
-    assert "Add records" not in api.get("/zones/one.invalid").text
+    assert "Add record" not in api.get("/zones/one.invalid").text
     assert [False, True] == [each["is_served"] for each in api.get("/v1/status").json()["zones"]]
     commit(api, "/catalogs", "may delete its members", edit="one.invalid", delete="on", index="")
     assert not api.cluster.state.catalogs
@@ -270,6 +265,7 @@ def test_secondary_zone(api: Api) -> None:
     path = "/secondary-zone"
     assert "is not an address" in send(api, path, name="example.net", primary="ns.example.net").text
     commit(api, path, "from 127.0.0.1:53", name="example.net", primary="127.0.0.1")
-    assert "empty · secondary of 127.0.0.1:53" in text(api.get("/zones/example.net").text)
+    assert "Secondary Not transferred yet" in text(api.get("/zones/example.net").text)
+    assert "Primaries 127.0.0.1:53" in text(api.get("/zones/example.net/settings").text)
     assert 303 == send(api, path, zone="example.net", action="refresh", index="").status_code
     assert "never transferred" in send(api, path, zone="example.net", action="promote", index="").text

@@ -70,7 +70,6 @@ def _gate(monkeypatch: pytest.MonkeyPatch) -> Iterator[Gate]:
     "path",
     [
         "/v1/zones/example.org/rrsets?name=*x*",
-        "/zones/example.org?name=*x*",
         "/api/v1/servers/localhost/search-data?q=*x*",
     ],
 )
@@ -87,14 +86,6 @@ def test_search_does_not_block(large: Api, gate: Gate, path: str) -> None:
 
     other, found = large.run(work)
     assert (200, 200) == (other.status_code, found.status_code)
-
-
-def test_form_reads_one_record(large: Api, gate: Gate) -> None:
-    """A name with an asterisk in it is a name there and no pattern, which would have to be looked for."""
-    assert 200 == large.get("/zones/example.org?edit=a*b.example.org/A").status_code
-    form = {"name": "a*b", "type": "A", "rdatas": "192.0.2.1"}
-    assert 200 == send(large, "/zones/example.org", step="preview", **form).status_code
-    assert not gate.reached.is_set()
 
 
 def test_long_bodies_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,9 +17,8 @@ DELEGATED_SERVICE = "@ NS ns1\nwww NS example.net.\n"
 """The file is valid by itself, but it would hide the service www."""
 
 
-@pytest.mark.parametrize("step", ["preview", "commit"])
-def test_cname_at_the_apex(api: Api, step: str) -> None:
-    page = send(api, "/zones/example.org", step=step, name="@", type="CNAME", rdatas="example.net.")
+def test_cname_at_the_apex(api: Api) -> None:
+    page = send(api, "/zones/example.org", action="save", name="@", type="CNAME", cname="example.net.")
     assert page.is_client_error
     assert "CNAME" in text(page.text)
 
@@ -30,7 +29,7 @@ def test_zone_file(api: Api) -> None:
     dry_run = api.put(f"{path}?dry_run=true", content=DELEGATED_SERVICE)
     assert refusal.is_client_error
     assert (refusal.status_code, refusal.json()["detail"]) == (dry_run.status_code, dry_run.json()["detail"])
-    page = send(api, "/zones/example.org/edit", action="import", file=DELEGATED_SERVICE)
+    page = send(api, "/zones/example.org/settings", action="import", file=DELEGATED_SERVICE)
     assert refusal.status_code == page.status_code
     line = json.dumps({"zone": "example.org", "file": DELEGATED_SERVICE})
     refused = api.put("/v1/zone-files?dry_run=true", content=line).json()["refused"]

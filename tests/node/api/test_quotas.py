@@ -112,5 +112,5 @@ def test_generate_is_refused_before_it_is_expanded(api: Api, name: str, text: st
 def test_zone_page_shows_usage_and_quota(api: Api) -> None:
     api.put("/v1/quotas/zones/example.org", json={"records": 1}, headers=token("admin"))
     used = api.cluster.state.zones[ZONE].record_count
-    page = api.get("/zones/example.org", headers=token("tenant")).text
-    assert f'{used} of 1 records <span class="word warn">exceeded</span>' in page
+    page = api.get("/zones/example.org/settings", headers=token("tenant")).text
+    assert f'{used} of 1 <span class="badge warn">Over quota</span>' in page

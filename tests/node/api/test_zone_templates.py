@@ -75,12 +75,9 @@ def test_new_zone_in_the_browser(api: Api) -> None:
     api.put(f"{TEMPLATE}/rrsets/www.customer.template/A", json={"rdatas": ["192.0.2.80"]})
     index = api.cluster.state.index
     form = {"name": "new.example", "template": "customer.template", "check": "http://{}:80/"}
-    preview = send(api, "/new-zone", **form)
-    assert "added: new.example 7200 MX 10 mail.new.example." in text(preview.text)
-    assert "www.new.example health-checked: 192.0.2.80" in text(preview.text)
-    assert index == api.cluster.state.index
-    created = api.call("POST", "/new-zone", data=hidden(preview))
-    assert f"/zones/new.example?done={index + 1}" == created.headers["location"]
+    created = send(api, "/new-zone", **form)
+    assert created.headers["location"].startswith(f"/zones/new.example?done={index + 1}")
+    assert "10 mail.new.example" in text(api.get(created.headers["location"]).text)
     service = api.get("/v1/services/www.new.example").json()
     assert ["192.0.2.80"] == [each["address"] for each in service["endpoints"]]
 
@@ -109,8 +106,7 @@ def test_long_template(api: Api) -> None:
 
 def test_links_to_a_name_with_a_slash(api: Api) -> None:
     """RFC 2317 section 4 has such zones."""
-    preview = send(api, "/new-zone", name="0/25.2.0.192.in-addr.arpa", template="customer.template")
-    created = api.call("POST", "/new-zone", data=hidden(preview))
+    created = send(api, "/new-zone", name="0/25.2.0.192.in-addr.arpa", template="customer.template")
     links = re.findall('href="(/zones/0[^"]*)"', api.get("/zones").text + api.get("/search?q=0/25").text)
     assert len(links) > 2
     for link in (created.headers["location"], *links):

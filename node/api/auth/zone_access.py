@@ -24,9 +24,9 @@ from node.state.zone_view import update_view
 VIEWS_MAX = 256
 # Each base path has its subpaths, separated by spaces; "." is the base path itself.
 _PATHS = {
-    "/": ". account tokens audit audit/export undo/{index} events query search records new-zone new-service",
+    "/": ". account tokens audit audit/export undo/{index} activity settings query search records new-zone new-service",
     "/zones": ". {zone} {zone}/edit {zone}/file {zone}/check",
-    "/classes": ". {class}",
+    "/settings/classes": ". {class}",
     "/services": ". {fqdn} {fqdn}/edit",
     "/v1": "status batch plan apply explain search dnssec overrides probe-history zone-files",
     "/v1/classes": ".",

@@ -2,16 +2,20 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
+from urllib.parse import unquote
 
-from starlette.responses import Response
+from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
-from node.api.dashboard.layout import form, page, redirect_after, render_page
+from node.api.dashboard.layout import form, page, redirect_with_message, render_page
+from node.api.dashboard.login import OWN_PAGE
 from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.http.json_encoding import encode
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem
 from node.api.v1.audit import AuditVerification, audit_page, plan_entry_undo, propose_undo, verify_hashes
 from node.api.v1.bulk import plan_row
-from node.state.state import AuditLog
+from node.state.state import AuditLog, State
 from node.state.zone_view import readable_audit
 
 ENTRIES_SHOWN = 50
@@ -37,7 +41,7 @@ def _audit_page(context: ApiContext, request: Request, verified: AuditVerificati
     values, query = _read_filters(request)
     entries, older = audit_page(readable_audit(context.state()), replace(request, query=query))
     return render_page(
-        "audit.html.j2", context, request, part="events", command=f"qdns event {'verify' if verified else 'audit'}",
+        "audit.html.j2", context, request, part="activity", command=f"qdns event {'verify' if verified else 'audit'}",
         entries=entries, values=values, older=older, verified=verified,
     )  # fmt: skip
 
@@ -76,7 +80,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
     row, index = plan_row(plan, state.index), request.values["index"]
     changes = [change for change in row.changes if change.change != "left"]
     return render_page(
-        "records_plan.html.j2", context, request, part="events", command=f"qdns undo {index}",
+        "records_plan.html.j2", context, request, part="activity", command=f"qdns undo {index}",
         title=f"Undo index {index}", action=f"/undo/{index}", back=("/audit", "Audit log"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
         kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
@@ -86,7 +90,32 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
 
 @form("/undo/{index}", "read", is_heavy=True)
 def post_undo(context: ApiContext, request: Request) -> Reply:
-    """Undo a log entry as it was shown."""
+    """Undo a log entry as it was shown, or at once if nothing of it has changed since. Then go to ``next``."""
     plan, state = plan_entry_undo(context, request)
+    is_partial = any(change.change == "left" for change in plan_row(plan, state.index).changes)
+    if "plan" not in request.form and (is_partial or not plan.steps):
+        return RedirectResponse(request.path, 303)
     reply = propose_undo(plan, state, request.form.get("plan", ""))
-    return redirect_after(reply, "/audit") if isinstance(reply, Proposal) else reply
+    if not isinstance(reply, Proposal):
+        return reply
+    path = request.form.get("next", "")
+    path = path if OWN_PAGE.fullmatch(path) else "/audit"
+    return replace(
+        reply,
+        answer=lambda after, accepted: redirect_with_message(
+            _page_or_list(after, path), accepted.index, "Change undone."
+        ),
+        refuse=None,
+    )
+
+
+def _page_or_list(state: State, path: str) -> str:
+    """Return the path, or that of the list if the undo has deleted the page's zone or service."""
+    kind, _, rest = path.partition("?")[0].removeprefix("/").partition("/")
+    if kind not in ("zones", "services") or not rest:
+        return path
+    try:
+        name = read_name(unquote(rest.partition("/")[0]))
+    except Problem:
+        return f"/{kind}"
+    return path if name in (state.zones if kind == "zones" else state.services) else f"/{kind}"

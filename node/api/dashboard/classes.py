@@ -17,7 +17,7 @@ from node.state.model.class_types import ClientClass
 from node.util.fields import options
 
 
-@page("/classes")
+@page("/settings/classes")
 def list_classes(context: ApiContext, request: Request) -> Response:
     """Show classes and maps, and find the class of an address."""
     state, address = context.state(), request.query.get("address", "")
@@ -32,7 +32,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@page("/classes/{class}")
+@page("/settings/classes/{class}")
 def get_class(context: ApiContext, request: Request) -> Reply:
     """Show a class with its records."""
     state, name = context.state(), request.values["class"]
@@ -52,7 +52,7 @@ def get_class(context: ApiContext, request: Request) -> Reply:
     return compute_if_large(client_class["rrsets"], show)
 
 
-@form("/classes", "cluster:admin", is_heavy=True)
+@form("/settings/classes", "cluster:admin", is_heavy=True)
 def change_class(context: ApiContext, request: Request) -> Reply:
     """Create, change or delete a class, or delete a map."""
     if not request.identity.has_scope("cluster:admin"):
@@ -69,11 +69,11 @@ def change_class(context: ApiContext, request: Request) -> Reply:
         action = "set"
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"{title} {name}",
-        command=f"qdns class {action} {quote(name)}", next_path="/classes",
+        command=f"qdns class {action} {quote(name)}", next_path="/settings/classes",
     )  # fmt: skip
 
 
-@form("/classes/{class}", "records:write", is_heavy=True)
+@form("/settings/classes/{class}", "records:write", is_heavy=True)
 def change_records(context: ApiContext, request: Request) -> Reply:
     """Replace or delete an RRset of a class, or change the class."""
     sent, name = request.form, CLASSES.find_key(context, context.state(), request.values["class"])
@@ -86,5 +86,5 @@ def change_records(context: ApiContext, request: Request) -> Reply:
     words = " ".join(map(quote, ("set" if rdatas else "remove", values["name"], values["type"], *rdatas)))
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Change records for {name}",
-        command=f"qdns record {words} --for {name}", next_path=f"/classes/{name}",
+        command=f"qdns record {words} --for {name}", next_path=f"/settings/classes/{name}",
     )  # fmt: skip

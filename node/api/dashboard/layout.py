@@ -7,10 +7,11 @@ Pages of other sites can neither read nor guess it.
 import hashlib
 import hmac
 import json
+import secrets
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
-from functools import cache
+from functools import cache, partial
 from importlib.resources import files
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs, quote, urlencode
@@ -18,13 +19,15 @@ from urllib.parse import parse_qs, quote, urlencode
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from node.api.auth.authentication import BadToken, cookie_secret
+from node.api.auth.zone_access import ZONE_PATHS
 from node.api.context import ApiContext
+from node.api.dashboard.badges import count_failing_services, service_badges, zone_badges
+from node.api.dashboard.line_chart import bar_paths, line_chart
 from node.api.http.http_types import LOCAL, Proposal, Request, index_headers
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.monitoring.cluster_status import linked_origins, node_links
-from node.api.v1.event_rows import EventRow, event_row
-from node.state.state import State, ZoneView, iter_events_after
+from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
 from node.zone.keys import CannotDecrypt, Keyring
 
@@ -32,7 +35,10 @@ if TYPE_CHECKING:
     import jinja2
 
 FIELD = "form_token"
-_FIELDS_MAX = 60
+_FIELDS_MAX = 2000
+"""Enough for a form with all rows of the largest page selected."""
+_MESSAGE = "message"
+_MESSAGE_KEYS = Keyring(secrets.token_bytes(32))
 _SEALED = "sealed"
 _WARNINGS = "warnings"
 _SECRET_FIELDS = ("password", "secret", "token", "url")
@@ -43,6 +49,18 @@ _PERMISSIONS = {
     "lead": "cluster:admin",
 }
 """What the templates ask for, and the scope that permits it."""
+_SETTINGS_TABS = {
+    "users": "Users",
+    "tokens": "Tokens",
+    "tsig": "TSIG keys",
+    "notifications": "Notifications",
+    "push": "Push targets",
+    "catalogs": "Catalogs",
+    "classes": "Client classes",
+    "secondaries": "Secondaries",
+    "status-page": "Status page",
+    "cluster": "Cluster",
+}
 
 
 def page(pattern: str) -> Route:
@@ -65,13 +83,21 @@ def form(pattern: str, scope: str, *, is_heavy: bool = False, body_bytes_max: in
     )
 
 
-def redirect_after(proposal: Proposal, path: str, parameter: str = "done") -> Proposal:
-    """Let the browser show a page with the events of the proposal; ``parameter`` takes their log index."""
+def redirect_after(proposal: Proposal, path: str, message: str = "") -> Proposal:
+    """Send the browser to ``path`` after the commit. That page shows ``message``, such as "TXT record added.", and Undo."""
     return replace(
         proposal,
-        answer=lambda _state, accepted: RedirectResponse(f"{path}?{parameter}={accepted.index}", 303),
+        answer=lambda _state, accepted: redirect_with_message(path, accepted.index, message),
         refuse=None,
     )
+
+
+def redirect_with_message(path: str, index: int, message: str = "") -> Response:
+    """Redirect to a page that reports the change at a log index. ``path`` may have a query."""
+    query = {"done": str(index)}
+    if message:  # encrypted, so that a link cannot put other text on a page
+        query[_MESSAGE] = _MESSAGE_KEYS.encrypt(str(index).encode(), message.encode()).hex()
+    return RedirectResponse(f"{path}{'&' if '?' in path else '?'}{urlencode(query)}", 303)
 
 
 def attach_warnings(context: ApiContext, request: Request, response: Response, warnings: list[str]) -> None:
@@ -153,13 +179,16 @@ def read_form(context: ApiContext, request: Request) -> None:
     # The confirmation is taken out of the form, so that no page shows it again or repeats it in a hidden field.
     request.confirmation = sent.pop("confirmation", "")
     request.form = sent
+    request.form_lists = {
+        key: [value.strip() for value in values] for key, values in fields.items() if key in sent
+    }
     if sent.get("step") == "back":  # from a preview: the form is shown like a refused one, without an error
         raise Problem("invalid", "")
     if sent.get("reason"):
         request.headers = {**request.headers, "qdns-reason": sent["reason"]}
 
 
-def fields_to_repeat(context: ApiContext, request: Request) -> dict[str, str]:
+def fields_to_repeat(context: ApiContext, request: Request) -> dict[str, str | Sequence[str]]:
     """Return the fields of a form that its preview sends again. Secrets are encrypted, for this client alone."""
     sent = {key: value for key, value in request.form.items() if key not in (FIELD, "step", "reason")}
     hidden = {key: sent.pop(key) for key in _SECRET_FIELDS if key in sent}
@@ -167,12 +196,15 @@ def fields_to_repeat(context: ApiContext, request: Request) -> dict[str, str]:
         # The CSRF token is the purpose of the encryption, so only a form of the same client can use the result.
         sealed = Keyring(context.form_key).encrypt(request.form[FIELD].encode(), json.dumps(hidden).encode())
         sent[_SEALED] = sealed.hex()
-    return sent
+    lists = {key: values for key, values in request.form_lists.items() if key in sent and len(values) > 1}
+    return {**sent, **lists}
 
 
 _TYPES = {"css": "text/css; charset=utf-8", "js": "text/javascript; charset=utf-8", "svg": "image/svg+xml"}
+_STYLE_ICONS = ("square-2-stack", "check")
+"""Icons that style.css loads as files, because a table may have hundreds of them."""
 _POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src {asked}; "
+    "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self' data:; connect-src {asked}; "
     "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
 _HEADERS = {
@@ -194,7 +226,9 @@ def render_template(
 
     ``shown_index`` is the log index that it shows. ``asked`` has the origins of other nodes that its scripts may query.
     """
-    body = _environment().get_template(template).render(**values)
+    # ``current_form`` lets the fields of components.html.j2 know the form around them.
+    current_form = {"id": "page", "typed": {}, "errors": {}, "names": set(), "count": 0}
+    body = _environment().get_template(template).render(current_form=current_form, **values)
     policy = _POLICY.format(asked=" ".join(("'self'", *asked)))
     headers = {} if shown_index is None else index_headers(shown_index)
     return HTMLResponse(body, status_code, {**headers, **_HEADERS, "Content-Security-Policy": policy})
@@ -202,10 +236,35 @@ def render_template(
 
 def static_file(name: str) -> Response | None:
     """Return a static file, or None."""
-    if name not in _STATIC:
+    if name == "inter.ttf":
+        body, content_type = _read_font(), "font/ttf"
+    elif name.removesuffix(".svg") in _STYLE_ICONS:
+        svg = _icon(name.removesuffix(".svg"), 16).replace("<svg", '<svg xmlns="http://www.w3.org/2000/svg"', 1)
+        body, content_type = svg.encode(), _TYPES["svg"]
+    elif name in _STATIC:
+        body, content_type = _STATIC[name]
+    else:
         return None
-    body, content_type = _STATIC[name]
     return Response(body, headers={"Cache-Control": "max-age=31536000, immutable"}, media_type=content_type)
+
+
+@cache
+def _read_font() -> bytes:
+    return (files("fontpkg_inter") / "files" / "Inter[opsz,wght].ttf").read_bytes()
+
+
+@cache
+def _icon(name: str, size: int) -> str:
+    from heroicons.jinja import heroicon_outline  # noqa: PLC0415
+
+    return str(heroicon_outline(name, size=size, stroke_width=1.8, **{"class": "icon"}))
+
+
+def as_sentence(text: str) -> str:
+    """Give a message a capital and a full stop. A name or address at its start stays as it is."""
+    if text.partition(" ")[0].isalpha():
+        text = text[0].upper() + text[1:]
+    return text if text.endswith((".", "?")) else f"{text}."
 
 
 def time_since(now_ms: int, moment: str | None) -> str:
@@ -228,7 +287,7 @@ def format_duration(seconds: int) -> str:
 
 def format_number(number: int | None) -> str:
     """Write a number in groups of three digits."""
-    return "-" if number is None else f"{number:,}".replace(",", "\u202f")
+    return "-" if number is None else f"{number:,}"
 
 
 _SPANS = {"1h": ("hour", "minutes"), "24h": ("day", "quarters of an hour")}
@@ -267,6 +326,7 @@ _STATIC = _load_static()
 def _environment() -> "jinja2.Environment":
     """Return the templates. A node whose dashboard nobody opens does without the memory of jinja2."""
     import jinja2  # noqa: PLC0415
+    from markupsafe import Markup  # noqa: PLC0415
 
     environment = jinja2.Environment(
         loader=jinja2.PackageLoader("node.api.dashboard"),
@@ -275,12 +335,21 @@ def _environment() -> "jinja2.Environment":
         trim_blocks=True,
         lstrip_blocks=True,
     )
-    environment.globals |= {"static": _static_url, "ago": time_since}
-    environment.filters |= {"grouped": format_number, "strip_text": describe_timeline, "urlencode": url_part}
+    environment.globals |= {
+        "static": _static_url,
+        "ago": time_since,
+        "line_chart": line_chart,
+        "bar_paths": bar_paths,
+        "heroicon": lambda name, size: Markup(_icon(name, size)),
+    }
+    environment.filters |= {
+        "grouped": format_number,
+        "strip_text": describe_timeline,
+        "urlencode": url_part,
+        "sentence": as_sentence,
+        "plain": lambda name: name.removesuffix(".") or ".",
+    }
     return environment
-
-
-_DONE_EVENTS_MAX = 20
 
 
 def render_page(
@@ -288,7 +357,19 @@ def render_page(
 ) -> Response:
     """Render a page of the dashboard; ``part`` is its menu item, ``command`` shows the same in the terminal."""
     state, links = context.state(), node_links(context, request)
+    raft = context.cluster.status()
+    query = {key: value for key, value in request.query.items() if key not in ("done", _MESSAGE, _WARNINGS)}
     frame: dict[str, Any] = {
+        "query": query,
+        "here": f"{request.path}?{urlencode(query)}" if query else request.path,
+        "has_leader": raft.has_quorum and raft.leader is not None,
+        "nodes_up": (raft.node in raft.voters) + sum(peer.connected for peer in raft.peers),
+        "nodes_total": len(raft.voters),
+        "failing_services": count_failing_services(state),
+        "zone_badges": partial(zone_badges, state),
+        "service_badges": partial(service_badges, state),
+        "settings_tabs": settings_tabs(context, request),
+        "typed_lists": request.form_lists,
         "cluster": context.cluster_name,
         "node": context.node,
         "who": request.identity.name,
@@ -315,9 +396,17 @@ def render_page(
         status_code=status,
         shown_index=state.index,
         asked=linked_origins(links),
-        **frame,
-        **values,
+        **(frame | values),
     )
+
+
+def settings_tabs(context: ApiContext, request: Request) -> list[tuple[str, str, str]]:
+    """Return the key, title and path of the settings pages that a client may open."""
+    tabs = [(key, title, f"/settings/{key}") for key, title in _SETTINGS_TABS.items()]
+    if isinstance(context.state(), ZoneView):
+        return [(key, title, path) for key, title, path in tabs if path in ZONE_PATHS]
+    is_admin = request.identity.has_scope("cluster:admin")
+    return [(key, title, path) for key, title, path in tabs if is_admin or key != "users"]
 
 
 def _form_problem(request: Request) -> dict[str, Any] | None:
@@ -330,18 +419,22 @@ def _form_problem(request: Request) -> dict[str, Any] | None:
         error["pointer"].removeprefix("/").partition("/")[0]: error["message"] for error in problem.errors
     }
     fields = {name: message for name, message in errors.items() if name in request.form}
-    return {"text": "" if fields else problem.detail, "hint": "" if fields else problem.hint, "fields": fields}
+    return {
+        "text": "" if fields else problem.detail,
+        "hint": "" if fields else problem.hint,
+        "fields": fields,
+        "status": problem.status,
+    }
 
 
 def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | None:
-    """Return the events of the action that led to this page: those of the log index in ``?done=``."""
+    """Return the message about the change that led to this page, whose log index is in ``?done=``."""
     text = request.query.get("done", "")
     if not (text.isascii() and text.isdigit() and len(text) <= 18):
         return None
-    rows: list[EventRow] = []
-    for event in iter_events_after(context.state(), int(text) - 1):
-        if event.index != int(text) or len(rows) == _DONE_EVENTS_MAX:
-            break
-        rows.append(event_row(event))
-    audited = find_readable_entry(context.state(), int(text))
-    return {"index": int(text), "events": rows, "can_undo": audited is not None and audited.changes != b""}
+    entry = find_readable_entry(context.state(), int(text))
+    try:
+        message = _MESSAGE_KEYS.decrypt(text.encode(), bytes.fromhex(request.query[_MESSAGE])).decode()
+    except (KeyError, CannotDecrypt, ValueError):
+        message = "Saved."
+    return {"index": int(text), "text": message, "can_undo": entry is not None and entry.changes != b""}

@@ -10,7 +10,7 @@ from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.charts import chart
-from node.api.dashboard.layout import form, page, redirect_after, render_page
+from node.api.dashboard.layout import form, page, redirect_after, render_page, settings_tabs
 from node.api.dashboard.receivers import edit_target, settings_of_type
 from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Download, Reply, Request, compute_if_large
@@ -53,14 +53,21 @@ ACTIONS: tuple[Literal["pause", "resume", "refresh", "release"], ...] = (
 TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")
 
 
-@page("/cluster")
+@page("/settings")
+def get_settings(context: ApiContext, request: Request) -> Response:
+    """Go to the first settings page that the client may open."""
+    _, _, path = settings_tabs(context, request)[0]
+    return RedirectResponse(path, 303)
+
+
+@page("/nodes")
 async def get_cluster(context: ApiContext, request: Request) -> Reply:
     """Show the status and the recent replication lag of all nodes."""
 
     def show(context: ApiContext, status: ClusterStatus, histories: dict[str, PeerAnswer]) -> Response:
         lags, leader_terms = merge_histories(context, histories)
         return render_page(
-            "cluster.html.j2", context, request, part="cluster", command="qdns node list",
+            "cluster.html.j2", context, request, part="nodes", command="qdns node list",
             status=status, span_min=STEP_S * STEPS // 60,
             lag=chart(_lag_series(status.nodes, lags), STEP_S, "entries"),
             leader_terms=[leader_row(term) for term in leader_terms[:LEADER_TERMS_SHOWN]],
@@ -102,7 +109,7 @@ async def get_queries(context: ApiContext, request: Request) -> Response:
     titles = {"rcodes": "Response codes", "types": "Types", "names": "Names in a sample"}
     tables = [(title, _sum_counts(row.get(key) for row in rows)) for key, title in titles.items()]
     return render_page(
-        "queries.html.j2", context, request, part="queries", command="qdns status",
+        "queries.html.j2", context, request, part="traffic", command="qdns status",
         span_min=STEP_S * STEPS // 60, rates=chart(rates, STEP_S, "/s"),
         asks_all=asks_all, missing_replicas=len(replicas - {row["name"] for row in rows}),
         tables=tables,
@@ -121,16 +128,16 @@ def _sum_counts(reports: Iterable[object]) -> list[tuple[str, int, float]]:
     return [(name, count, 100 * count / total) for name, count in counts.most_common() if count > 0]
 
 
-@form("/cluster", "cluster:admin")
+@form("/nodes", "cluster:admin")
 async def post_cluster(context: ApiContext, request: Request) -> Response | Download:
     """Transfer leadership to the node in the form, or download a backup: a link could not carry a confirmation."""
     if request.form.get("action") == "backup":
         return get_backup(context, request)
     request.values = {"name": request.form.get("node", "")}
-    return RedirectResponse(f"/cluster?done={await change_nodes(context, request, 'lead')}", 303)
+    return RedirectResponse(f"/nodes?done={await change_nodes(context, request, 'lead')}", 303)
 
 
-@page("/events")
+@page("/activity")
 def list_events(context: ApiContext, request: Request) -> Reply:
     """Show events by kind and subject, newest first; with ``at`` what a log entry changed."""
     index = read_count(request, "at", 0)
@@ -152,7 +159,7 @@ def _events_page(context: ApiContext, state: State, request: Request, patterns: 
 
     events = list(islice(filter(is_wanted, until_cancelled(iter_kept_events(state))), EVENTS_SHOWN + 1))
     return render_page(
-        "events.html.j2", context, request, part="events",
+        "events.html.j2", context, request, part="activity",
         command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",
         events=[event_row(event) for event in events[:EVENTS_SHOWN]], kind=kind, of=subject, before=before,
         older=events[EVENTS_SHOWN].index + 1 if len(events) > EVENTS_SHOWN else None,
@@ -164,24 +171,24 @@ def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
     state = context.state()
     audited = find_readable_entry(state, index)
     return render_page(
-        "event.html.j2", context, request, part="events", command=f"qdns event show {index}",
+        "event.html.j2", context, request, part="activity", command=f"qdns event show {index}",
         entry=entry_row(context, state, index), can_undo=audited is not None and bool(audited.changes),
     )  # fmt: skip
 
 
-@page("/push")
+@page("/settings/push")
 def list_push(context: ApiContext, request: Request) -> Response:
     """Show the push targets with the last attempt of each node."""
     targets = push.TARGETS.show_all(context, context.state())
     return render_page(
-        "push.html.j2", context, request, part="push", command="qdns push list", targets=targets,
+        "push.html.j2", context, request, part="settings", command="qdns push list", targets=targets,
         types=TARGET_TYPES,
         server_keys=settings_of_type(Target, "rfc2136", TARGET_KEYS),
         provider_keys=settings_of_type(Target, "desec", TARGET_KEYS),  # all providers have the same keys
     )  # fmt: skip
 
 
-@page("/push/{name}/diff")
+@page("/settings/push/{name}/diff")
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
     target = push.find_target(context, request)
@@ -191,12 +198,12 @@ async def get_diff(context: ApiContext, request: Request) -> Response:
     except Problem as problem:
         error = problem.detail
     return render_page(
-        "push_diff.html.j2", context, request, part="push", command=f"qdns push diff {quote(name)}",
+        "push_diff.html.j2", context, request, part="settings", command=f"qdns push diff {quote(name)}",
         target=name, changes=changes, error=error, note=push.diff_note(target),
     )  # fmt: skip
 
 
-@form("/push", "services:write")
+@form("/settings/push", "services:write")
 def post_action(context: ApiContext, request: Request) -> Reply:
     """Pause, resume, refresh or release a push target. Administrators can also add, change and delete them."""
     if request.form.get("action") in ("add", "change", "delete"):
@@ -205,7 +212,7 @@ def post_action(context: ApiContext, request: Request) -> Reply:
     if action is None:
         raise Problem("bad_request", f"{request.form.get('action')!r} is none of {', '.join(ACTIONS)}")
     request.values = {"name": request.form.get("name", "")}
-    return redirect_after(push.control_push(context, request, action), "/push")
+    return redirect_after(push.control_push(context, request, action), "/settings/push")
 
 
 @page("/query")

@@ -117,14 +117,15 @@ def propose_or_preview(
     details: Sequence[str] = (),
     notes: Sequence[str] = (),
     no_undo: str = "",
+    message: str = "",
 ) -> Proposal | Response:
-    """Make the change if the form's ``step`` is commit, and go to ``next_path``. Else show what it would do.
+    """Make the change if the form's ``step`` is commit, and show ``message`` at ``next_path``. Else show what it would do.
 
     ``lines`` is the difference as ``diff`` writes it; without it, the preview shows what the audit log would, and then
     the lines in ``details``. With it, the caller tries the command. ``no_undo`` is a sentence for a change that cannot be undone.
     """
     if request.form.get("step") == "commit":
-        return redirect_after(proposal, next_path)
+        return redirect_after(proposal, next_path, message)
     # A preview never reaches the dispatcher's checks of commands, so it makes them itself: it must refuse what
     # the commit would.
     require_allowed(request.identity, proposal.command, context.state().whole)

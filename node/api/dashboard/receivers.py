@@ -94,7 +94,7 @@ def _difference(before: Row, after: Row, keys: tuple[str, ...]) -> list[str]:
     return lines
 
 
-@page("/notify")
+@page("/settings/notifications")
 def get_notify(context: ApiContext, request: Request) -> Response:
     """Show the notification receivers."""
     return _notify_page(context, request)
@@ -110,7 +110,7 @@ def _notify_page(context: ApiContext, request: Request, tested: str = "") -> Res
         "notify.html.j2",
         context,
         request,
-        part="notify",
+        part="settings",
         command="qdns notify list",
         receivers=rows,
         new_keys={own: settings_of_type(NotifyTable, own, RECEIVER_KEYS) for own in RECEIVER_KEYS},
@@ -119,7 +119,7 @@ def _notify_page(context: ApiContext, request: Request, tested: str = "") -> Res
     )
 
 
-@form("/notify", "services:write", is_heavy=True)
+@form("/settings/notifications", "services:write", is_heavy=True)
 def post_notify(context: ApiContext, request: Request) -> Reply:
     """Test a receiver. Administrators can also add, change and delete them."""
     if request.form.get("action") == "test":
@@ -131,8 +131,8 @@ def post_notify(context: ApiContext, request: Request) -> Reply:
         kept = {key: value for key, value in before.items() if key not in _SUBSCRIPTION}
         body = kept | {key: value for key, value in body.items() if key in _SUBSCRIPTION}
     return propose_or_preview(
-        context, request, _call(context, request, put_notify, delete_notify, body), part="notify",
-        title=f"{_VERBS[action]} receiver {name}", command="qdns notify list", next_path="/notify",
+        context, request, _call(context, request, put_notify, delete_notify, body), part="settings",
+        title=f"{_VERBS[action]} receiver {name}", command="qdns notify list", next_path="/settings/notifications",
         details=_difference(before, body, _SUBSCRIPTION),
     )  # fmt: skip
 
@@ -149,14 +149,14 @@ def edit_target(context: ApiContext, request: Request) -> Reply:
     body = _read_with_secrets(request.form, Target)
     shown = ("type", "server", "url", "tsig", "zones", "records") if action == "add" else ()
     return propose_or_preview(
-        context, request, _call(context, request, put_push, TARGETS.delete, body), part="push",
-        title=f"{_VERBS[action]} push target {name}", command=f"qdns push show {quote(name)}", next_path="/push",
+        context, request, _call(context, request, put_push, TARGETS.delete, body), part="settings",
+        title=f"{_VERBS[action]} push target {name}", command=f"qdns push show {quote(name)}", next_path="/settings/push",
         details=_difference({}, body, shown),
         notes=["Its records stay on the server." if action == "delete" else "An undo does not take back what was pushed."],
     )  # fmt: skip
 
 
-@page("/tsig")
+@page("/settings/tsig")
 def get_tsig(context: ApiContext, request: Request) -> Response:
     """Show the TSIG keys."""
     return _tsig_page(context, request)
@@ -167,12 +167,12 @@ def _tsig_page(
 ) -> Response:
     keys = TSIG_KEYS.show_all(context, context.state())
     return render_page(
-        "tsig.html.j2", context, request, part="push", command="qdns tsig list",
+        "tsig.html.j2", context, request, part="settings", command="qdns tsig list",
         keys=keys, rights=_RIGHTS, created=created, tested=tested, tested_key=request.form.get("name"),
     )  # fmt: skip
 
 
-@form("/tsig", "cluster:admin")
+@form("/settings/tsig", "cluster:admin")
 def post_tsig(context: ApiContext, request: Request) -> Reply:
     """Add a TSIG key and show its secret once, change its rights, test or delete it."""
     if request.form.get("action") == "test":
@@ -183,8 +183,8 @@ def post_tsig(context: ApiContext, request: Request) -> Reply:
     sent = {field.name: request.form.get(field.name, "") for field in _RIGHTS}
     body = read_fields(sent, TsigTable, {"secret": secret} | before)
     reply = propose_or_preview(
-        context, request, _call(context, request, put_tsig, delete_tsig, body), part="push",
-        title=f"{_VERBS[action]} TSIG key {name}", command="qdns tsig list", next_path="/tsig",
+        context, request, _call(context, request, put_tsig, delete_tsig, body), part="settings",
+        title=f"{_VERBS[action]} TSIG key {name}", command="qdns tsig list", next_path="/settings/tsig",
         details=_difference(before, body, tuple(sent) if before else ()),
         no_undo="The cluster keeps no former versions of a key, because their secrets may be stolen.",
     )  # fmt: skip

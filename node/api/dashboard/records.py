@@ -39,7 +39,7 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     plan = plan_records(state, model)
     if sent.get("step") == "commit":
         reply = propose_plan(plan, model.plan, state)
-        return redirect_after(reply, "/events", "at") if isinstance(reply, Proposal) else reply
+        return redirect_after(reply, "/activity", "Records changed.") if isinstance(reply, Proposal) else reply
     try_plan(plan, state, request, context)
     row = plan_row(plan, state.index)
     changes = [change for change in row.changes if change.change != "left"]

@@ -20,7 +20,7 @@ from node.zone.catalog import Catalog
 from node.zone.name import plain
 
 
-@page("/secondaries")
+@page("/settings/secondaries")
 async def show_secondaries(context: ApiContext, request: Request) -> Response:
     """Show which serial each secondary has."""
     rows, after = await survey_page(context, request)
@@ -29,7 +29,7 @@ async def show_secondaries(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@page("/catalogs")
+@page("/settings/catalogs")
 def show_catalogs(context: ApiContext, request: Request) -> Reply:
     """Show the catalogs, and the form to create or change one."""
     state = context.state()
@@ -45,7 +45,7 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
     return compute_if_large(len(state.zones), show)
 
 
-@form("/catalogs", "cluster:admin", is_heavy=True)
+@form("/settings/catalogs", "cluster:admin", is_heavy=True)
 def post_catalog(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change of a catalog, or its deletion."""
     sent = request.form
@@ -57,7 +57,7 @@ def post_catalog(context: ApiContext, request: Request) -> Reply:
         proposal = call_api(CATALOGS.put, context, request, {"name": name}, body)
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Catalog {name}", command="qdns catalog list",
-        next_path="/catalogs",
+        next_path="/settings/catalogs",
     )  # fmt: skip
 
 

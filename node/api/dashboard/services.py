@@ -102,7 +102,7 @@ async def get_overview(context: ApiContext, request: Request) -> Reply:
         # Services with a problem sort first, so they are the last to be cut off.
         shown = sorted(status.services, key=_is_healthy)[:SERVICES_SHOWN]
         return render_page(
-            "overview.html.j2", context, request, part="overview", command="qdns status",
+            "overview.html.j2", context, request, part="home", command="qdns status",
             status=status, services=_with_details(context, shown, status), counts=_counts(status),
             events=newest_event_rows(context.state(), EVENTS_SHOWN, lambda _event: True),
         )  # fmt: skip

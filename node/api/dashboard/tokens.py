@@ -38,7 +38,7 @@ def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") ->
     if not is_admin:
         tokens = [token for token in tokens if token["name"].startswith(f"{identity.user}/")]
     return render_page(
-        "tokens.html.j2", context, request, part="cluster", command="qdns token list",
+        "tokens.html.j2", context, request, part="nodes", command="qdns token list",
         tokens=tokens,
         may_own=user is not None and not user.subject, scopes=identity.scopes, new_secret=new_secret,
     )  # fmt: skip
@@ -70,7 +70,7 @@ def post_token(context: ApiContext, request: Request) -> Reply:
         context,
         request,
         proposal,
-        part="cluster",
+        part="nodes",
         title=title,
         command=command,
         next_path="/tokens",

@@ -175,6 +175,8 @@ class Request:
     """Who the client is. On a route without a scope, the dispatcher leaves this default: do not trust it there."""
     form: Mapping[str, str] = field(default_factory=dict)
     """Fields of a dashboard form, after its CSRF token was checked."""
+    form_lists: Mapping[str, list[str]] = field(default_factory=dict)
+    """All values of each field, for fields that a form sends several times."""
     form_problem: Problem | None = None
     """Why the form was rejected, when its page is shown again."""
     confirmation: str = field(default="", repr=False)

@@ -40,18 +40,18 @@ PAGES = (
     SERVICE,
     "/zones",
     "/zones/example.org",
-    "/events",
-    "/events?at=1",
+    "/activity",
+    "/activity?at=1",
     "/audit",
     "/undo/1",
-    "/push",
-    "/notify",
-    "/tsig",
-    "/classes",
-    "/catalogs",
-    "/secondaries",
+    "/settings/push",
+    "/settings/notifications",
+    "/settings/tsig",
+    "/settings/classes",
+    "/settings/catalogs",
+    "/settings/secondaries",
     "/secondary-zone",
-    "/cluster",
+    "/nodes",
     "/query?name=a.b",
     "/search?q=example",
     "/records",
@@ -217,10 +217,10 @@ def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
             for path, button in (
                 (f"{SERVICE}/edit", "Show changes"),
                 (f"{SERVICE}/edit", "Change 192"),
-                ("/push", "Show changes"),
+                ("/settings/push", "Show changes"),
             ):
                 page.goto(path)
-                if path == "/push":
+                if path == "/settings/push":
                     page.get_by_text("Edit or delete").click()
                 page.get_by_role("button", name=button).click()
                 page.get_by_text("No changes.").wait_for()
@@ -375,7 +375,7 @@ def test_long_values_do_not_overlap(cluster: FakeCluster, width: int) -> None:
         with page_of(server, [], viewport={"width": width, "height": 900}) as page:
             page.goto("/zones/example.org")
             assert all(bottom - top < 30 for _, _, top, bottom in page.evaluate(boxes, ".records td.number"))
-            page.goto("/events")
+            page.goto("/activity")
             kinds, subjects = (
                 page.evaluate(boxes, f".events tbody {part}") for part in ("th", "td:nth-child(4)")
             )

@@ -212,7 +212,7 @@ def test_status_of_replicas(cluster: LocalCluster) -> None:
         # A replica shares its problems every few seconds, so the first report may still say that it is starting.
         wait_until(partial(is_healthy, cluster, by), f"{by} reports no problems", PATIENCE_S)
         assert "1 of 1 nodes, 2 of 2 replicas, quorum ok" in cluster.qdns("status", by=by, code=ANY_HEALTH)
-    for path in ("/", "/cluster", "/zones", "/queries", "/v1/nodes"):
+    for path in ("/", "/nodes", "/zones", "/queries", "/v1/nodes"):
         assert get(cluster, VOTER, path).ok
     for by in (VOTER, REPLICA):
         assert "● ready" in cluster.qdns("node", "show", OTHER_REPLICA, by=by)

@@ -39,19 +39,23 @@ def test_maps(api: Api) -> None:
     ]
     found = api.get("/v1/clients/1.2.3.4").json()
     assert ("eu", "1.0.0.0/8", "regions") == (found["class_name"], found["network"], found["map"])
-    commit(api, "/classes", "map regions", action="unload", name="regions")
+    commit(api, "/settings/classes", "map regions", action="unload", name="regions")
     assert api.get("/v1/clients/1.2.3.4").json()["class_name"] is None
 
 
 def test_dashboard(api: Api) -> None:
-    assert "write 10.0.0.0/8" in send(api, "/classes", name="office", networks="10.0.0.1/8").text
-    commit(api, "/classes", "class office", name="office", networks="10.0.0.0/8", sites="fra, nyc")
+    assert "write 10.0.0.0/8" in send(api, "/settings/classes", name="office", networks="10.0.0.1/8").text
+    commit(api, "/settings/classes", "class office", name="office", networks="10.0.0.0/8", sites="fra, nyc")
     record = {"action": "records", "name": "wiki.example.org", "type": "a"}
-    commit(api, "/classes/office", "wiki.example.org A for office", **record, rdatas="10.0.0.6")
-    for path in ("/classes/office", "/zones/example.org", "/query?name=wiki.example.org&from=10.1.2.3"):
+    commit(api, "/settings/classes/office", "wiki.example.org A for office", **record, rdatas="10.0.0.6")
+    for path in (
+        "/settings/classes/office",
+        "/zones/example.org",
+        "/query?name=wiki.example.org&from=10.1.2.3",
+    ):
         assert "10.0.0.6" in text(api.get(path).text)
-    assert "is in the class office" in api.get("/classes?address=10.1.2.3").text
-    assert "it has records" in send(api, "/classes/office", action="delete").text
-    commit(api, "/classes/office", **record)
-    commit(api, "/classes/office", action="delete")
+    assert "is in the class office" in api.get("/settings/classes?address=10.1.2.3").text
+    assert "it has records" in send(api, "/settings/classes/office", action="delete").text
+    commit(api, "/settings/classes/office", **record)
+    commit(api, "/settings/classes/office", action="delete")
     assert not api.cluster.state.classes

@@ -208,7 +208,7 @@ def test_pages(cluster: FakeCluster) -> None:
     api = node.api(cluster)
     created = send(
         api,
-        "/tsig",
+        "/settings/tsig",
         action="add",
         step="commit",
         name="xfr",
@@ -217,11 +217,11 @@ def test_pages(cluster: FakeCluster) -> None:
     )
     (key,) = node.pusher.settings.tsig.values()
     assert (200, True) == (created.status_code, key.secret in created.text)
-    listed = api.get("/tsig").text
+    listed = api.get("/settings/tsig").text
     assert ("**.example.org A" in listed, key.secret in listed) == (True, False)
     hook = {"action": "add", "type": "webhook", "name": "ops", "url": "https://hooks.test/hidden"}
-    commit(api, "/notify", "receiver ops webhook hooks.test", **hook)
-    again = send(api, "/notify", **hook)
+    commit(api, "/settings/notifications", "receiver ops webhook hooks.test", **hook)
+    again = send(api, "/settings/notifications", **hook)
     assert (412, False) == (again.status_code, "hooks.test" in again.text)
     mail = {
         "action": "add",
@@ -231,7 +231,7 @@ def test_pages(cluster: FakeCluster) -> None:
         "sender": "a@b.test",
         "to": "nobody",
     }
-    refused = send(api, "/notify", **mail)
+    refused = send(api, "/settings/notifications", **mail)
     assert (422, True, True) == (
         refused.status_code,
         "is not a mail address" in refused.text,
@@ -244,9 +244,13 @@ def test_pages(cluster: FakeCluster) -> None:
         "token": "hidden",
         "zones": "example.org example.net",
     }
-    commit(api, "/push", "example.net", **target)
+    commit(api, "/settings/push", "example.net", **target)
     assert 2 == len(cluster.state.targets["far"].spec.zones)
-    for path, name in (("/push", "far"), ("/notify", "ops"), ("/tsig", "xfr")):
+    for path, name in (
+        ("/settings/push", "far"),
+        ("/settings/notifications", "ops"),
+        ("/settings/tsig", "xfr"),
+    ):
         commit(api, path, "Delete", action="delete", name=name)
     assert 0 == len(cluster.state.push_tokens) + len(cluster.state.sealed_receivers) + len(
         cluster.state.tsig_keys
@@ -256,8 +260,8 @@ def test_pages(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("path", "added", "changed"),
     [
-        ("/notify", {"type": "webhook", "url": "https://hooks.test/s3cret"}, {"severity": "info"}),
-        ("/push", {"type": "desec", "zones": "a.test", "token": "s3cret"}, {"type": "gandi", "zones": "a.test", "token": "s3cret2"}),
+        ("/settings/notifications", {"type": "webhook", "url": "https://hooks.test/s3cret"}, {"severity": "info"}),
+        ("/settings/push", {"type": "desec", "zones": "a.test", "token": "s3cret"}, {"type": "gandi", "zones": "a.test", "token": "s3cret2"}),
     ],
 )  # fmt: skip
 def test_undo_restores_secrets(
@@ -285,9 +289,9 @@ def test_former_tsig_keys_are_gone(cluster: FakeCluster) -> None:
     assert {} == node.pusher.settings.tsig
     api.put("/v1/tsig/dyn", json=KEY)
     sealed = cluster.state.tsig_keys["dyn"].spec.sealed
-    commit(api, "/tsig", "removed: transfer", "There is no undo", action="change", name="dyn")
+    commit(api, "/settings/tsig", "removed: transfer", "There is no undo", action="change", name="dyn")
     assert node.pusher.settings.tsig == {"dyn": TsigSecret("hmac-sha256", SECRET)}
-    commit(api, "/tsig", "There is no undo", action="delete", name="dyn")
+    commit(api, "/settings/tsig", "There is no undo", action="delete", name="dyn")
     assert not any(sealed in each for each in snapshot.dump(cluster.state))
 
 
@@ -329,8 +333,8 @@ def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, 
     api = Node(cluster).api(cluster)
     assert 404 == api.call("POST", "/v1/tsig/dyn/test").status_code
     api.put("/v1/tsig/dyn", json=KEY)
-    assert "no push target or secondary zone" in send(api, "/tsig", action="test", name="dyn").text
-    form = form_fields(api.get("/tsig"), action="test", name="dyn")
+    assert "no push target or secondary zone" in send(api, "/settings/tsig", action="test", name="dyn").text
+    form = form_fields(api.get("/settings/tsig"), action="test", name="dyn")
 
     def signed(wire: bytes, _transport: str) -> bytes:
         response = dns.message.make_response(dns.message.from_wire(wire, dns.tsig.Key("dyn", SECRET)))
@@ -347,7 +351,7 @@ def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, 
             cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("new.test"), (primary,), "dyn")))
             rows = (await client.post("/v1/tsig/Dyn./test")).json()["servers"]
             assert {target: secret == SECRET, primary: False} == {each["server"]: each["ok"] for each in rows}
-            page = (await client.post("/tsig", data=form)).text
+            page = (await client.post("/settings/tsig", data=form)).text
             assert (True, True) == (text in page, "without a signature" in page)
 
     api.run(ask)

@@ -70,8 +70,14 @@ def test_confirmation_counts_for_one_request(api: Api) -> None:
     [
         {"path": "/tokens", "name": "ci", "scopes": "admin"},
         {"path": "/tokens", "name": "ci", "scopes": "admin", "own": "on"},
-        {"path": "/tsig", "action": "add", "name": "thief", "transfer": "on"},
-        {"path": "/notify", "action": "add", "name": "thief", "type": "webhook", "url": "https://example.net/"},
+        {"path": "/settings/tsig", "action": "add", "name": "thief", "transfer": "on"},
+        {
+            "path": "/settings/notifications",
+            "action": "add",
+            "name": "thief",
+            "type": "webhook",
+            "url": "https://example.net/",
+        },
         {"path": "/account", "action": "put-user", "user": "alice", "password": "the password of a thief"},
     ],
 )
@@ -90,8 +96,8 @@ def test_forms_ask_again(api: Api, fields: dict[str, str]) -> None:
 
 def test_backup_form(api: Api) -> None:
     session = session_of(api)
-    assert 403 == send(api, session, "/cluster", action="backup", confirmation="").status_code
-    assert "attachment" in send(api, session, "/cluster", action="backup").headers["content-disposition"]
+    assert 403 == send(api, session, "/nodes", action="backup", confirmation="").status_code
+    assert "attachment" in send(api, session, "/nodes", action="backup").headers["content-disposition"]
 
 
 def test_guesses_count_as_wrong_logins(api: Api) -> None:
@@ -102,7 +108,7 @@ def test_guesses_count_as_wrong_logins(api: Api) -> None:
         for guess in ["wrong"] * ATTEMPTS_MAX + [PASSWORD]
     ]
     assert [403] * ATTEMPTS_MAX + [429] == statuses
-    assert "too many attempts" in send(api, session, "/cluster", action="backup").text
+    assert "too many attempts" in send(api, session, "/nodes", action="backup").text
     assert 429 == api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code
 
 

@@ -21,8 +21,8 @@ from tests.support.api.forms import SERVICE, fields, hidden, send
 from tests.support.api.pages import text
 
 PAGES = (
-    "/", "/services", SERVICE, f"{SERVICE}?span=24h", "/zones", "/zones/example.org", "/events", "/events?at=1",
-    "/push", "/notify", "/tsig", "/classes", "/cluster", "/tokens", "/new-zone", "/zones/example.org/edit", "/new-service", f"{SERVICE}/edit", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
+    "/", "/services", SERVICE, f"{SERVICE}?span=24h", "/zones", "/zones/example.org", "/activity", "/activity?at=1",
+    "/settings/push", "/settings/notifications", "/settings/tsig", "/settings/classes", "/nodes", "/tokens", "/new-zone", "/zones/example.org/edit", "/new-service", f"{SERVICE}/edit", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
 )  # fmt: skip
 
 
@@ -79,7 +79,7 @@ def test_override_forms(api: Api) -> None:
     sent = send(api, SERVICE, action="drain", endpoint="192.0.2.10", reason="CHG-1", **{"for": "1h"})
     assert 303 == sent.status_code
     page = api.get(sent.headers["location"])
-    assert "Committed at index" in text(page.text)
+    assert "Undo" in text(page.text)
     override = api.get("/v1/services/www.example.org").json()["endpoints"][0]["override"]
     assert ("drain", "CHG-1", "local") == (override["kind"], override["reason"], override["author"])
     assert "2023-11-14T23:13:20.000Z" == override["until_at"]
@@ -216,13 +216,13 @@ def test_event_filters(api: Api) -> None:
     """By kind, by subject, by index, and older ones behind a link."""
     for number in range(120):
         api.cluster.vote("192.0.2.10", number % 2 == 0, "ns1")
-    first = api.get("/events?kind=vote.*")
+    first = api.get("/activity?kind=vote.*")
     assert 100 == first.text.count('<th scope="row">vote.cast</th>')
-    older = re.search(r'href="(/events\?before=[^"]+)"', first.text)
+    older = re.search(r'href="(/activity\?before=[^"]+)"', first.text)
     assert older is not None
     assert 20 == api.get(older[1].replace("&amp;", "&")).text.count('<th scope="row">vote.cast</th>')
-    assert "No events." in api.get("/events?of=nowhere").text
-    assert 400 == api.get("/events?before=x").status_code
+    assert "No events." in api.get("/activity?of=nowhere").text
+    assert 400 == api.get("/activity?before=x").status_code
 
 
 def test_push_targets(cluster: FakeCluster) -> None:
@@ -236,12 +236,15 @@ def test_push_targets(cluster: FakeCluster) -> None:
         raise PushError("retryable", "network", f"{target} refused the connection")
 
     api = Api(cluster, pusher__diff=diff)
-    assert "added: 5 192.0.2.10" in text(api.get("/push/knot/diff").text)
-    assert "knot refused the connection" in Api(cluster, pusher__diff=unreadable).get("/push/knot/diff").text
-    assert 404 == api.get("/push/nothing/diff").status_code
-    assert 303 == send(api, "/push", name="knot", action="pause", reason="r").status_code
-    assert "paused" in text(api.get("/push").text)
-    assert 400 == send(api, "/push", name="knot", action="burn", reason="r").status_code
+    assert "added: 5 192.0.2.10" in text(api.get("/settings/push/knot/diff").text)
+    assert (
+        "knot refused the connection"
+        in Api(cluster, pusher__diff=unreadable).get("/settings/push/knot/diff").text
+    )
+    assert 404 == api.get("/settings/push/nothing/diff").status_code
+    assert 303 == send(api, "/settings/push", name="knot", action="pause", reason="r").status_code
+    assert "paused" in text(api.get("/settings/push").text)
+    assert 400 == send(api, "/settings/push", name="knot", action="burn", reason="r").status_code
 
 
 def test_transfer_leader(cluster: FakeCluster) -> None:
@@ -255,8 +258,8 @@ def test_transfer_leader(cluster: FakeCluster) -> None:
         return Committed(7, None)
 
     api = Api(cluster, cluster__change_nodes=change)
-    sent = send(api, "/cluster", node="ns2", reason="kernel")
-    assert (303, "/cluster?done=7") == (sent.status_code, sent.headers["location"])
+    sent = send(api, "/nodes", node="ns2", reason="kernel")
+    assert (303, "/nodes?done=7") == (sent.status_code, sent.headers["location"])
     assert [("lead", "ns2", "kernel")] == asked
 
 
@@ -265,7 +268,7 @@ def test_entry_page(api: Api) -> None:
     api.cluster.vote("192.0.2.10", False, "ns1", "ns2", evidence="HTTP 503")
     index = api.cluster.state.index
     api.cluster.vote("192.0.2.10", True)
-    (link,) = set(re.findall(rf'href="(/events\?at={index})"', api.get(SERVICE).text))
+    (link,) = set(re.findall(rf'href="(/activity\?at={index})"', api.get(SERVICE).text))
     page = api.get(link)
     seen = text(page.text)
     for words in (
@@ -282,14 +285,14 @@ def test_entry_page(api: Api) -> None:
     assert "192.0.2.10: not in DNS down" in answer
     assert f"qdns explain www.example.org A --at {index}" in answer
     assert "192.0.2.10: in DNS up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
-    assert 404 == api.get("/events?at=99").status_code
+    assert 404 == api.get("/activity?at=99").status_code
     assert "index 99 does not exist" in text(api.get("/query?name=www.example.org&at=99").text)
     assert "is not a" in text(api.get("/query?name=www.example.org&at=now").text)
 
 
 def test_commands_are_quoted(api: Api) -> None:
     """Whoever made the link chose the name; in a shell it stays one word."""
-    shown = text(api.get("/events?kind=%3Bid%3B%27%60id%60").text)
+    shown = text(api.get("/activity?kind=%3Bid%3B%27%60id%60").text)
     assert """qdns event list --kind ';id;'"'"'`id`'""" in html.unescape(shown)
 
 
@@ -337,7 +340,7 @@ def test_add_record(api: Api) -> None:
             "enter a health check",
         ),
         ("/new-zone", {"name": "n.example", "nameservers": "ns1", "check": "icmp://{}"}, "enter the addresses"),
-        ("/push", {"action": "explode", "name": "knot", "reason": "CHG-7"}, "is none of"),
+        ("/settings/push", {"action": "explode", "name": "knot", "reason": "CHG-7"}, "is none of"),
     ],
 )
 def test_refused_form_keeps_its_content(api: Api, page: str, typed: dict[str, str], reason: str) -> None:

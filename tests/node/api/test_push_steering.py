@@ -78,5 +78,5 @@ def test_diff_says_what_is_left_out(cluster, apex_ns: bool, note: str) -> None:
     cluster.do(TARGET.put(Target("far", "rfc2136", "192.0.2.53:53", (ZONE,), "all", apex_ns=apex_ns)))
     api = Api(cluster, pusher__diff=diff)
     assert note in api.get("/v1/push/far/diff").json()["note"]
-    assert note in api.get("/push/far/diff").text
+    assert note in api.get("/settings/push/far/diff").text
     assert apex_ns == api.get("/v1/push/far").json()["apex_ns"]

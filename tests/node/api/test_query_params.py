@@ -162,7 +162,7 @@ def test_long_patterns(api: Api, path: str) -> None:
         "/v1/services?name=%s",
         "/v1/zones/example.org/rrsets?name=%s",
         "/v1/events?kind=%s",
-        "/events?kind=%s",
+        "/activity?kind=%s",
         "/api/v1/servers/localhost/search-data?q=%s",
     ],
 )

@@ -158,7 +158,7 @@ def test_own_zone_with_history_and_undo(api: Api) -> None:
     assert 200 == api.call("POST", f"/v1/audit/{written}/undo", json={}, headers=OWN).status_code
     assert "a.example.org" in api.get("/v1/events/3", headers=OWN).text
     assert "192.0.2.10" in api.get(f"/v1/explain?name=new.example.org&at={written}", headers=OWN).text
-    for path in ("/", "/services/www.example.org", "/events", "/search?q=www", "/v1/status"):
+    for path in ("/", "/services/www.example.org", "/activity", "/search?q=www", "/v1/status"):
         page = api.get(path, headers=OWN, follow_redirects=True)
         assert (200, True) == (page.status_code, "example.org" in page.text)
         for link in set(re.findall(r'<a href="(/[^"]*)"', page.text)):
@@ -244,7 +244,7 @@ def test_views_follow_the_events(cluster: FakeCluster, monkeypatch: pytest.Monke
 
 
 def test_networks_of_classes_stay_hidden(api: Api) -> None:
-    for path in ("/classes?address=203.0.113.9", "/v1/explain?name=a.example.org&from=203.0.113.9"):
+    for path in ("/settings/classes?address=203.0.113.9", "/v1/explain?name=a.example.org&from=203.0.113.9"):
         text = api.get(path, headers=OWN).text
         assert ("the class office" in text, "203.0.113.0" in text) == (True, False)
 

@@ -1,0 +1,350 @@
+// The behaviour of all pages. Templates ask for it with data attributes, which components.html.j2 lists.
+// Listeners are on the document, so they also work in regions that were loaded later.
+
+const REFRESH_MS = 5000;
+const SETTLE_MS = 150;
+const TYPING_MS = 120;
+const LOST_MS = 5000;
+const THEMES = ["", "dark", "light"];
+const MESSAGE_PARAMETERS = ["done", "message", "warnings"];
+
+const byId = (id) => document.getElementById(id);
+const all = (selector, root = document) => [...root.querySelectorAll(selector)];
+const parse = (html) => new DOMParser().parseFromString(html, "text/html");
+
+function on(type, selector, handle) {
+  document.addEventListener(type, (event) => {
+    const element = event.target.closest?.(selector);
+    if (element) handle(element, event);
+  });
+}
+
+// Loading in place
+
+let loading = null; // the AbortController of the running request
+let loads = 0;
+
+function setAddress(address) {
+  const url = new URL(address, location.href);
+  for (const name of MESSAGE_PARAMETERS) url.searchParams.delete(name);
+  history.replaceState(null, "", url);
+}
+
+function selectorOf(element) {
+  if (element.id) return `#${CSS.escape(element.id)}`;
+  for (const name of ["aria-label", "href"]) {
+    if (element.hasAttribute(name)) return `${element.localName}[${name}="${CSS.escape(element.getAttribute(name))}"]`;
+  }
+  return null;
+}
+
+function replaceRegions(ids, page) {
+  const focused = document.activeElement;
+  const isComplete = ids.every((id) => byId(id) && page.getElementById(id));
+  const replaced = isComplete && !ids.includes("main") ? [...ids, "messages", "command"] : ["main"];
+  const regions = replaced.map((id) => page.getElementById(id)).filter(Boolean);
+  for (const region of regions) {
+    byId(region.id).replaceWith(region);
+    shownHtml.delete(region.id);
+  }
+  document.title = page.title;
+  prepare();
+  const find = (selector) => regions.flatMap((region) => all(selector, region)).find((element) => element.checkVisibility());
+  const wanted = find("[aria-invalid]") ?? find("[autofocus]");
+  if (focused.isConnected && focused.closest("[data-filter]")) return;
+  if (wanted) return wanted.focus();
+  if (focused.isConnected || document.querySelector("dialog[open]")) return;
+  const selector = selectorOf(focused);
+  ((selector && find(selector)) ?? byId("main")).focus({ preventScroll: true });
+}
+
+async function load(url, regions, { body, keepsUrl } = {}) {
+  if (loading?.isWrite) return; // a second click must not send a form twice
+  loading?.abort();
+  const request = (loading = Object.assign(new AbortController(), { isWrite: Boolean(body) }));
+  loads += 1;
+  document.body.setAttribute("aria-busy", "true");
+  try {
+    const method = body ? "POST" : "GET";
+    const response = await fetch(url, { method, body, headers: { Accept: "text/html" }, signal: request.signal });
+    if (response.redirected && new URL(response.url).pathname !== location.pathname) return location.assign(response.url);
+    const page = parse(await response.text());
+    if (!page.getElementById("messages")) return document.body.replaceWith(page.body); // a problem, or the login
+    if (response.redirected || (!body && !keepsUrl)) setAddress(response.url);
+    replaceRegions(regions.split(" "), page);
+  } catch (error) {
+    if (error.name !== "AbortError") showLost();
+  } finally {
+    if (loading === request) {
+      loading = null;
+      document.body.removeAttribute("aria-busy");
+    }
+  }
+}
+
+function submitInPlace(form, regions, submitter) {
+  // Fields named "action" or "method" hide the form's properties of these names.
+  const setting = (name) => submitter?.getAttribute(`form${name}`) ?? form.getAttribute(name);
+  const url = new URL(setting("action") ?? location.pathname, location.href);
+  const fields = new URLSearchParams(new FormData(form, submitter));
+  if (setting("method") === "post") return load(url, regions, { body: fields });
+  url.search = new URLSearchParams([...fields].filter(([, value]) => value));
+  return load(url, regions, { keepsUrl: form.hasAttribute("data-keep-url") });
+}
+
+on("click", "a[data-swap]", (link, event) => {
+  if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+  event.preventDefault();
+  load(link.href, link.dataset.swap, { keepsUrl: "keepUrl" in link.dataset });
+});
+
+let typingTimer = 0;
+
+on("submit", "form", (form, event) => {
+  const regions = event.submitter?.dataset.swap ?? form.dataset.swap ?? form.dataset.filter;
+  if (!regions) return;
+  event.preventDefault();
+  clearTimeout(typingTimer);
+  submitInPlace(form, regions, event.submitter);
+});
+
+on("input", "form[data-filter]", (form) => {
+  clearTimeout(typingTimer);
+  typingTimer = setTimeout(() => submitInPlace(form, form.dataset.filter), TYPING_MS);
+});
+
+// Live regions
+
+const shownHtml = new Map();
+let refreshTimer = 0;
+let updatedAt = new Date();
+let failingSince = 0;
+
+function isInUse(region) {
+  const selection = getSelection();
+  if (!selection.isCollapsed && region.contains(selection.anchorNode)) return true;
+  if (region.querySelector("dialog[open], [data-refused], [data-edited], .editing, .select :checked")) return true;
+  const focused = document.activeElement;
+  return region.contains(focused) && (focused.matches("input, select, textarea") || !selectorOf(focused));
+}
+
+function renew(region, fresh) {
+  const html = fresh.innerHTML;
+  if ((shownHtml.get(region.id) ?? region.innerHTML) === html || isInUse(region)) return;
+  shownHtml.set(region.id, html);
+  const focused = region.contains(document.activeElement) && selectorOf(document.activeElement);
+  const freshDetails = all("details", fresh);
+  all("details", region).forEach((details, position) => freshDetails[position]?.toggleAttribute("open", details.open));
+  region.className = fresh.className;
+  region.replaceChildren(...fresh.childNodes);
+  if (focused) region.querySelector(focused)?.focus({ preventScroll: true });
+}
+
+// A page without live regions of its own only asks whether its node is there.
+const isLivePage = () => document.querySelector("main [data-live]:not(#freshness)");
+
+async function refresh() {
+  refreshIn(REFRESH_MS);
+  if (document.hidden || loading || !byId("connection")) return;
+  const loadsBefore = loads;
+  try {
+    const options = { headers: { Accept: "text/html" }, signal: AbortSignal.timeout(10_000) };
+    const response = await fetch(isLivePage() ? location.href : "/static/icon.svg", { ...options, cache: "no-store" });
+    if (response.status === 401 || response.status === 404) return location.reload();
+    if (response.status >= 500) throw new Error(response.statusText);
+    const html = await response.text();
+    if (response.ok && isLivePage() && loads === loadsBefore) {
+      const page = parse(html);
+      for (const region of all("[data-live]")) {
+        const fresh = page.getElementById(region.id);
+        if (fresh && region.isConnected) renew(region, fresh);
+      }
+      document.title = page.title;
+      showFields();
+    }
+    failingSince = 0;
+    updatedAt = new Date();
+    byId("connection").hidden = true;
+  } catch {
+    failingSince ||= Date.now();
+    if (Date.now() - failingSince >= LOST_MS) showLost();
+  }
+}
+
+let refreshAt = Infinity;
+
+// An earlier refresh stays, so that a stream of changes cannot put it off for ever.
+function refreshIn(delayMs) {
+  if (Date.now() + delayMs >= refreshAt) return;
+  refreshAt = Date.now() + delayMs;
+  clearTimeout(refreshTimer);
+  refreshTimer = setTimeout(() => {
+    refreshAt = Infinity;
+    refresh();
+  }, delayMs);
+}
+
+function followChanges() {
+  let events = null;
+  const soon = () => refreshIn(Math.max(SETTLE_MS, updatedAt.getTime() + 1000 - Date.now()));
+  // Browsers allow six connections to a host, so hidden tabs give theirs up.
+  const connect = () => {
+    events?.close();
+    if (document.hidden || !isLivePage()) return;
+    events = new EventSource("/v1/events");
+    for (const type of ["open", "change", "reset", "error"]) events.addEventListener(type, soon);
+  };
+  document.addEventListener("visibilitychange", connect);
+  connect();
+  refreshIn(REFRESH_MS);
+}
+
+// Other nodes
+
+async function askNode(item) {
+  const { ready } = item.querySelector("a").dataset;
+  try {
+    if (!ready || new URL(ready).protocol !== location.protocol) return { item, rank: 1, text: "" };
+    const response = await fetch(ready, { credentials: "omit", cache: "no-store", signal: AbortSignal.timeout(3000) });
+    return response.ok ? { item, rank: 0, text: "ready" } : { item, rank: 2, text: "not ready" };
+  } catch {
+    return { item, rank: 3, text: "no answer" };
+  }
+}
+
+async function showLost() {
+  const banner = byId("connection");
+  banner.querySelector("[data-updated]").textContent = updatedAt.toLocaleTimeString();
+  banner.hidden = false;
+  const items = all("[data-other]", banner);
+  const answers = (await Promise.all(items.map(askNode))).sort((one, other) => one.rank - other.rank);
+  if (banner.hidden || !answers.length) return;
+  for (const { item, text } of answers) item.querySelector("small").textContent = text;
+  if (answers.some(({ item }, position) => item !== items[position])) items[0].parentNode.append(...answers.map(({ item }) => item));
+  const isBusy = document.activeElement.matches("form *") || document.querySelector("dialog[open], [data-edited]");
+  if (answers[0].rank === 0 && "moves" in banner.dataset && !isBusy) location.assign(answers[0].item.querySelector("a").href);
+}
+
+// Forms
+
+function valueOf(form, name) {
+  const controls = [...form.elements].filter((control) => control.name === name && !control.disabled);
+  return controls.find((control) => !["checkbox", "radio"].includes(control.type) || control.checked)?.value ?? "";
+}
+
+function showFields() {
+  for (const part of all("form [data-when]")) {
+    const [, name, negation, values] = part.dataset.when.match(/^([^!=]+)(!?)=(.*)$/);
+    part.hidden = values.split(" ").includes(valueOf(part.closest("form"), name)) === Boolean(negation);
+    for (const control of all("input, select, textarea", part)) control.disabled = Boolean(control.closest("[data-when][hidden]"));
+  }
+  for (const part of all("[data-selection], [data-select-all]")) {
+    const boxes = all(`input[type=checkbox][name="${part.dataset.selection ?? part.dataset.selectAll}"]`);
+    const count = boxes.filter((box) => box.checked).length;
+    if (part.dataset.selectAll) {
+      part.checked = count > 0 && count === boxes.length;
+      part.indeterminate = count > 0 && count < boxes.length;
+    } else {
+      part.hidden = count === 0;
+      for (const counter of all("[data-count]", part)) counter.textContent = count;
+    }
+  }
+}
+
+on("change", "[data-select-all]", (master) => {
+  for (const box of all(`input[type=checkbox][name="${master.dataset.selectAll}"]`)) box.checked = master.checked;
+});
+on("change", "[data-into]", async (input) => {
+  if (input.files.length) byId(input.dataset.into).value = await input.files[0].text();
+});
+on("change", "input, select", showFields);
+on("input", "form[method=post]", (form) => form.toggleAttribute("data-edited", true));
+
+on("click", "[data-dialog]", (opener, event) => {
+  event.preventDefault();
+  const dialog = byId(opener.dataset.dialog);
+  for (const { name, value } of opener.attributes) {
+    if (!name.startsWith("data-set-")) continue;
+    const field = name.slice("data-set-".length).replaceAll("-", "_");
+    for (const control of all(`[name="${field}"]`, dialog)) control.value = value;
+    for (const text of all(`[data-text="${field}"]`, dialog)) text.textContent = value;
+  }
+  showFields();
+  dialog.showModal();
+});
+on("click", "[data-close]", (button) => button.closest("dialog").close());
+on("click", "[data-dismiss]", (link, event) => {
+  event.preventDefault();
+  link.closest(".toast").remove();
+});
+
+on("click", "[data-copy]", (button) => {
+  // navigator.clipboard needs HTTPS.
+  const field = Object.assign(document.createElement("textarea"), { value: button.dataset.copy, className: "hidden" });
+  button.after(field);
+  field.select();
+  const isCopied = document.execCommand("copy");
+  field.remove();
+  button.focus();
+  button.classList.toggle("copied", isCopied);
+  button.title = isCopied ? "Copied" : "Could not copy";
+  setTimeout(() => button.classList.remove("copied"), 2000);
+});
+
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Escape") event.target.closest("form")?.querySelector("[data-cancel]")?.click();
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.matches("input:not([type=checkbox]), select, textarea")) return;
+  event.preventDefault();
+  byId("search")?.focus();
+});
+
+// Charts
+
+on("pointermove", "[data-plot]", (plot, event) => {
+  const { start_ms: startMs, step_ms: stepMs, series } = JSON.parse(plot.dataset.plot);
+  const outer = plot.getBoundingClientRect();
+  const style = getComputedStyle(plot);
+  const left = parseFloat(style.paddingLeft);
+  const width = outer.width - left - parseFloat(style.paddingRight);
+  const share = Math.min(1, Math.max(0, (event.clientX - outer.left - left) / width));
+  const position = Math.round(share * (Object.values(series)[0].length - 1));
+  const time = new Date(startMs + position * stepMs).toISOString().slice(0, 16).replace("T", " ");
+  const lines = Object.entries(series).map(([name, values]) => `${name}: ${values[position] ?? "no data"}`);
+  const reading = plot.querySelector(".reading") ?? plot.appendChild(Object.assign(document.createElement("div"), { className: "reading" }));
+  reading.dataset.lines = [`${time} UTC`, ...lines].join("\n");
+  reading.classList.toggle("flipped", share > 0.5);
+  reading.style.left = `${left + share * width}px`;
+});
+
+// Themes
+
+function showTheme() {
+  byId("theme").textContent = `Theme: ${document.documentElement.dataset.theme || "system"}`;
+  byId("theme").hidden = false;
+}
+
+on("click", "#theme", () => {
+  const { dataset } = document.documentElement;
+  dataset.theme = THEMES[(THEMES.indexOf(dataset.theme ?? "") + 1) % THEMES.length];
+  showTheme();
+  try {
+    localStorage.setItem("theme", dataset.theme);
+  } catch {
+    // Without storage, the choice lasts as long as the page.
+  }
+});
+
+function prepare() {
+  showFields();
+  for (const input of all("[data-into]")) input.hidden = false;
+  for (const dialog of all("dialog[open]:not(:modal)")) {
+    dialog.close();
+    dialog.showModal();
+  }
+}
+
+prepare();
+showTheme();
+document.querySelector("[aria-invalid]:enabled")?.focus();
+if (MESSAGE_PARAMETERS.some((name) => new URLSearchParams(location.search).has(name))) setAddress(location.href);
+followChanges();

@@ -5,6 +5,7 @@ import errno
 import importlib
 import sys
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Any
 
 import click
@@ -18,8 +19,10 @@ from node.cli.session import Session
 
 CommandModules = Mapping[str, tuple[str, str]]
 """Command name -> (``module:attribute``, one line of help)."""
-_REMOVALS = ("remove", "delete", "rm", "revoke")
-"""A group that has a command with one of these names accepts the others, too."""
+VERBS = ("list", "show", "create", "set", "delete")
+"""The commands of each kind of object."""
+SYNONYMS = (("create", "add", "issue"), ("delete", "remove", "rm", "revoke"), ("show", "get"), ("list", "ls"))
+"""A group that has a command with one of these names accepts the others, too, unless they are commands of their own."""
 
 
 class Command(click.Command):
@@ -59,9 +62,13 @@ class Group(Command, click.Group):
 
     command_class = Command
 
-    def __init__(self, *args: Any, modules: CommandModules | None = None, **attributes: Any) -> None:
+    def __init__(
+        self, *args: Any, sections: Mapping[str, CommandModules] | None = None, **attributes: Any
+    ) -> None:
         super().__init__(*args, **attributes)
-        self.modules = modules or {}
+        self.sections = sections or {}
+        """Commands that are not imported yet, by their heading in the help."""
+        self.modules = dict(chain.from_iterable(section.items() for section in self.sections.values()))
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
         """Return the names in the order of definition."""
@@ -77,10 +84,11 @@ class Group(Command, click.Group):
         return command
 
     def _canonical_name(self, word: str) -> str:
-        """Return the name of a command; the words in ``_REMOVALS`` mean the same."""
-        if word in self.commands or word not in _REMOVALS:
+        """Return the name of the command that a word stands for; see ``SYNONYMS``."""
+        if word in self.commands:
             return word
-        return next((name for name in _REMOVALS if name in self.commands), word)
+        synonyms = next((words for words in SYNONYMS if word in words), ())
+        return next((name for name in synonyms if name in self.commands), word)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete names of commands without importing their modules."""
@@ -112,15 +120,21 @@ class Group(Command, click.Group):
 
     def format_commands(self, _: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the commands with one line each."""
-        rows = [(name, help_) for name, (_, help_) in self.modules.items() if help_]
-        width = formatter.width - 6 - max((len(name) for name in (*self.modules, *self.commands)), default=0)
-        rows += [
-            (name, command.get_short_help_str(width))
-            for name, command in self.commands.items()
-            if not command.hidden
-        ]
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
+        name_width = max(map(len, (*self.modules, *self.commands)), default=0)
+        for title, modules in self.sections.items():
+            # Padded names align the columns of all sections.
+            rows = [(name.ljust(name_width), help_) for name, (_, help_) in modules.items() if help_]
+            with formatter.section(title):
+                formatter.write_dl(rows)
+        # The usual verbs come first and in the same order, whichever way they were added.
+        names = [verb for verb in VERBS if verb in self.commands]
+        names += [name for name in self.commands if name not in VERBS]
+        help_width = formatter.width - 6 - name_width
+        if names:
+            with formatter.section("Commands"):
+                formatter.write_dl(
+                    [(name, self.commands[name].get_short_help_str(help_width)) for name in names]
+                )
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the commands, then the options in two lists."""
@@ -141,52 +155,63 @@ def _no_command(ctx: click.Context, word: str, names: Sequence[str]) -> Failure:
 
 _PACKAGE = "node.cli.commands"
 # An entry without help is a shortcut, such as "zones" for "zone list". Help and completion leave it out.
-COMMANDS: CommandModules = {
-    "run": (f"{_PACKAGE}.run:run", "Run a node."),
-    "dev": (f"{_PACKAGE}.run:dev", "Run a single node without a configuration."),
-    "cluster": (f"{_PACKAGE}.cluster:cluster", "Run all nodes on this machine for testing."),
-    "init": (f"{_PACKAGE}.init:init", "Create a cluster or renew its certificates."),
-    "status": (f"{_PACKAGE}.status:status", "Show cluster health and problems."),
-    "query": (f"{_PACKAGE}.query:query", "Send a DNS query to the cluster's nodes."),
-    "explain": (f"{_PACKAGE}.query:explain", "Explain the answer to a DNS query."),
-    "find": (f"{_PACKAGE}.record:find", "Search names, records and endpoints."),
-    "record": (f"{_PACKAGE}.record:record", "Manage DNS records."),
-    "records": (f"{_PACKAGE}.record:list_records", ""),
-    "service": (f"{_PACKAGE}.service:service", "Manage health-checked services."),
-    "services": (f"{_PACKAGE}.service:list_services", ""),
-    "endpoint": (f"{_PACKAGE}.endpoint:endpoint", "Manage the endpoints of services."),
-    "endpoints": (f"{_PACKAGE}.endpoint:list_endpoints", ""),
-    "zone": (f"{_PACKAGE}.zone:zone", "Manage zones."),
-    "zones": (f"{_PACKAGE}.zone:list_zones", ""),
-    "catalog": (f"{_PACKAGE}.catalog:catalog", "Manage catalog zones for secondaries."),
-    "import": (f"{_PACKAGE}.import_zones:import_", "Import the zones of another DNS server."),
-    "compare": (f"{_PACKAGE}.compare:compare", "Compare DNS answers with another server."),
-    "class": (f"{_PACKAGE}.classes:class_", "Give groups of clients their own answers."),
-    "dnssec": (f"{_PACKAGE}.dnssec:dnssec", "Sign zones and manage their keys."),
-    "push": (f"{_PACKAGE}.push:push", "Manage push targets."),
-    "notify": (f"{_PACKAGE}.notify:notify", "Manage notification receivers."),
-    "log": (f"{_PACKAGE}.node:log", "Manage the log of a node."),
-    "event": (f"{_PACKAGE}.event:event", "Show what changed in the cluster."),
-    "events": (f"{_PACKAGE}.event:list_events", ""),
-    "undo": (f"{_PACKAGE}.bulk:undo", "Undo changes by their log index."),
-    "node": (f"{_PACKAGE}.node:node", "Manage the nodes of the cluster."),
-    "nodes": (f"{_PACKAGE}.node:list_nodes", ""),
-    "token": (f"{_PACKAGE}.token:token", "Manage API tokens."),
-    "quota": (f"{_PACKAGE}.quota:quota", "Manage quotas of zones and clients."),
-    "tsig": (f"{_PACKAGE}.tsig:tsig", "Manage TSIG keys."),
-    "tokens": (f"{_PACKAGE}.token:list_tokens", ""),
-    "user": (f"{_PACKAGE}.user:user", "Manage users who log in with a password."),
-    "users": (f"{_PACKAGE}.user:list_users", ""),
-    "plan": (f"{_PACKAGE}.plan:plan", "Compare a file with the cluster."),
-    "apply": (f"{_PACKAGE}.plan:apply", "Change the cluster to match a file."),
-    "backup": (f"{_PACKAGE}.backup:backup", "Back up the cluster to a file."),
-    "restore": (f"{_PACKAGE}.backup:restore", "Compare a backup with the cluster."),
-    "doctor": (f"{_PACKAGE}.doctor:doctor", "Find problems and suggest fixes."),
-    "bugreport": (f"{_PACKAGE}.bugreport:bugreport", "Collect diagnostics in a .tar.gz file."),
-    "config": (f"{_PACKAGE}.config:config", "Check and show the configuration."),
-    "completion": (f"{_PACKAGE}.run:completion", "Print a shell completion script."),
-    "version": (f"{_PACKAGE}.run:version", "Print the version."),
+SECTIONS: Mapping[str, CommandModules] = {
+    "DNS": {
+        "zone": (f"{_PACKAGE}.zone:zone", "Manage zones."),
+        "zones": (f"{_PACKAGE}.zone:list_zones", ""),
+        "record": (f"{_PACKAGE}.record:record", "Manage DNS records."),
+        "records": (f"{_PACKAGE}.record:list_records", ""),
+        "find": (f"{_PACKAGE}.record:find", "Search names, records and endpoints."),
+        "class": (f"{_PACKAGE}.classes:class_", "Give groups of clients their own answers."),
+        "dnssec": (f"{_PACKAGE}.dnssec:dnssec", "Sign zones and manage their keys."),
+        "catalog": (f"{_PACKAGE}.catalog:catalog", "Manage catalog zones for secondaries."),
+        "import": (f"{_PACKAGE}.import_zones:import_", "Import the zones of another DNS server."),
+        "compare": (f"{_PACKAGE}.compare:compare", "Compare DNS answers with another server."),
+        "plan": (f"{_PACKAGE}.plan:plan", "Compare a file with the cluster."),
+        "apply": (f"{_PACKAGE}.plan:apply", "Change the cluster to match a file."),
+        "undo": (f"{_PACKAGE}.bulk:undo", "Undo changes by their log index."),
+    },
+    "Failover": {
+        "service": (f"{_PACKAGE}.service:service", "Manage health-checked services."),
+        "services": (f"{_PACKAGE}.service:list_services", ""),
+        "endpoint": (f"{_PACKAGE}.endpoint:endpoint", "Manage the endpoints of services."),
+        "endpoints": (f"{_PACKAGE}.endpoint:list_endpoints", ""),
+        "push": (f"{_PACKAGE}.push:push", "Manage push targets."),
+        "notify": (f"{_PACKAGE}.notify:notify", "Manage notification receivers."),
+    },
+    "Access": {
+        "user": (f"{_PACKAGE}.user:user", "Manage users who log in with a password."),
+        "users": (f"{_PACKAGE}.user:list_users", ""),
+        "token": (f"{_PACKAGE}.token:token", "Manage API tokens."),
+        "tokens": (f"{_PACKAGE}.token:list_tokens", ""),
+        "tsig": (f"{_PACKAGE}.tsig:tsig", "Manage TSIG keys."),
+        "quota": (f"{_PACKAGE}.quota:quota", "Manage quotas of zones and clients."),
+    },
+    "Cluster": {
+        "init": (f"{_PACKAGE}.init:init", "Create a cluster or renew its certificates."),
+        "run": (f"{_PACKAGE}.run:run", "Run a node."),
+        "dev": (f"{_PACKAGE}.run:dev", "Run a single node without a configuration."),
+        "cluster": (f"{_PACKAGE}.cluster:cluster", "Run all nodes on this machine for testing."),
+        "node": (f"{_PACKAGE}.node:node", "Manage the nodes of the cluster."),
+        "nodes": (f"{_PACKAGE}.node:list_nodes", ""),
+        "config": (f"{_PACKAGE}.config:config", "Check and show the configuration."),
+        "backup": (f"{_PACKAGE}.backup:backup", "Back up the cluster to a file."),
+        "restore": (f"{_PACKAGE}.backup:restore", "Compare a backup with the cluster."),
+        "completion": (f"{_PACKAGE}.run:completion", "Print a shell completion script."),
+    },
+    "Diagnosis": {
+        "status": (f"{_PACKAGE}.status:status", "Show cluster health and problems."),
+        "query": (f"{_PACKAGE}.query:query", "Send a DNS query to the cluster's nodes."),
+        "explain": (f"{_PACKAGE}.query:explain", "Explain the answer to a DNS query."),
+        "event": (f"{_PACKAGE}.event:event", "Show what changed in the cluster."),
+        "events": (f"{_PACKAGE}.event:list_events", ""),
+        "doctor": (f"{_PACKAGE}.doctor:doctor", "Find problems and suggest fixes."),
+        "log": (f"{_PACKAGE}.node:log", "Manage the log of a node."),
+        "bugreport": (f"{_PACKAGE}.bugreport:bugreport", "Collect diagnostics in a .tar.gz file."),
+        "version": (f"{_PACKAGE}.run:version", "Print the version."),
+    },
 }
+COMMANDS: CommandModules = dict(chain.from_iterable(section.items() for section in SECTIONS.values()))
 
 
 def _show_version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
@@ -199,7 +224,7 @@ def _show_version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
 
 @click.group(
     cls=Group,
-    modules=COMMANDS,
+    sections=SECTIONS,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
     no_args_is_help=True,
     subcommand_metavar="COMMAND ...",
@@ -215,7 +240,7 @@ def _show_version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
 )
 @client_options
 def cli(_session: Session) -> None:
-    """Authoritative DNS from a replicated log, where names point only at what works."""
+    """Authoritative DNS with health checks."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -130,11 +130,18 @@ class NotifyTable(Spec, frozen=True):
         Typed("URL"),
         Key(
             "URL of the webhook or chat service; in the file a reference to it, unless a webhook's has no secret",
+            hint="The URL of the webhook or chat service",
             example="https://dns.example.net",
         ),
     ] = None
     secret: Annotated[
-        SecretText | None, Key("secret that signs webhooks; in the file a reference to it", option=None)
+        SecretText | None,
+        Key(
+            "secret that signs webhooks; in the file a reference to it",
+            label="Signing secret",
+            hint="Lets the receiver verify that a webhook comes from this cluster",
+            option=None,
+        ),
     ] = None
     argv: Annotated[
         tuple[Annotated[str, Meta(min_length=1)], ...],
@@ -151,7 +158,12 @@ class NotifyTable(Spec, frozen=True):
     ] = "starttls"
     user: Annotated[str | None, Typed("NAME"), Key("user name at the mail server", public=True)] = None
     password: Annotated[
-        SecretText | None, Key("password at the mail server; in the file a reference to it", option=None)
+        SecretText | None,
+        Key(
+            "password at the mail server; in the file a reference to it",
+            hint="The password at the mail server",
+            option=None,
+        ),
     ] = None
     sender: Annotated[
         Mailbox | None, Typed("ADDRESS"), Key("sender address", public=True, example="dns@example.net")
@@ -566,7 +578,9 @@ class TsigTable(Spec, frozen=True, kw_only=True):
         Literal["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"],
         Key("HMAC algorithm", public=True),
     ] = "hmac-sha256"
-    secret: Annotated[SecretText, Key("secret in base64; in the file a reference to it", option=None)]
+    secret: Annotated[
+        SecretText, Key("secret in base64; in the file a reference to it", hint="In base64", option=None)
+    ]
     grant: Annotated[
         tuple[GrantEntry, ...],
         Listed,

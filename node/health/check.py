@@ -188,44 +188,103 @@ class Check(Spec, frozen=True):
     port: int
     """0 where the kind has none: icmp, exec, composite, push, none."""
     path: str = "/"
-    method: Annotated[str, Require(_require_method), Typed("METHOD"), Key("HTTP method", public=True)] = "GET"
+    method: Annotated[
+        str, Require(_require_method), Typed("METHOD"), Key("HTTP method", label="Method", hint="", public=True)
+    ] = "GET"
     host: Annotated[
         str,
         Typed("NAME"),
         Key(
             "name for the `Host` header and TLS; default: the endpoint's host name, else the service's name",
+            label="Host name",
+            hint="For the Host header and TLS. Leave empty for the endpoint's host name, or else the service's name",
             public=True,
         ),
     ] = ""
     expect_status: Annotated[
         tuple[StatusRange, ...],
         Typed("CODES"),
-        Key("accepted HTTP status codes", min_length=1, max_length=STATUS_RANGES_MAX, public=True),
+        Key(
+            "accepted HTTP status codes",
+            label="Accepted status codes",
+            hint="For example 200 204, or 200-299",
+            min_length=1,
+            max_length=STATUS_RANGES_MAX,
+            public=True,
+        ),
     ] = ((200, 399),)
     expect_body: Annotated[
         str,
         Typed("PATTERN"),
-        Key("regular expression that must match the body", max_length=TEXT_CHARACTERS_MAX),
+        Key(
+            "regular expression that must match the body",
+            label="Body must match",
+            hint="A word or a regular expression",
+            max_length=TEXT_CHARACTERS_MAX,
+        ),
     ] = ""
     """The pattern is searched in the first 256 KiB of the body."""
     headers: Annotated[Headers, Key("additional HTTP headers", option=None)] = ()
-    verify: Annotated[bool, Key("verification of the certificate", public=True)] = True
-    send: Annotated[str, Key("data to send over TCP or UDP", max_length=TEXT_CHARACTERS_MAX)] = ""
+    verify: Annotated[
+        bool, Key("verification of the certificate", label="Verify the certificate", hint="", public=True)
+    ] = True
+    send: Annotated[
+        str,
+        Key(
+            "data to send over TCP or UDP",
+            label="Send",
+            hint="Text to send to the server",
+            max_length=TEXT_CHARACTERS_MAX,
+        ),
+    ] = ""
     expect: Annotated[
-        str, Key("text that the response must contain; for `dns`, a record", max_length=TEXT_CHARACTERS_MAX)
+        str,
+        Key(
+            "text that the response must contain; for `dns`, a record",
+            label="Response must contain",
+            hint="For DNS, the data of a record",
+            max_length=TEXT_CHARACTERS_MAX,
+        ),
     ] = ""
     warn_expiry_days: int = 0
     """Days before the certificate expires from which to warn (https, tls); 0 for never."""
     query_name: Annotated[
-        DomainName, Key("name in the DNS query; default: the service's name", option=None, public=True)
+        DomainName,
+        Key(
+            "name in the DNS query; default: the service's name",
+            label="Name to query",
+            hint="Leave empty for the name of the service",
+            option=None,
+            public=True,
+        ),
     ] = NO_NAME
-    query_type: Annotated[RecordType, Key("type in the DNS query", option=None, public=True)] = 1
+    query_type: Annotated[
+        RecordType, Key("type in the DNS query", label="Record type", hint="", option=None, public=True)
+    ] = 1
     expect_rcodes: Annotated[
-        tuple[int, ...], Typed("RCODE"), Key("accepted DNS response codes", min_length=1, public=True)
+        tuple[int, ...],
+        Typed("RCODE"),
+        Key(
+            "accepted DNS response codes",
+            label="Accepted response codes",
+            hint="0 is NOERROR, 3 is NXDOMAIN",
+            min_length=1,
+            public=True,
+        ),
     ] = (0,)
     tls: bool = False
     """Whether grpc goes over TLS."""
-    grpc_service: Annotated[str, Key("name of the gRPC service", name="service", option=None, public=True)] = ""
+    grpc_service: Annotated[
+        str,
+        Key(
+            "name of the gRPC service",
+            label="gRPC service",
+            hint="Leave empty for the whole server",
+            name="service",
+            option=None,
+            public=True,
+        ),
+    ] = ""
     command: str = ""
     """Name of a command in each node's configuration (exec)."""
     parts: Annotated[tuple["Part", ...], Key("several checks in one", max_length=PARTS_MAX, option=None)] = ()
@@ -236,9 +295,24 @@ class Check(Spec, frozen=True):
     lease_s: int = 60
     """Seconds for which a heartbeat counts (push)."""
     body: Annotated[str, Key("content of the HTTP request, at most 16 KiB", option=None)] = ""
-    follow_redirects: Annotated[bool, Key("follow redirects that stay on the endpoint", public=True)] = False
+    follow_redirects: Annotated[
+        bool,
+        Key(
+            "follow redirects that stay on the endpoint",
+            label="Follow redirects",
+            hint="Only those that stay on the endpoint",
+            public=True,
+        ),
+    ] = False
     credentials: Annotated[
-        Word, Typed("NAME"), Key("name of a table in `[checks.credentials]`", public=True)
+        Word,
+        Typed("NAME"),
+        Key(
+            "name of a table in `[checks.credentials]`",
+            label="Credentials",
+            hint="The name of a password or client certificate that is set up on the nodes",
+            public=True,
+        ),
     ] = ""
 
     @staticmethod

@@ -119,11 +119,18 @@ class Endpoint(Spec, frozen=True):
     """An address or host name that can be published for a service. A text is short for ``address``."""
 
     address: Annotated[Address, Key("IPv4 address, IPv6 address or host name", is_id=True, public=True)]
-    name: Annotated[Label, Key("name for display", public=True)] = ""
+    name: Annotated[
+        Label,
+        Key(
+            "name for display", label="Display name", hint="Shown beside the address, such as web1", public=True
+        ),
+    ] = ""
     priority: Annotated[
         int,
         Key(
             "priority for `active-standby` and `max_answers`; `1` is the best. If no endpoint of an `active-standby` service has one, their order counts",
+            label="Priority",
+            hint="1 is the primary. Higher numbers are standbys",
             ge=1,
             le=1000,
             public=True,
@@ -133,6 +140,8 @@ class Endpoint(Spec, frozen=True):
         int,
         Key(
             "share of the answers with `selection`; `0`: only if no other is up. Endpoints with more weight come first if `max_answers` omits some",
+            label="Weight",
+            hint="Its share of the answers. With 0, it is used only if no other endpoint is up",
             ge=0,
             le=2**20 - 1,
             public=True,
@@ -142,21 +151,37 @@ class Endpoint(Spec, frozen=True):
         tuple[Word, ...],
         Listed,
         Typed("NODE"),
-        Key("nodes that probe this endpoint; default: all", public=True),
+        Key(
+            "nodes that probe this endpoint; default: all",
+            label="Check only from these nodes",
+            hint="Leave empty to check from all nodes",
+            public=True,
+        ),
     ] = ()
     probe_address: Annotated[
         str,
         Text(lambda text: text and canonical_address(text), str),
         Typed("ADDRESS"),
-        Key("address to probe instead of `address`", public=True),
+        Key(
+            "address to probe instead of `address`",
+            label="Check another address",
+            hint="For example the private address of this server",
+            public=True,
+        ),
     ] = ""
-    site: Annotated[Label, Typed("SITE"), Key("location for `prefer`", public=True)] = ""
+    site: Annotated[
+        Label,
+        Typed("SITE"),
+        Key("location for `prefer`", label="Site", hint="Where the server is, such as fra", public=True),
+    ] = ""
     tags: Annotated[
         tuple[Word, ...],
         Listed,
         Typed("TAG"),
         Key(
             "tags for commands on several endpoints, such as `qdns endpoint drain '*/tag:rack7'`",
+            label="Tags",
+            hint="Separate them with spaces. You can drain all endpoints with a tag at once",
             max_length=TAGS_MAX,
             option="--tag",
             public=True,
@@ -191,6 +216,8 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
         Duration,
         Key(
             "time between two probes of an endpoint",
+            label="Check every",
+            hint="For example 2s or 1m",
             name="interval",
             ge=100,
             le=_DAY_MS,
@@ -202,6 +229,8 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
         Duration,
         Key(
             "maximum duration of a probe",
+            label="Timeout",
+            hint="A check that takes longer fails",
             name="timeout",
             ge=10,
             le=60_000,
@@ -215,6 +244,8 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
         Simulated,
         Key(
             "time to the next probe after a changed result",
+            label="Retry after",
+            hint="Time to the next check when a result changes",
             name="recheck",
             ge=10,
             le=_DAY_MS,
@@ -225,18 +256,36 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
     rise: Annotated[
         int,
         Simulated,
-        Key("successful probes in a row before a node votes up", ge=1, le=100, group=_PROBES, public=True),
+        Key(
+            "successful probes in a row before a node votes up",
+            label="Up after ... successes",
+            hint="In a row, on each node",
+            ge=1,
+            le=100,
+            group=_PROBES,
+            public=True,
+        ),
     ] = 2
     fall: Annotated[
         int,
         Simulated,
-        Key("failed probes in a row before a node votes down", ge=1, le=100, group=_PROBES, public=True),
+        Key(
+            "failed probes in a row before a node votes down",
+            label="Down after ... failures",
+            hint="In a row, on each node",
+            ge=1,
+            le=100,
+            group=_PROBES,
+            public=True,
+        ),
     ] = 3
     fail_open_percent: Annotated[
         Percent,
         Simulated,
         Key(
             "minimum share of endpoints that are up; below it, all stay in DNS. `0%`: off",
+            label="Fail open below ... % healthy",
+            hint="With fewer healthy endpoints, all stay in DNS. 0% turns this off",
             name="fail_open",
             ge=0,
             le=100,
@@ -251,6 +300,8 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
         Simulated,
         Key(
             "votes needed to withdraw an endpoint: `majority`, `any`, `all`, `regions`, a number, or a share such as `40%`",
+            label="Nodes that must see a failure",
+            hint="majority, any, all, regions, a number, or a share such as 40%",
             group=_VERDICTS,
             public=True,
         ),
@@ -260,6 +311,8 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
         Simulated,
         Key(
             "limit on changes of an endpoint; in `qdns` and forms, `6/10m/5m` holds it for 5m after 6 changes in 10m",
+            label="Flap damping",
+            hint="6/10m/5m keeps an endpoint out for 5 minutes after 6 changes in 10 minutes",
             group=_VERDICTS,
             public=True,
         ),
@@ -269,6 +322,8 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
         Simulated,
         Key(
             "return of recovered endpoints: `auto`, `manual`, or after a time such as `10m`",
+            label="Failback",
+            hint="When a recovered endpoint returns: auto, manual, or after a time such as 10m",
             group=_VERDICTS,
             public=True,
         ),
@@ -287,7 +342,16 @@ class ServiceDefaults(HealthSettings, frozen=True, kw_only=True):
     """What a service gets for the keys that it leaves out: ``[health]`` and ``[dns] default_ttl``."""
 
     ttl: Annotated[
-        Seconds, Key("TTL of the service's records, in seconds", ge=1, le=TTL_MAX, group=_ANSWERS, public=True)
+        Seconds,
+        Key(
+            "TTL of the service's records, in seconds",
+            label="TTL in seconds",
+            hint="Resolvers may keep a failed address for this long",
+            ge=1,
+            le=TTL_MAX,
+            group=_ANSWERS,
+            public=True,
+        ),
     ] = 5
 
     def fill(self, written: Mapping[str, Any]) -> dict[str, Any]:
@@ -302,7 +366,14 @@ class Service(ServiceDefaults, frozen=True):
     fqdn: Annotated[DomainName, Key("name of the service", is_id=True, public=True)]
     zone: Annotated[
         DomainName,
-        Key("zone of the name; default: the longest matching zone", optional=True, group=_ANSWERS, public=True),
+        Key(
+            "zone of the name; default: the longest matching zone",
+            label="Zone",
+            hint="Leave empty for the closest zone",
+            optional=True,
+            group=_ANSWERS,
+            public=True,
+        ),
     ]
     check: Annotated[
         Check,
@@ -321,6 +392,9 @@ class Service(ServiceDefaults, frozen=True):
         Simulated,
         Key(
             "`active-standby` publishes only the best `priority` with an endpoint that is up",
+            label="Failover",
+            hint="",
+            choice_labels=("All active", "Primary and standby"),
             group=_ANSWERS,
             public=True,
         ),
@@ -329,6 +403,9 @@ class Service(ServiceDefaults, frozen=True):
         SitePreference,
         Key(
             "site whose endpoints are answered: `site` is that of the node, `nearest` that of the client's class",
+            label="Location",
+            hint="Give each endpoint a site to use this",
+            choice_labels=("Ignore sites", "Site of the answering node", "Site nearest to the client"),
             group=_ANSWERS,
             public=True,
         ),
@@ -337,6 +414,13 @@ class Service(ServiceDefaults, frozen=True):
         SelectionMode,
         Key(
             "endpoints in one answer: `all`, or one by weight; see [health checks](health.md#selection-of-addresses)",
+            label="Addresses in an answer",
+            hint="",
+            choice_labels=(
+                "All healthy endpoints",
+                "One, by weight",
+                "One, by weight, the same for each client",
+            ),
             group=_ANSWERS,
             public=True,
         ),
@@ -346,6 +430,8 @@ class Service(ServiceDefaults, frozen=True):
         Simulated,
         Key(
             "maximum number of endpoints in an answer; `0`: no limit",
+            label="Most endpoints in an answer",
+            hint="0 means no limit",
             ge=0,
             le=ENDPOINTS_MAX,
             group=_ANSWERS,
@@ -356,6 +442,8 @@ class Service(ServiceDefaults, frozen=True):
         Seconds,
         Key(
             "TTL while an endpoint is undecided, down or changing, in seconds; `0`: always `ttl`",
+            label="TTL during trouble, in seconds",
+            hint="Used while an endpoint is down or changing. 0 keeps the normal TTL",
             ge=0,
             le=TTL_MAX,
             group=_ANSWERS,
@@ -367,6 +455,8 @@ class Service(ServiceDefaults, frozen=True):
             int,
             Key(
                 "minimum number of votes for a decision; `0`: a majority",
+                label="Fewest nodes for a decision",
+                hint="0 means a majority",
                 ge=0,
                 le=99,
                 group=_VERDICTS,
@@ -379,6 +469,15 @@ class Service(ServiceDefaults, frozen=True):
         WhenDown,
         Key(
             "answer if all endpoints are down; it comes before `fail_open`. `auto`: the `fallback` if there is one, else `fail_open` decides",
+            label="If all endpoints are down",
+            hint="",
+            choice_labels=(
+                "Fallback if set, else fail open",
+                "Answer with no address",
+                "Answer with all endpoints",
+                "Keep the last good answer",
+                "Answer with the fallback",
+            ),
             group=_OUTAGES,
             public=True,
         ),
@@ -389,6 +488,8 @@ class Service(ServiceDefaults, frozen=True):
         Typed("ADDRESS"),
         Key(
             "addresses or host names to publish if all endpoints are down",
+            label="Fallback",
+            hint="Addresses or host names to use if all endpoints are down",
             max_length=FALLBACKS_MAX,
             group=_OUTAGES,
             public=True,
@@ -399,6 +500,8 @@ class Service(ServiceDefaults, frozen=True):
         Simulated,
         Key(
             "minimum number of endpoints that are up; below it, all stay in DNS",
+            label="Fail open below ... healthy endpoints",
+            hint="0 turns this off",
             ge=0,
             le=ENDPOINTS_MAX,
             group=_OUTAGES,
@@ -406,12 +509,23 @@ class Service(ServiceDefaults, frozen=True):
         ),
     ] = 0
     separate_families: Annotated[
-        bool, Simulated, Key("separate fail-open decisions for IPv4 and IPv6", group=_OUTAGES, public=True)
+        bool,
+        Simulated,
+        Key(
+            "separate fail-open decisions for IPv4 and IPv6",
+            label="Fail open separately for IPv4 and IPv6",
+            hint="",
+            group=_OUTAGES,
+            public=True,
+        ),
     ] = False
     answer: Annotated[
         Answer,
         Key(
             "`cname` publishes one host name as a CNAME, not its addresses; see [host names](host-names.md)",
+            label="Answer for host names",
+            hint="",
+            choice_labels=("Their addresses", "A CNAME"),
             group=_ANSWERS,
             public=True,
         ),
@@ -420,6 +534,9 @@ class Service(ServiceDefaults, frozen=True):
         Family,
         Key(
             "addresses of [host names](host-names.md#only-ipv4-or-ipv6) that are published and probed",
+            label="Addresses of host names",
+            hint="",
+            choice_labels=("IPv4 and IPv6", "IPv4 only", "IPv6 only"),
             group=_ANSWERS,
             public=True,
         ),

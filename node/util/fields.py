@@ -61,6 +61,12 @@ class Key(Limits):
     """Option of ``qdns``, if it is not ``--`` and the name. None: no option and no field in the form."""
     group: str = "Other"
     """Heading in the form."""
+    label: str = ""
+    """Label in a form, if the name does not make a good one."""
+    hint: str | None = None
+    """Help in a form, if ``text`` does not suit it: plain text without a final dot, or empty for none."""
+    choice_labels: tuple[str, ...] = ()
+    """What a form shows for the possible words, in their order."""
     example: Any = None
     """A written value, for the message about a missing key and as a hint in the form."""
 
@@ -175,7 +181,17 @@ class Field:
     def label(self) -> str:
         """The label in a form, such as ``Min up``."""
         label = " ".join(word.upper() if word in _ACRONYMS else word for word in self.name.split("_"))
-        return label[0].upper() + label[1:]
+        return self.key.label or label[0].upper() + label[1:]
+
+    @property
+    def hint(self) -> str:
+        """The help in a form, without a final dot."""
+        return self.help if self.key.hint is None else self.key.hint
+
+    @property
+    def labelled_choices(self) -> dict[str, str]:
+        """The possible words, each with what a form shows for it."""
+        return dict(zip(self.choices, self.key.choice_labels or self.choices, strict=True))
 
     @property
     def metavar(self) -> str:

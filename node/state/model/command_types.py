@@ -379,6 +379,7 @@ class Target(Spec, frozen=True):
         Text(lambda text: text and HIDDEN, str),
         Key(
             "the provider's token; in the file a reference to it",
+            hint="The API token from your provider",
             option=None,
             example="file:/etc/quorumdns/secrets/NAME",
         ),

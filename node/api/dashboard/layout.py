@@ -326,7 +326,6 @@ _STATIC = _load_static()
 def _environment() -> "jinja2.Environment":
     """Return the templates. A node whose dashboard nobody opens does without the memory of jinja2."""
     import jinja2  # noqa: PLC0415
-    from markupsafe import Markup  # noqa: PLC0415
 
     environment = jinja2.Environment(
         loader=jinja2.PackageLoader("node.api.dashboard"),
@@ -340,7 +339,7 @@ def _environment() -> "jinja2.Environment":
         "ago": time_since,
         "line_chart": line_chart,
         "bar_paths": bar_paths,
-        "heroicon": lambda name, size: Markup(_icon(name, size)),
+        "heroicon": _icon,
     }
     environment.filters |= {
         "grouped": format_number,

@@ -4,6 +4,7 @@ import asyncio
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -14,6 +15,13 @@ from tests.node.api.conftest import FakeCluster
 from tests.support.api.server import serve
 
 CHROMIUM = shutil.which("chromium")
+AXE = Path(__file__).parents[2] / ".ci" / "axe" / "axe.min.js"
+BROWSER_MARKS = [
+    pytest.mark.live,
+    pytest.mark.timeout(240),
+    pytest.mark.skipif(CHROMIUM is None, reason="chromium is missing"),
+]
+"""The ``pytestmark`` of a module with browser tests."""
 
 sync_api = pytest.importorskip("playwright.sync_api", reason="playwright is missing")
 
@@ -38,3 +46,29 @@ def run_in_thread(cluster: FakeCluster, work: Callable[[ApiServer], None], **fie
         await asyncio.to_thread(work, server)
 
     serve(cluster, go, limit_s=200, **fields)
+
+
+def tab_to(page: Any, target: Any) -> None:
+    """Press Tab until the element of a locator has the focus."""
+    target.wait_for()
+    for _ in range(150):
+        if target.evaluate("element => element === document.activeElement"):
+            return
+        page.keyboard.press("Tab")
+    raise AssertionError(f"Tab does not reach {target}")
+
+
+def page_defects(page: Any) -> list[str]:
+    """Return whether the page scrolls sideways, and what axe finds in both themes if ``.ci/run`` has installed it."""
+    overflow = page.evaluate("document.documentElement.scrollWidth - innerWidth")
+    defects = [f"{overflow} pixels too wide"] if overflow > 0 else []
+    if not AXE.exists():
+        return defects
+    page.evaluate(AXE.read_text())
+    for theme, options in (("dark", {"runOnly": ["color-contrast"]}), ("light", {})):
+        page.emulate_media(color_scheme=theme)
+        result = page.evaluate(
+            "options => axe.run(document, options)", {"resultTypes": ["violations"], **options}
+        )
+        defects += [f"{theme}: {rule['id']}: {rule['nodes'][0]['html'][:200]}" for rule in result["violations"]]
+    return defects

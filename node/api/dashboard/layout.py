@@ -144,6 +144,7 @@ def render_problem_page(problem: Problem, state: State) -> Response:
     response = render_template(
         "problem.html.j2",
         status_code=problem.status,
+        status=problem.status,
         detail=problem.detail,
         hint=problem.hint,
         errors=[f"{error['pointer'].removeprefix('/')}: {error['message']}" for error in problem.errors],

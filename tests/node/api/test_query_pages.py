@@ -27,7 +27,7 @@ def test_query_rate(cluster: FakeCluster) -> None:
     assert ({"NOERROR": 1000, "NXDOMAIN": 1000}, {"A": 2000}) == (row["rcodes"], row["types"])
     shown = text(api.get("/queries").text)
     assert "ns1 100 /s throughout" in shown
-    assert "NXDOMAIN 1 000 50.00 %" in shown
+    assert "NXDOMAIN 1,000 50.00 %" in shown
 
 
 def test_status_page_is_public_and_shows_no_names(cluster: FakeCluster) -> None:

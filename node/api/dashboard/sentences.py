@@ -1,0 +1,143 @@
+"""Events and audit entries as plain sentences, such as "admin added a TXT record to example.org"."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import groupby, islice
+from operator import attrgetter
+
+from node.api.v1.rows import format_time
+from node.state.changes.audit import RecordPair, read_changes
+from node.state.changes.audit_log import find_entry
+from node.state.state import AuditEntry, Event, State
+from node.util.text import pluralize
+from node.zone.name import plain
+from node.zone.rrset import type_to_text
+
+CHANGES_BYTES_MAX = 16_384
+"""A larger change, such as an import, is described by its event: reading it would make a page slow."""
+EVENTS_READ_MAX = 5000
+
+_DETAIL_KINDS = (
+    "vote.",
+    "lease.",
+    "push.succeeded",
+    "user.logged_",
+    "service.records_changed",
+    "zone.refreshed",
+)
+"""Prefixes of kinds that are routine, or that only accompany another event."""
+_SENTENCES = {
+    "cluster.seeded": "The cluster was created with {text}",
+    "dnssec.step_changed": "DNSSEC of {name}: {text}",
+    "service.down": "{name} has no healthy endpoint",
+    "service.up": "{name} has a healthy endpoint again",
+    "service.fail_open_started": "{name} has too few healthy endpoints, so all stay in DNS",
+    "service.fail_open_ended": "{name} has enough healthy endpoints again",
+    "push.failed": "The push to {name} failed: {text}",
+    "notification.failed": "A notification to {name} failed: {text}",
+}
+_ACTIONS = {
+    "zone.imported": "imported {name}",
+    "zone.changed": "changed {name}",
+    "cluster.defaults_changed": "changed the defaults of health checks",
+    "maintenance.started": "started maintenance of {name}",
+    "maintenance.scheduled": "scheduled maintenance of {name}",
+    "maintenance.ended": "ended the maintenance of {name}",
+}
+_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "drained", "paused", "resumed")
+_NOUNS = {
+    "target": "push target",
+    "tsig": "TSIG key",
+    "class": "client class",
+    "receiver": "notification receiver",
+}
+_TYPES_AFTER_AN = "AEFHILMNORSX"
+"""Letters whose names start with a vowel: "an MX record"."""
+
+
+@dataclass(frozen=True, slots=True)
+class ActivityLine:
+    """What one log entry did."""
+
+    index: int
+    at: str
+    text: str
+    reason: str
+
+
+def activity_lines(state: State, events: Iterable[Event]) -> Iterator[ActivityLine]:
+    """Yield one line for each log entry of the events, which are newest first. Votes and other routine get none."""
+    for index, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
+        told = [event for event in group if not event.kind.startswith(_DETAIL_KINDS)]
+        # The first event of an entry is the cause of the others.
+        told.sort(key=attrgetter("number"))
+        if not told:
+            continue
+        first, entry = told[0], find_entry(state.whole.audit, index)
+        if first.kind == "zone.changed" and entry is None:
+            continue  # a new serial after a failover, or new signatures
+        is_record_change = entry is not None and first.kind == "zone.changed"
+        # A client limited to zones may not read an entry that also changed other zones.
+        if entry is not None and is_record_change and (state is state.whole or entry.zones == (first.zone,)):
+            text = describe_entry(entry)
+        else:
+            text = describe_event(first)
+        outage = next((event for event in told[1:] if event.kind == "service.down"), None)
+        if outage is not None:
+            text += f". {describe_event(outage)}"
+        yield ActivityLine(index, format_time(first.at_ms), text, first.reason)
+
+
+def describe_event(event: Event) -> str:
+    """Return a sentence without a full stop."""
+    if event.kind == "verdict.changed":
+        service, _, address = event.subject.partition(" ")
+        return f"{service.removesuffix('.')}: {address} is {event.data.get('after', event.text)}"
+    return _describe(event.kind, event.subject, event.text, event.actor)
+
+
+def describe_entry(entry: AuditEntry) -> str:
+    """Return a sentence without a full stop."""
+    if not entry.events:
+        return f"{entry.actor} made a change"
+    kind, subject, text = entry.events[0]
+    if kind == "zone.changed" and len(entry.changes) <= CHANGES_BYTES_MAX:
+        pairs = read_changes(entry).records
+        if pairs:
+            return f"{entry.actor} {_describe_records(pairs)}"
+    return _describe(kind, subject, text, entry.actor)
+
+
+def _describe(kind: str, subject: str, text: str, actor: str) -> str:
+    owner, _, address = subject.partition(" ")
+    owner = owner.removesuffix(".")
+    name = f"{address} of {owner}" if address else owner
+    if kind in _SENTENCES:
+        return _SENTENCES[kind].format(name=name, text=text)
+    noun, _, verb = kind.partition(".")
+    if kind in _ACTIONS:
+        return f"{actor or 'The cluster'} {_ACTIONS[kind].format(name=name)}"
+    if verb in _PLAIN_VERBS:
+        return f"{actor or 'The cluster'} {verb} the {_NOUNS.get(noun, noun)} {name}"
+    detail = text or kind.replace(".", " ").replace("_", " ")
+    return f"{name}: {detail}" + (f" (by {actor})" if actor else "")
+
+
+def _describe_records(pairs: tuple[RecordPair, ...]) -> str:
+    added, removed, changed, types = 0, 0, 0, set()
+    for _, before, after in pairs:
+        old, new = set(before.rdatas if before else ()), set(after.rdatas if after else ())
+        added, removed = added + len(new - old), removed + len(old - new)
+        changed += len(new) if old == new else 0
+        types |= {type_to_text(rrset.type) for rrset in (before, after) if rrset is not None}
+    zones = {zone for zone, _, _ in pairs}
+    place = plain(pairs[0][0]) if len(zones) == 1 else f"{len(zones)} zones"
+    count = max(1, max(added, removed) + changed)
+    noun = f"{min(types)} record" if len(types) == 1 else "record"
+    article = "an" if noun[0] in _TYPES_AFTER_AN else "a"
+    records = f"{article} {noun}" if count == 1 else pluralize(count, noun)
+    if added and not removed and not changed:
+        return f"added {records} to {place}"
+    if removed and not added and not changed:
+        return f"deleted {records} from {place}"
+    return f"changed {records} in {place}"

@@ -90,7 +90,7 @@ def example_records() -> str:
     for number in (1, 2):
         key = base64.b64encode(random.Random(number).randbytes(294)).decode()
         lines.append(f's{number}._domainkey 3600 TXT "v=DKIM1; k=rsa; p={key[:200]}" "{key[200:]}"')
-    lines += [f"ns{number} 3600 A 192.0.2.{number}" for number in (1, 2, 3)]
+    lines += [f"ns{number} 3600 A 127.0.0.{number}" for number in (1, 2, 3)]
     lines += [f"web{number} 300 A 198.51.100.{number % 250 + 1}" for number in range(1, 1988)]
     return "\n".join(lines)
 
@@ -104,9 +104,10 @@ def write_config(folder: Path, nodes: int, api_port: int, dns_port: int, *, has_
     for number, site in enumerate(SITES[:nodes], 1):
         text += f'[[nodes]]\nname = "{site}"\nraft = "127.0.0.{number}:{raft_port}"\n'
         text += f'api = "http://127.0.0.{number}:{api_port}"\n'
+    name_servers = [f"ns{number}.example.com" for number in range(1, nodes + 1)]
     for zone in ZONES if has_zones else ():
         records = example_records() if zone == "example.com" else ""
-        text += f'[[zones]]\nname = "{zone}"\nnameservers = ["ns1.example.com", "ns2.example.com"]\n'
+        text += f'[[zones]]\nname = "{zone}"\nnameservers = {name_servers}\n'
         text += f"records = '''\n{records}\n'''\n"
     path = folder / "cluster.toml"
     path.write_text(text)
@@ -162,7 +163,8 @@ def demo_cluster(nodes: int, *, is_empty: bool) -> Iterator[str]:
     with TemporaryDirectory() as folder, ExitStack() as stack, httpx.Client(base_url=url, timeout=30) as api:
         config = write_config(Path(folder), nodes, api_port, dns_port, has_zones=not is_empty)
         command = [sys.executable, "-m", "node", "cluster", "up", "--config", str(config)]
-        process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+        process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        stack.callback(process.wait)
         stack.callback(process.send_signal, signal.SIGINT)
         wait_until(lambda: process.poll() is not None or api.get("/readyz").is_success, "the cluster is ready")
         if process.poll() is not None:
@@ -184,6 +186,8 @@ def photograph(url: str, pictures: list[tuple[Path, str, int, Any]], *, is_full_
             page.set_viewport_size({"width": width, "height": 900})
             page.emulate_media(color_scheme=theme)
             page.goto(path)
+            if file.parent == IMAGES and page.locator("#checklist").is_visible():
+                page.get_by_role("button", name="Hide").click()
             page.evaluate("document.fonts.ready")
             page.screenshot(path=file, full_page=is_full_page)
             click.echo(file)

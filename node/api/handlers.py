@@ -8,6 +8,7 @@ from starlette.responses import RedirectResponse, Response
 import node.api.dashboard.account
 import node.api.dashboard.audit
 import node.api.dashboard.classes
+import node.api.dashboard.home
 import node.api.dashboard.login
 import node.api.dashboard.new_zone
 import node.api.dashboard.oidc

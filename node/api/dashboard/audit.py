@@ -9,6 +9,7 @@ from starlette.responses import RedirectResponse, Response
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_with_message, render_page
 from node.api.dashboard.login import OWN_PAGE
+from node.api.dashboard.sentences import describe_entry
 from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.http.json_encoding import encode
 from node.api.http.names import read_name
@@ -16,7 +17,7 @@ from node.api.http.problem_details import Problem
 from node.api.v1.audit import AuditVerification, audit_page, plan_entry_undo, propose_undo, verify_hashes
 from node.api.v1.bulk import plan_row
 from node.state.state import AuditLog, State
-from node.state.zone_view import readable_audit
+from node.state.zone_view import find_readable_entry, readable_audit
 
 ENTRIES_SHOWN = 50
 CHANGES_SHOWN = 200
@@ -79,9 +80,10 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
     plan, state = plan_entry_undo(context, request)
     row, index = plan_row(plan, state.index), request.values["index"]
     changes = [change for change in row.changes if change.change != "left"]
+    entry = find_readable_entry(state, int(index))
     return render_page(
         "records_plan.html.j2", context, request, part="activity", command=f"qdns undo {index}",
-        title=f"Undo index {index}", action=f"/undo/{index}", back=("/audit", "Audit log"),
+        title="Undo a change", about=describe_entry(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
         kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
         sent={"plan": row.plan},

@@ -39,12 +39,16 @@ _SENTENCES = {
 _ACTIONS = {
     "zone.imported": "imported {name}",
     "zone.changed": "changed {name}",
+    "endpoint.drained": "drained {name}",
+    "endpoint.forced_up": "forced {name} up",
+    "endpoint.forced_down": "forced {name} down",
+    "endpoint.override_cleared": "cleared the override of {name}",
     "cluster.defaults_changed": "changed the defaults of health checks",
     "maintenance.started": "started maintenance of {name}",
     "maintenance.scheduled": "scheduled maintenance of {name}",
     "maintenance.ended": "ended the maintenance of {name}",
 }
-_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "drained", "paused", "resumed")
+_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "paused", "resumed")
 _NOUNS = {
     "target": "push target",
     "tsig": "TSIG key",
@@ -74,6 +78,11 @@ def activity_lines(state: State, events: Iterable[Event]) -> Iterator[ActivityLi
         if not told:
             continue
         first, entry = told[0], find_entry(state.whole.audit, index)
+        if first.kind == "verdict.changed" and (first.data["before"], first.data["after"]) == (
+            "undecided",
+            "up",
+        ):
+            continue  # the first check of a new endpoint
         if first.kind == "zone.changed" and entry is None:
             continue  # a new serial after a failover, or new signatures
         is_record_change = entry is not None and first.kind == "zone.changed"
@@ -92,7 +101,10 @@ def describe_event(event: Event) -> str:
     """Return a sentence without a full stop."""
     if event.kind == "verdict.changed":
         service, _, address = event.subject.partition(" ")
-        return f"{service.removesuffix('.')}: {address} is {event.data.get('after', event.text)}"
+        verdict = (
+            "up again" if (event.data["before"], event.data["after"]) == ("down", "up") else event.data["after"]
+        )
+        return f"{service.removesuffix('.')}: {address} is {verdict}"
     return _describe(event.kind, event.subject, event.text, event.actor)
 
 

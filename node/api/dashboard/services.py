@@ -1,4 +1,4 @@
-"""Overview and service pages, operator actions."""
+"""Service pages, operator actions."""
 
 import json
 from collections.abc import Mapping
@@ -24,17 +24,15 @@ from node.api.peers import PeerAnswer
 from node.api.v1 import overrides
 from node.api.v1.event_rows import newest_event_rows
 from node.api.v1.rows import Row
-from node.api.v1.service_rows import EndpointRow, ServiceSummary, full_row, service_row
+from node.api.v1.service_rows import ServiceSummary, full_row, service_row
 from node.api.v1.services import find_service
 from node.health.verdict import quorum
 from node.probe.history import LATENCY_SPANS, Cell
-from node.state.state import Event, ServiceState, ZoneView, listed_services
+from node.state.state import Event, ServiceState, listed_services
 from node.util.text import split_list
 from node.zone.name import plain, to_text
 
 SPANS = {name: (span.slots, span.step_s // 60) for name, span in LATENCY_SPANS.items()}
-EVENTS_SHOWN = 12
-SERVICES_SHOWN = 50
 SERVICE_EVENTS_SHOWN = 30
 Answers = Mapping[str, PeerAnswer]
 Probes = Mapping[str, list[Cell | None]]
@@ -92,24 +90,6 @@ def _read_action(sent: Mapping[str, str], fqdn: str) -> tuple[Handler, dict[str,
     return actions[action]
 
 
-@page("/")
-async def get_overview(context: ApiContext, request: Request) -> Reply:
-    """Show the status of the cluster. A client that may read only some zones is sent to their list."""
-    if isinstance(context.state(), ZoneView):
-        return RedirectResponse("/zones", 303)
-
-    def show(context: ApiContext, status: ClusterStatus) -> Response:
-        # Services with a problem sort first, so they are the last to be cut off.
-        shown = sorted(status.services, key=_is_healthy)[:SERVICES_SHOWN]
-        return render_page(
-            "overview.html.j2", context, request, part="home", command="qdns status",
-            status=status, services=_with_details(context, shown, status), counts=_counts(status),
-            events=newest_event_rows(context.state(), EVENTS_SHOWN, lambda _event: True),
-        )  # fmt: skip
-
-    return await compute_with_status(context, show)
-
-
 def _with_details(context: ApiContext, rows: list[ServiceSummary], status: ClusterStatus) -> list[Row]:
     """Return services with what only the pages show: timelines, votes by node, and push targets."""
     state = context.state()
@@ -134,15 +114,6 @@ def _with_details(context: ApiContext, rows: list[ServiceSummary], status: Clust
     return services
 
 
-def _is_healthy(service: ServiceSummary) -> bool:
-    is_resolved = all(host.state == "resolved" for host in service.hosts)
-    return (
-        is_resolved
-        and not service.fail_open
-        and all(endpoint.verdict == "up" and not endpoint.override for endpoint in service.endpoints)
-    )
-
-
 def _has_no_majority(endpoint: Row, members: int) -> bool:
     """Return whether the verdict is an old one, because no majority of the present votes confirms it."""
     agreeing = sum(vote["up"] == (endpoint["verdict"] == "up") for vote in endpoint["votes"])
@@ -152,26 +123,6 @@ def _has_no_majority(endpoint: Row, members: int) -> bool:
 
 def _without_replicas(status: ClusterStatus) -> list[NodeStatus]:
     return [node for node in status.nodes if node.member_role != "replica"]
-
-
-def _counts(status: ClusterStatus) -> Row:
-    endpoints: list[EndpointRow] = []
-    for service in status.services:
-        endpoints += service.endpoints
-    nodes = _without_replicas(status)
-    replicas = [node for node in status.nodes if node.member_role == "replica"]
-    lags = [node.lag_entries for node in replicas if node.lag_entries is not None]
-    return {
-        "nodes": len(nodes),
-        "reachable": sum(node.state != "unreachable" for node in nodes),
-        "replicas": len(replicas),
-        "replicas_following": sum(node.state in ("ready", "connected") for node in replicas),
-        "replica_lag": max(lags, default=None),
-        "is_halted": any(node.name == status.node and node.state == "halted" for node in status.nodes),
-        "endpoints": len(endpoints),
-        "published": sum(endpoint.published for endpoint in endpoints),
-        "withdrawn": sum(endpoint.verdict == "down" and not endpoint.published for endpoint in endpoints),
-    }
 
 
 @page("/services")

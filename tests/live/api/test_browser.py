@@ -1,77 +1,45 @@
-"""The dashboard in Chromium: live updates, keyboard, accessibility, 360 px width."""
+"""The frame of the dashboard in Chromium: live updates, keyboard, accessibility, 360 px width."""
 
 import asyncio
 import hashlib
-import json
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
 
 from node.api.context import Token
-from node.api.monitoring.status_page import StatusPage
+from node.api.dashboard.layout import redirect_with_message, render_problem_page
+from node.api.http.routes import ROUTES
 from node.api.server import ApiServer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import (
     ApiToken,
-    EndpointKey,
     PutRRset,
     ReportPush,
-    SetOverrides,
     SignZone,
 )
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
-from tests.node.api.conftest import KEYRING, SEED, WWW, ZONE, FakeCluster
-from tests.support.api.cluster_tables import Node
+from tests.node.api.conftest import KEYRING, SEED, ZONE, Api, FakeCluster
 from tests.support.api.forms import SERVICE
 from tests.support.api.server import SETTINGS, serve, until
-from tests.support.browser import CHROMIUM, page_of, run_in_thread
+from tests.support.browser import AXE, BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
 from tests.support.ports import free_ports
 
-PAGES = (
-    "/",
-    "/services",
-    SERVICE,
-    "/zones",
-    "/zones/example.org",
-    "/activity",
-    "/activity?at=1",
-    "/audit",
-    "/undo/1",
-    "/settings/push",
-    "/settings/notifications",
-    "/settings/tsig",
-    "/settings/classes",
-    "/settings/catalogs",
-    "/settings/secondaries",
-    "/secondary-zone",
-    "/nodes",
-    "/query?name=a.b",
-    "/search?q=example",
-    "/records",
-    "/new-zone",
-    "/account",
-    "/zones/example.org/edit",
-    "/zones/example.org/check",
-    "/new-service",
-    f"{SERVICE}/edit",
-    "/tokens",
-    "/queries",
-    "/status",
-)
+PATH_VALUES = {
+    "zone": "example.org",
+    "fqdn": "www.example.org",
+    "index": "1",
+    "name": "knot",
+    "class": "office",
+}
+PAGES_WITH_QUERIES = ("/activity?at=1", "/query?name=a.b", "/search?q=example")
 WITHOUT_PERIODIC_REFRESH = "const later = setTimeout; setTimeout = (act, ms) => ms >= 5000 || later(act, ms)"
-AXE = Path(__file__).parent.parent.parent.parent / ".ci" / "axe" / "axe.min.js"
-pytestmark = [
-    pytest.mark.live,
-    pytest.mark.timeout(240),
-    pytest.mark.skipif(CHROMIUM is None, reason="chromium is missing"),
-]
+pytestmark = BROWSER_MARKS
 
 
 @pytest.fixture(name="cluster")
@@ -93,11 +61,11 @@ def test_new_verdict_is_shown_without_a_reload(cluster: FakeCluster) -> None:
             with page_of(server, errors) as page:
                 page.add_init_script(WITHOUT_PERIODIC_REFRESH)
                 page.goto("/")
-                page.get_by_text("● live, served by ns1").wait_for()
+                page.get_by_text("Served by ns1").wait_for()
                 page.evaluate("window.before = 1")
                 asyncio.run_coroutine_threadsafe(streaming(), loop).result(10)
                 loop.call_soon_threadsafe(lambda: cluster.vote("192.0.2.11", False, evidence="refused"))
-                page.get_by_text("down, withdrawn").wait_for()
+                page.get_by_text("192.0.2.11 is down.").wait_for()
                 assert 1 == page.evaluate("window.before")
 
         async def streaming() -> None:
@@ -110,59 +78,56 @@ def test_new_verdict_is_shown_without_a_reload(cluster: FakeCluster) -> None:
     assert [] == errors
 
 
-def test_drain_with_the_keyboard(cluster: FakeCluster) -> None:
+def test_skip_link_search_key_and_theme(cluster: FakeCluster) -> None:
+    def work(server: ApiServer) -> None:
+        with page_of(server, []) as page:
+            page.goto("/")
+            page.keyboard.press("Tab")
+            assert "Skip to content" == page.evaluate("document.activeElement.textContent")
+            assert "none" != page.evaluate("getComputedStyle(document.activeElement).outlineStyle")
+            light = page.evaluate("getComputedStyle(document.body).backgroundColor")
+            tab_to(page, page.get_by_role("button", name="Account"))
+            page.keyboard.press("Enter")
+            tab_to(page, page.get_by_role("button", name="Theme"))
+            page.keyboard.press("Enter")
+            page.keyboard.press("/")
+            page.keyboard.type("192.0.2.10\n")
+            page.get_by_role("heading", name="Search: 192.0.2.10").wait_for()
+            assert light != page.evaluate("getComputedStyle(document.body).backgroundColor")
+
+    run_in_thread(cluster, work)
+
+
+def test_menu_of_a_phone_works_without_the_script(cluster: FakeCluster) -> None:
+    def work(server: ApiServer) -> None:
+        with page_of(server, [], viewport={"width": 390, "height": 800}, java_script_enabled=False) as page:
+            page.goto("/")
+            link = page.get_by_label("Pages").get_by_role("link", name="Zones")
+            assert not link.is_visible()
+            page.get_by_role("button", name="Menu").click()
+            link.click()
+            page.wait_for_url("**/zones")
+
+    run_in_thread(cluster, work)
+
+
+def test_undo_takes_one_click(cluster: FakeCluster) -> None:
+    name = from_text("new.example.org")
+    cluster.do(ChangeZone(ZONE, (PutRRset(make_rrset(name, 16, 60, [b"\x01x"])),)), actor="admin")
+    location = redirect_with_message("/", cluster.state.index, "TXT record added.").headers["location"]
     errors: list[str] = []
 
     def work(server: ApiServer) -> None:
         with page_of(server, errors) as page:
-            page.goto(SERVICE)
-            page.keyboard.press("Tab")
-            assert "Skip to content" == page.evaluate("document.activeElement.textContent")
-            tab_to(page, "SUMMARY")
-            outline = page.evaluate("getComputedStyle(document.activeElement).outlineStyle")
-            assert "none" != outline
-            page.keyboard.press("Enter")
-            page.keyboard.press("Tab")
-            page.keyboard.type("CHG-77")
-            tab_to(page, "BUTTON")
-            page.keyboard.press("Enter")
-            page.get_by_text("Committed at index").wait_for()
-            assert page.get_by_text("by local: CHG-77").first.is_visible()
+            page.goto(location)
+            page.get_by_role("status").get_by_text("TXT record added.").wait_for()
+            page.get_by_role("button", name="Undo").click()
+            page.get_by_role("status").get_by_text("Change undone.").wait_for()
+            page.get_by_text("local deleted a TXT record from example.org").wait_for()
+            assert "?" not in page.url
 
     run_in_thread(cluster, work)
-    assert "drain" == dict(cluster.state.services[WWW].overrides)["192.0.2.10"].kind
     assert [] == errors
-
-
-def tab_to(page: Any, tag: str) -> None:
-    """Press Tab until an element with this tag has the focus."""
-    for _ in range(40):
-        page.keyboard.press("Tab")
-        if page.evaluate("document.activeElement.tagName") == tag:
-            return
-    raise AssertionError(f"no {tag} is reached by Tab")
-
-
-def test_copy_ds_record_with_the_keyboard(cluster: FakeCluster) -> None:
-    copied: list[str] = []
-
-    def work(server: ApiServer) -> None:
-        with page_of(server, [], viewport={"width": 390, "height": 800}) as page:
-            page.context.grant_permissions(["clipboard-read", "clipboard-write"])
-            page.goto("/zones/example.org")
-            page.get_by_role("button", name="Sign zone").press("Enter")
-            page.get_by_role("button", name="Commit").press("Enter")
-            field = page.get_by_label("DS record for the registrar")
-            field.focus()
-            assert field.evaluate("each => each.scrollHeight <= each.clientHeight")
-            page.keyboard.press("Tab")
-            page.keyboard.press("Enter")
-            page.get_by_role("button", name="Copied").wait_for()
-            copied.extend((page.evaluate("navigator.clipboard.readText()"), field.input_value()))
-
-    run_in_thread(cluster, work)
-    assert copied[0] == copied[1]
-    assert " 13 2 " in copied[0]
 
 
 def test_login_and_logout(cluster: FakeCluster) -> None:
@@ -175,60 +140,25 @@ def test_login_and_logout(cluster: FakeCluster) -> None:
             page.goto("/")
             page.get_by_label("Token").fill(secret)
             page.keyboard.press("Enter")
-            page.get_by_role("link", name="www.example.org").click()
-            page.locator("summary").first.click()
-            page.get_by_label("Reason").first.fill("CHG-79")
-            page.get_by_role("button", name="Drain", exact=True).first.click()
-            page.get_by_text("by ops: CHG-79").first.wait_for()
-            page.get_by_role("button", name="log out").click()
+            page.get_by_role("button", name="Account: ops").click()
+            page.get_by_role("button", name="Log out").click()
             page.get_by_label("Token").wait_for()
 
     run_in_thread(cluster, work, tokens=tokens, trusted_loopback=False)
     assert not [each for each in errors if "401" not in each]
 
 
-def test_drain_without_javascript(cluster: FakeCluster) -> None:
-    errors: list[str] = []
-
-    def work(server: ApiServer) -> None:
-        with page_of(server, errors, java_script_enabled=False) as page:
-            page.goto(SERVICE)
-            page.locator("summary").first.click()
-            page.get_by_label("Reason").first.fill("CHG-78")
-            page.get_by_role("button", name="Drain", exact=True).first.click()
-            page.get_by_text("Committed at index").wait_for()
-
-    run_in_thread(cluster, work)
+def page_paths() -> list[str]:
+    """Return a path for every page that is registered."""
+    routes = [
+        route for route in ROUTES if route.method == "GET" and route.render_problem is render_problem_page
+    ]
+    return [route.pattern.format(**PATH_VALUES) for route in routes if route.scope is not None]
 
 
-def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
-    api = Node(cluster).api(cluster)
-    service = {
-        "healthcheck": "tcp://{}:1",
-        "endpoints": [{"address": "192.0.2.1", "site": "fra", "tags": ["a", "b"]}],
-    }
-    rules = {"rule": "40%", "flap_limit": {"hold": "9s"}, "failback": "manual", "fallback": ["192.0.2.9"]}
-    target = {"type": "rfc2136", "server": "127.0.0.1:1", "zones": ["a.test", "b.test"], "fence": True}
-    api.put(f"/v1{SERVICE}", json=service | rules).raise_for_status()
-    api.put("/v1/push/knot", json=target | {"min_interval": "5s", "ownership": "name"}).raise_for_status()
-
-    def work(server: ApiServer) -> None:
-        with page_of(server, []) as page:
-            for path, button in (
-                (f"{SERVICE}/edit", "Show changes"),
-                (f"{SERVICE}/edit", "Change 192"),
-                ("/settings/push", "Show changes"),
-            ):
-                page.goto(path)
-                if path == "/settings/push":
-                    page.get_by_text("Edit or delete").click()
-                page.get_by_role("button", name=button).click()
-                page.get_by_text("No changes.").wait_for()
-
-    run_in_thread(cluster, work, tables__push_target=api.context.tables.push_target)
-
-
+@pytest.mark.timeout(600)
 def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
+    Api(cluster).put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]}).raise_for_status()
     cluster.vote("192.0.2.10", True)
     cluster.vote("2001:db8::12", False, evidence="HTTP 503")
     cluster.do(SignZone(ZONE, KEYRING.new_key(ZONE), cluster.now_ms // 1000))
@@ -250,31 +180,20 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
     def work(server: ApiServer) -> None:
         viewport: Any = {"width": 360, "height": 800}
         with page_of(server, errors, viewport=viewport, extra_http_headers=headers) as page:
-            for path in PAGES:
+            for path in (*page_paths(), *PAGES_WITH_QUERIES):
+                response = page.request.get(path)
+                assert (path, 200) == (path, response.status)
+                if "text/html" not in response.headers["content-type"]:
+                    continue  # a download
                 page.goto(path)
-                page.evaluate("document.querySelectorAll('details').forEach(each => each.open = true)")
-                assert (path, 360) == (path, page.evaluate("document.documentElement.scrollWidth"))
-                if AXE.exists():
-                    page.evaluate(AXE.read_text())
-                    found.extend(f"{path}: {each}" for each in accessibility_errors(page))
-                    page.emulate_media(color_scheme="dark")
-                    found.extend(
-                        f"{path}, dark: {each}" for each in accessibility_errors(page, "color-contrast")
-                    )
-                    page.emulate_media(color_scheme="light")
+                page.evaluate("document.querySelectorAll('details').forEach(details => details.open = true)")
+                found.extend(f"{path}: {defect}" for defect in page_defects(page))
 
-    run_in_thread(cluster, work, status_page=StatusPage({"Web shop": WWW}))
+    run_in_thread(cluster, work)
     assert [] == found
     assert [] == errors
     if not AXE.exists():
         pytest.skip("axe-core, which .ci/run installs, is missing: only the width was checked")
-
-
-def accessibility_errors(page: Any, *rules: str) -> list[str]:
-    """Return the violations found by axe, with their first element."""
-    options = {"resultTypes": ["violations"], **({"runOnly": list(rules)} if rules else {})}
-    result = page.evaluate("options => axe.run(document, options)", options)
-    return [f"{each['id']}: {json.dumps(each['nodes'][0]['html'])[:200]}" for each in result["violations"]]
 
 
 @contextmanager
@@ -311,23 +230,22 @@ def test_page_switches_to_another_node(cluster: FakeCluster) -> None:
     """A form with input stays: it offers links to the other nodes."""
     errors: list[str] = []
     with two_nodes(cluster) as (first, second, kill), page_of(first, errors) as page:
-        page.goto(f"{SERVICE}?span=24h")
-        page.get_by_text("● live, served by ns1").wait_for()
+        page.goto("/?range=1h")
+        page.get_by_text("Served by ns1").wait_for()
         writing = page.context.new_page()
         writing.goto(SERVICE)
-        writing.locator("summary").first.click()
-        writing.get_by_label("Reason").first.fill("CHG-80")
+        writing.get_by_role("searchbox", name="Search", exact=True).fill("half a wor")
         kill()
-        page.get_by_text("● live, served by ns2").wait_for(timeout=25_000)
-        assert f"http://{second.addresses[0]}{SERVICE}?span=24h" == page.url
-        offered = writing.get_by_role("alert")
-        offered.get_by_text("✓ ready").wait_for(timeout=25_000)
-        assert ["ns2 ✓ ready", "ns3 ✕ no answer"] == [
-            " ".join(each.split()) for each in offered.get_by_role("listitem").all_inner_texts()
+        page.get_by_text("Served by ns2").wait_for(timeout=60_000)
+        assert f"http://{second.addresses[0]}/?range=1h" == page.url
+        offered = writing.locator("#connection")
+        offered.get_by_text("ready", exact=True).wait_for(timeout=60_000)
+        assert ["ns2 ready", "ns3 no answer"] == [
+            " ".join(offer.split()) for offer in offered.locator("[data-other]").all_inner_texts()
         ]
-        assert "CHG-80" == writing.get_by_label("Reason").first.input_value()
+        assert "half a wor" == writing.get_by_role("searchbox", name="Search", exact=True).input_value()
         offered.get_by_role("link", name="ns2").click()
-        writing.get_by_text("● live, served by ns2").wait_for()
+        writing.get_by_text("Served by ns2").wait_for()
         assert f"http://{second.addresses[0]}{SERVICE}" == writing.url
         # The node that stops refuses connections, or says 503 on those that are open.
         assert not [fault for fault in errors if "net::ERR_" not in fault and "503" not in fault]
@@ -348,38 +266,15 @@ def test_page_with_login_offers_other_nodes(cluster: FakeCluster) -> None:
     ):
         page.goto(SERVICE)
         log_in(page)
-        page.get_by_text("● live, served by ns1").wait_for()
+        page.get_by_text("Served by ns1").wait_for()
         address = first.addresses[0]
         kill()
-        offered = page.get_by_role("alert")
-        offered.get_by_text("✓ ready").wait_for(timeout=25_000)
-        assert "login required" in offered.inner_text()
+        offered = page.locator("#connection")
+        offered.get_by_text("ready", exact=True).wait_for(timeout=60_000)
+        assert "log in there" in offered.inner_text()
         assert f"http://{address}{SERVICE}" == page.url
         page.context.clear_cookies()  # those of 127.0.0.1 hold for all its ports, those of two hosts do not
         offered.get_by_role("link", name="ns2").click()
         log_in(page)
-        page.get_by_text("● live, served by ns2").wait_for()
+        page.get_by_text("Served by ns2").wait_for()
         assert page.url.endswith(SERVICE)
-
-
-@pytest.mark.parametrize("width", [1440, 390])
-def test_long_values_do_not_overlap(cluster: FakeCluster, width: int) -> None:
-    name = from_text("a-long-name-of-a-host.example.org")
-    cluster.do(ChangeZone(ZONE, (PutRRset(make_rrset(name, 16, 2_147_483_647, [b"\x63" + b"x" * 99])),)))
-    cluster.do(SetOverrides((EndpointKey(WWW, "2001:db8::12"),), "down"), reason="a long reason " * 5)
-    boxes = """selector => [...document.querySelectorAll(selector)].map(each => {
-        const range = document.createRange(); range.selectNodeContents(each);
-        const box = range.getBoundingClientRect(); return [box.left, box.right, box.top, box.bottom]; })"""
-
-    def work(server: ApiServer) -> None:
-        with page_of(server, [], viewport={"width": width, "height": 900}) as page:
-            page.goto("/zones/example.org")
-            assert all(bottom - top < 30 for _, _, top, bottom in page.evaluate(boxes, ".records td.number"))
-            page.goto("/activity")
-            kinds, subjects = (
-                page.evaluate(boxes, f".events tbody {part}") for part in ("th", "td:nth-child(4)")
-            )
-            for kind, subject in zip(kinds, subjects, strict=True):
-                assert kind[1] <= subject[0] or kind[3] <= subject[2] + 1
-
-    run_in_thread(cluster, work)

@@ -145,4 +145,4 @@ def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "added: service www.example.org" in text(preview.text)
     done = api.call("POST", path, data=hidden(preview))
     assert 200 == api.get(WWW).status_code
-    assert f'href="/undo/{api.cluster.state.index}"' in api.get(done.headers["location"]).text
+    assert f'action="/undo/{api.cluster.state.index}"' in api.get(done.headers["location"]).text

@@ -27,7 +27,7 @@ def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
     status = read_status(cluster.context(), answers)
     assert ("critical", "state_diverged") == (status["health"], codes(status)[0])
     assert sentence in status["problems"][0]["text"]
-    assert "✕ diverged" in text(api.get("/").text)
+    assert sentence in text(api.get("/").text)
     statuses = [api.get(path).status_code for path in ("/readyz", "/readyz?noleader", "/health", "/healthz")]
     assert [503, 503, 503, 200] == statuses
 

@@ -188,8 +188,8 @@ def test_overrides_are_notes(api: Api) -> None:
     assert "www.example.org 192.0.2.10 is drained by local (kernel)" == found[0]["text"]
     assert ["qdns", "endpoint", "undrain", "www.example.org/192.0.2.10"] == found[0]["next"]
     page = api.get("/").text
-    assert "◌</i> drained" in page
-    assert "by local: kernel" in page
+    assert "192.0.2.10 is drained by local (kernel)" in page
+    assert "local drained 192.0.2.10 of www.example.org" in page
 
 
 def test_no_problems_during_maintenance(api: Api) -> None:
@@ -200,7 +200,7 @@ def test_no_problems_during_maintenance(api: Api) -> None:
     found = [each for each in api.get("/v1/status").json()["problems"] if "www.example.org" in each["text"]]
     assert [("maintenance", "note")] == [(each["code"], each["severity"]) for each in found]
     assert "3 of 3 endpoints are down" in found[0]["text"]
-    assert "maintenance: frozen in DNS" in api.get("/").text
+    assert "3 of 3 endpoints are down" in api.get("/").text
 
 
 @pytest.mark.parametrize(

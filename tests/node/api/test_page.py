@@ -1,45 +1,99 @@
-"""The overview: what it says, that it escapes, its policy, its size, and logging in."""
+"""Home and the frame: problems, activity, messages, undo, policy, size and login."""
 
 import gzip
 import hashlib
 import re
 from dataclasses import replace
-from typing import Any
 
 import httpx
 import pytest
 
 from node.api.context import Token
 from node.api.dashboard.charts import MINUTE_MS, TIMELINE_MINUTES, verdict_timelines
-from node.api.dashboard.layout import describe_timeline, time_since
+from node.api.dashboard.layout import describe_timeline, redirect_with_message, time_since
+from node.api.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
 from node.state.model.command import PutEndpoint
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster
+from tests.support.api.forms import send
 from tests.support.api.pages import text
 
 SECRET = "qdns_reader_1234"
 
 
-def test_overview(api: Api) -> None:
-    """The page names nodes, services, votes with their evidence, pushes, zones, problems and events."""
+def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
     api.cluster.vote("192.0.2.10", True)
     api.cluster.vote("2001:db8::12", False, "ns1", "ns2", evidence="HTTP 503")
     page = api.get("/")
     assert (200, "text/html; charset=utf-8") == (page.status_code, page.headers["content-type"])
     shown = text(page.text)
     for expected in (
-        "▲ Degraded 3 of 3 nodes reachable, leader ns1. 2 of 3 endpoints in DNS, 1 withdrawn.",
+        "2001:db8::12 is down. www.example.org is answered with 2 other endpoints. HTTP 503 from ns1, ns2",
         "ns2 is connected; its status is unknown: connection refused 127.0.0.2:7380",
-        "www.example.org 2001:db8::12 is withdrawn: 2 of 3 nodes voted down",
-        "qdns service show www.example.org",
-        "✕ down, withdrawn ▼ down HTTP 503 ▼ down HTTP 503 · no vote",
-        "◐ undecided",
-        "▲ up",
-        "pushed to knot",
-        "verdict.changed",
-        "up 1, down 0 of the last 60 minutes",
+        "Services 1 1 degraded",
+        "www.example.org 1 of 3 up",
     ):
         assert expected in shown, expected
+    assert 'href="/services/www.example.org">Open service' in page.text
+    assert 1 == shown.partition("Recent activity")[2].count("2001:db8::12")
+
+
+def test_checklist_ticks_what_is_done(api: Api) -> None:
+    shown = text(api.get("/").text)
+    assert "Add a health check (done)" in shown
+    assert "Add a notification Learn" in shown
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "sentence"),
+    [
+        ([], ["1 a.test."], "local added an MX record to example.org"),
+        (["1 a.test."], ["1 a.test.", "2 b.test.", "3 c.test."], "local added 2 MX records to example.org"),
+        (["1 a.test."], ["2 a.test."], "local changed an MX record in example.org"),
+        (["1 a.test.", "2 b.test."], ["1 a.test."], "local deleted an MX record from example.org"),
+    ],
+)
+def test_change_of_records_in_a_sentence(api: Api, before: list[str], after: list[str], sentence: str) -> None:
+    for rdatas in filter(None, (before, after)):
+        api.put("/v1/zones/example.org/rrsets/x.example.org/MX", json={"rdatas": rdatas}).raise_for_status()
+    assert f"What happened When {sentence} " in text(api.get("/").text)
+
+
+def test_message_cannot_be_forged(api: Api) -> None:
+    location = redirect_with_message("/zones?q=a", 1, "Zone created.").headers["location"]
+    assert "Zone created." in api.get(location).text
+    assert "Zone created." not in api.get(location.replace("done=1", "done=2")).text
+    assert "Call 555" not in text(api.get("/zones?done=1&message=Call+555").text)
+
+
+def test_undo_at_once_returns_to_the_page(api: Api) -> None:
+    api.put("/v1/zones/new.test", json={"nameservers": ["ns.example.org"]}).raise_for_status()
+    path = f"/undo/{api.cluster.state.index}"
+    location = send(api, path, next="/zones/new.test?q=a").headers["location"]
+    assert location.startswith("/zones?done=")  # the zone's own page is gone
+    assert "Change undone." in api.get(location).text
+    assert 404 == api.get("/v1/zones/new.test").status_code
+    elsewhere = send(api, f"/undo/{api.cluster.state.index}", next="//evil.test/")
+    assert elsewhere.headers["location"].startswith("/audit?")
+
+
+def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
+    record = "/v1/zones/example.org/rrsets/x.example.org/A"
+    for address in ("192.0.2.1", "192.0.2.2"):
+        api.put(record, json={"rdatas": [address]}).raise_for_status()
+    path = f"/undo/{api.cluster.state.index - 1}"
+    assert path == send(api, path, next="/zones").headers["location"]
+    assert ["192.0.2.2"] == api.get(record).json()["rdatas"]
+
+
+def test_line_chart_leaves_gaps() -> None:
+    chart = line_chart({"ns1": [0, 230, None, 115]}, 1200, 3_600_000, "ms")
+    assert chart is not None
+    assert ["0", "150", "300"] == [label for _, label in chart.value_ticks]
+    assert (50, "00:30") in chart.time_ticks
+    assert "M0.0 100.0L333.3 23.3h0M1000.0 61.7h0" == chart.lines[0].path
+    assert "now 115 ms, between 0 and 230" == chart.lines[0].summary
+    assert line_chart({"ns1": [None]}, 60, 0) is None
 
 
 def test_escapes(api: Api) -> None:
@@ -52,34 +106,31 @@ def test_escapes(api: Api) -> None:
     assert "&lt;script&gt;" in page
 
 
-@pytest.mark.parametrize(
-    ("changes", "sentence"),
-    [
-        ({"leader": None, "has_quorum": False}, "✕ Critical No quorum. DNS answers from log index 1"),
-        ({"leader": None}, "No leader: election in progress."),
-    ],
-)
-def test_without_leader(api: Api, changes: Any, sentence: str) -> None:
-    """The page is readable on any node, without a leader too, and says what still works."""
-    api.cluster.replica = replace(api.cluster.replica, **changes)
-    assert sentence in text(api.get("/").text)
+@pytest.mark.parametrize("has_quorum", [False, True])
+def test_pages_say_when_they_may_be_old(api: Api, has_quorum: bool) -> None:
+    sentence = "ns1 has no contact with a leader. What you see may be out of date"
+    assert sentence not in text(api.get("/").text)
+    api.cluster.replica = replace(api.cluster.replica, leader=None, has_quorum=has_quorum)
+    for path in ("/", "/zones"):
+        assert sentence in text(api.get(path).text)
 
 
 def test_policy_and_size(api: Api) -> None:
-    """Nothing is loaded from elsewhere, nothing is inline, and a first visit costs at most 40 kB."""
+    """Nothing is loaded from elsewhere, nothing is inline, and a first visit costs at most 40 kB without the font."""
     page = api.get("/")
     policy = page.headers["content-security-policy"]
     assert policy.startswith("default-src 'none'")
     assert "unsafe" not in policy
     assert not re.search(r"\sstyle=|<style|\son[a-z]+=|javascript:|https?://(?!127)", page.text)
     files = set(re.findall(r'(?:href|src)="(/static/[^"]+)"', page.text))
-    assert 3 == len(files)
     weight = len(gzip.compress(page.content))
     for path in files:
         found = api.get(path)
         assert (200, "max-age=31536000, immutable") == (found.status_code, found.headers["cache-control"])
         weight += len(gzip.compress(found.content))
     assert 40_000 > weight
+    for name in re.findall(r'url\("(.*?)"\)', api.get("/static/style.css").text):
+        assert "immutable" in api.get(f"/static/{name}").headers["cache-control"]
     assert 404 == api.get("/static/..%2Fserver.py").status_code
 
 
@@ -88,7 +139,7 @@ def test_login(cluster: FakeCluster) -> None:
     token = Token("reader", hashlib.sha256(SECRET.encode()).hexdigest(), ("admin",))
     api = Api(cluster, tokens=(token,), trusted_loopback=False)
     asked = api.get("/")
-    assert (401, True) == (asked.status_code, '<form method="post" action="/login">' in asked.text)
+    assert (401, True) == (asked.status_code, '<form method="post" action="/login"' in asked.text)
     wrong = api.call("POST", "/login", data={"token": "guess"})
     assert (401, True) == (wrong.status_code, "expired token" in wrong.text)
     right = api.call("POST", "/login", data={"token": SECRET})

@@ -73,7 +73,7 @@ def test_search_is_limited(filled: Api) -> None:
 
 def test_search_page_links_to_matches(filled: Api) -> None:
     page = filled.get("/search?q=192.0.2.0/24").text
-    for link in ("/zones/example.org?name=mail.example.org&amp;type=A", "/services/www.example.org"):
+    for link in ("/zones/example.org?q=mail.example.org&amp;type=A", "/services/www.example.org"):
         assert f'<a href="{link}">' in page
         assert 200 == filled.get(link.replace("&amp;", "&")).status_code
     assert 'value="192.0.2.0/24"' in page
@@ -89,7 +89,7 @@ def test_address_in_long_record(filled: Api) -> None:
 
 
 def test_search_field_shows_the_search_only(filled: Api) -> None:
-    for path, expected in (("/", None), ("/search?q=www", "www")):
-        (field,) = re.findall(r'<input id="ask"[^>]*>', filled.get(path).text)
+    for path, expected in (("/", ""), ("/search?q=www", "www")):
+        (field,) = re.findall(r'<input id="search"[^>]*>', filled.get(path).text)
         value = re.search(' value="(.*?)"', field)
         assert expected == (value and value[1])

@@ -140,7 +140,7 @@ function renew(region, fresh) {
   if (focused) region.querySelector(focused)?.focus({ preventScroll: true });
 }
 
-// A page without live regions of its own only asks whether its node is there.
+// A page without live regions of its own, such as a preview, only asks whether its node is there.
 const isLivePage = () => document.querySelector("main [data-live]:not(#freshness)");
 
 async function refresh() {
@@ -150,6 +150,7 @@ async function refresh() {
   try {
     const options = { headers: { Accept: "text/html" }, signal: AbortSignal.timeout(10_000) };
     const response = await fetch(isLivePage() ? location.href : "/static/icon.svg", { ...options, cache: "no-store" });
+    if (loads !== loadsBefore) return; // the page has changed in the meantime
     if (response.status === 401 || response.status === 404) return location.reload();
     if (response.status >= 500) throw new Error(response.statusText);
     const html = await response.text();
@@ -316,7 +317,28 @@ on("pointermove", "[data-plot]", (plot, event) => {
   reading.style.left = `${left + share * width}px`;
 });
 
-// Themes
+// Preferences of this browser
+
+function remember(key, value) {
+  try {
+    localStorage.setItem(key, value);
+  } catch {
+    // Without storage, the choice lasts as long as the page.
+  }
+}
+
+function isHidden(id) {
+  try {
+    return localStorage.getItem(`hide ${id}`) !== null;
+  } catch {
+    return false;
+  }
+}
+
+on("click", "[data-hide]", ({ dataset }) => {
+  remember(`hide ${dataset.hide}`, "");
+  byId(dataset.hide).hidden = true;
+});
 
 function showTheme() {
   byId("theme").textContent = `Theme: ${document.documentElement.dataset.theme || "system"}`;
@@ -327,15 +349,12 @@ on("click", "#theme", () => {
   const { dataset } = document.documentElement;
   dataset.theme = THEMES[(THEMES.indexOf(dataset.theme ?? "") + 1) % THEMES.length];
   showTheme();
-  try {
-    localStorage.setItem("theme", dataset.theme);
-  } catch {
-    // Without storage, the choice lasts as long as the page.
-  }
+  remember("theme", dataset.theme);
 });
 
 function prepare() {
   showFields();
+  for (const { dataset } of all("[data-hide]")) byId(dataset.hide).hidden = isHidden(dataset.hide);
   for (const input of all("[data-into]")) input.hidden = false;
   for (const dialog of all("dialog[open]:not(:modal)")) {
     dialog.close();

@@ -26,6 +26,8 @@ static int tables;
 static uint64_t line[256], accounts[65536 * ROWS];
 static const uint8_t secrets[2][16] = {{0}, {1}};
 static const struct network networks[] = {{{10}, 4, 7}, {{0x20, 0x01, 0x0d, 0xb8}, 16, 32}};
+static uint64_t *capture_memory;
+size_t native_capture_size(uint32_t lines);
 static const uint8_t *input;
 static size_t input_bytes;
 int fuzz_responses; /* for the test of this file */
@@ -104,6 +106,7 @@ static void load_table(struct reader *r, FILE *file)
 int LLVMFuzzerInitialize(int *argc, char ***argv)
 {
     (void)argc, (void)argv;
+    capture_memory = calloc(native_capture_size(1), 1);
     for (tables = 0; tables < TABLES_MAX; tables++) {
         char path[4096];
         snprintf(path, sizeof path, "%s/%d", getenv("QDNS_FUZZ_TABLES"), tables);
@@ -173,6 +176,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
     r->slip = (policy & SLIP) != 0;
     r->exempt_count = policy & NETWORKS ? 2 : 0;
     r->forward_count = policy & FORWARDS ? 2 : 0;
+    /* The words of stats/memory.py: dnstap is on, and both rings are empty just before their ends, or one is corrupt. */
+    uint64_t position = (1 << 23) - data[ADDRESS_AT], *line_words = capture_memory + 16;
+    capture_memory[1] = 1;
+    line_words[3] = line_words[4] = line_words[6] = position;
+    line_words[7] = position + (data[ADDRESS_AT + 1] == 255);
+    r->capture = (struct capture){.memory = (struct capture_memory *)capture_memory};
     input = data + PACKET_AT;
     input_bytes = bytes - PACKET_AT;
     if (is_stream) answer_stream(r, data + ADDRESS_AT, width);

@@ -9,8 +9,6 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import NewType
 
-import idna
-
 Name = NewType("Name", bytes)
 
 LABEL_BYTES_MAX = 63
@@ -208,6 +206,8 @@ def _split(text: str) -> tuple[list[bytes], bool]:
 
 def _split_international(text: str) -> tuple[list[bytes], bool]:
     """Split a name with U-labels (RFC 5891)."""
+    import idna  # noqa: PLC0415 - the collector uses this module, and has only the standard library
+
     absolute = text.endswith(".")
     try:
         return [idna.encode(label, uts46=True) for label in text.removesuffix(".").split(".")], absolute

@@ -48,8 +48,10 @@ _SHORTEST_TIMEOUT = struct.pack("ll", 0, 1)
 class TcpSupervisor:
     """Runs the TCP worker for a started server whose settings leave the connections to it."""
 
-    def __init__(self, server: DnsServer, policy: Policy, tls: CertificateFiles | None) -> None:
+    def __init__(self, server: DnsServer, policy: Policy, tls: CertificateFiles | None, capture_fd: int) -> None:
+        """``capture_fd`` is the memory for statistics; the caller keeps it open."""
         self._server = server
+        self._capture_fd = capture_fd
         self._sockets = {bound: over for (over, _), bound in server.listening.items() if over in TRANSPORTS}
         # The worker has the limits and timeouts. This one counts only while relays of closed connections wait here.
         limits = replace(server.settings.stream, connections_max=2 * server.settings.stream.connections_max)
@@ -135,7 +137,8 @@ class TcpSupervisor:
             if self._table is not None:
                 self._send(ipc.TABLE, {}, *self._table.reader_fds)
             setup = {"settings": asdict(self._server.settings.stream), "transports": [*self._sockets.values()]}
-            self._send(ipc.SETUP, setup, self._counters_fd, *(bound.fileno() for bound in self._sockets))
+            sockets = [bound.fileno() for bound in self._sockets]
+            self._send(ipc.SETUP, setup, self._counters_fd, self._capture_fd, *sockets)
             pinging = asyncio.create_task(self._ping(process))
             has_ended = False
             try:

@@ -21,6 +21,7 @@ from node.dns.time_share import SHARE, TimeShare
 from node.dns.worker import expiry, ipc, sandbox, stats
 from node.dns.worker.native import StreamReader
 from node.dns.worker.policy import from_row
+from node.stats.memory import TCP_LINE, CaptureMemory
 from node.util.tls import BadCertificate, Certificate, CertificateFiles
 
 if TYPE_CHECKING:
@@ -234,7 +235,8 @@ class _TcpWorker:
         is_main_silent = time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S
         return is_main_silent and self._table is not None and expiry.has_expired(self._table.words)
 
-    async def _listen(self, fields: dict[str, Any], counters: int, *sockets: int) -> None:
+    async def _listen(self, fields: dict[str, Any], counters: int, capture: int, *sockets: int) -> None:
+        self._reader.use_capture(CaptureMemory(capture), TCP_LINE)
         lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
         self._reader.counters = {over: lines.line(number) for number, over in enumerate(TRANSPORTS)}
         listeners = StreamListeners(

@@ -51,7 +51,7 @@ static const struct {
 };
 
 /* A private subnet without a class has that of its resolver; see classify_client in dns/client_subnet.py. */
-static void find_class(const uint8_t *stack, const struct question *q, struct client *client)
+void find_class(const uint8_t *stack, const struct question *q, struct client *client)
 {
     address_t address = read_address(q->address, q->width);
     search_stack(stack, address, q->width, client);

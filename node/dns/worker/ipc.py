@@ -18,7 +18,7 @@ from zlib import crc32
 from node.dns.table import layout
 from node.dns.worker.batch import Sender
 
-FORMAT = 9
+FORMAT = 10
 """Version of these messages; increase it with every change."""
 SOCKET_NAME = "workers.sock"
 MESSAGE_BYTES_MAX = 65_535 + 256
@@ -65,7 +65,8 @@ _ENVELOPE = struct.Struct("<BBBI")
 def version() -> str:
     """Return the version that a worker and the main process must share: formats, and a checksum of the code."""
     package = Path(__file__).parent.parent
-    code = b"".join(path.read_bytes() for path in sorted((*package.rglob("*.py"), *package.rglob("*.so"))))
+    paths = (*package.rglob("*.py"), *package.rglob("*.so"), package.parent / "stats/memory.py")
+    code = b"".join(path.read_bytes() for path in sorted(paths))
     return f"{FORMAT}.{layout.FORMAT}.{crc32(code):08x}"
 
 

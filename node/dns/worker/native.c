@@ -26,7 +26,7 @@ enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIA
 enum { HAS_SLOTS = 64, STICKY = 128 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
 enum { COUNT_SHED = 133, COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
-enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_FLAGS_BYTE = 7 };
+enum { BATCH = 64, OPT_FLAGS_BYTE = 7 };
 enum { TYPE_OPT = 41, TYPE_DS = 43, TYPE_RRSIG = 46, TYPE_NSEC = 47, TYPE_NSEC3 = 50, TYPE_ANY = 255, TYPES = 258, TURNS = 4096 };
 enum { TYPE_SVCB = 64, TYPE_HTTPS = 65 };
 enum { FORWARD = -1, DROP = 0 };
@@ -85,6 +85,7 @@ struct reader {
     uint16_t turns[TURNS];
     uint64_t hash_modulus, hash_multiplier;
     uint64_t hash_powers[32]; /* 2**64, 2**128 and so on, modulo `hash_modulus` */
+    struct capture capture;
 };
 
 struct answer {
@@ -93,6 +94,7 @@ struct answer {
     int shift; /* length of the question minus that of the record's question */
     const uint8_t *source;
     int source_bytes;
+    const struct node *owner; /* the queried name, its wildcard or its delegation; NULL: it does not exist */
     uint32_t serial;
     const uint8_t *soa_signature; /* its size and its rdata */
     const struct zone *zone;
@@ -296,6 +298,7 @@ static bool take(const struct reader *r, const struct question *q, const struct 
 {
     const uint8_t *head = node->name + node->name_bytes, *at = head + 4;
     const struct record *record = NULL, *other = NULL;
+    answer->owner = node;
     for (int number = 0; number < head[2] && !record; number++) {
         const struct record *each = (const struct record *)at;
         if (each->type == q->type || (number == head[1] && q->type == TYPE_ANY)) record = each;
@@ -324,6 +327,7 @@ static bool refer(const struct question *q, const struct node *cut, struct answe
     if (head[0] & NODE_LEASED) return false;
     for (int entries = head[2]; entries; entries--) at += read16(at + 2);
     answer->client.matters = false;
+    answer->owner = cut;
     answer->source = cut->name;
     answer->source_bytes = cut->name_bytes;
     return from_template(q, at, head[3], answer);
@@ -499,6 +503,21 @@ static bool resolve(const struct reader *r, const struct question *q, uint64_t n
     return !r->forward_count;
 }
 
+/* Record a query for statistics; return whether dnstap also needs its response. */
+static bool record_query(struct reader *r, const struct question *q, const struct answer *answer, const uint8_t *packet,
+                         int bytes, const uint8_t *address, int address_bytes)
+{
+    uint64_t classes = word_of(r, WORD_CLASSES);
+    int rcode = answer->flags & 15;
+    struct answered_query answered = {
+        .question = q, .zone = answer->zone, .packet = packet, .packet_bytes = bytes,
+        .address = address, .address_bytes = address_bytes, .classes = classes ? r->table + classes + 4 : NULL,
+        .transport = r->options.transport, .rcode = (uint8_t)(rcode < 7 ? rcode : 7),
+    };
+    if (answer->owner) answered.owner = answer->owner->name, answered.owner_bytes = answer->owner->name_bytes;
+    return capture_query(&r->capture, &answered, r->options.now_s);
+}
+
 /* Answer a packet; `out` may be `packet` itself and has PACKET_BYTES_MAX bytes. Return the size written. */
 static int respond(struct reader *r, const uint8_t *packet, int bytes, const uint8_t *address, int address_bytes,
                    uint64_t now_ms, uint8_t *out)
@@ -534,8 +553,12 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     int rcode = answer.flags & 15;
     count(r, r->type_places[q.type < TYPES ? q.type : 0] * 8 + (rcode < 7 ? rcode : 7), 1);
     count(r, COUNT_NATIVE, 1);
+    bool is_tapped = record_query(r, &q, &answer, packet, bytes, address, address_bytes);
     enum verdict verdict = account ? charge(r, account, now_ms / 1000, is_limited) : VERDICT_SEND;
-    if (verdict == VERDICT_DROP) return count(r, COUNT_LIMITED, 1), DROP;
+    if (verdict == VERDICT_DROP) {
+        if (is_tapped) capture_response(&r->capture, out, 0);
+        return count(r, COUNT_LIMITED, 1), DROP;
+    }
     uint32_t flags = answer.flags | (is_cut ? 0x0200u : 0);
     if (verdict == VERDICT_CUT) {
         count(r, COUNT_CUT, 1);
@@ -564,9 +587,9 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     }
     write16(out + 2, flags);
     for (int i = 0; i < 4; i++) write16(out + 4 + 2 * i, counts[i]);
-    if (!q.has_opt) return length;
-    int end = write_opt(&q.options, &answer.client, opt, opt_bytes, out, length);
+    int end = q.has_opt ? write_opt(&q.options, &answer.client, opt, opt_bytes, out, length) : length;
     if (q.wants_dnssec) out[length + OPT_FLAGS_BYTE] |= 0x80;
+    if (is_tapped) capture_response(&r->capture, out, end);
     return end;
 }
 
@@ -625,6 +648,7 @@ static int serve(struct reader *r, struct batch *batch)
         const uint8_t *address = ipv4->sin_family == AF_INET ? (const uint8_t *)&ipv4->sin_addr : ipv6->sin6_addr.s6_addr;
         uint8_t *packet = reply->msg_iov->iov_base;
         int size = (int)received[i].msg_len, width = ipv4->sin_family == AF_INET ? 4 : 16;
+        r->capture.port = ipv4->sin_port; /* IPv6 has it at the same place */
         int bytes = respond(r, packet, size, address, width, began / 1000000, packet);
         if (bytes == FORWARD)
             bytes = forward_or_shed(r, batch->backlog, packet, size, address, width, began / 1000000000, batch->tickets + i);

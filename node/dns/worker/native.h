@@ -11,7 +11,7 @@
 
 __extension__ typedef unsigned __int128 uint128_t;
 
-enum { HEADER_BYTES = 12, NAME_BYTES_MAX = 255, OPT_BYTES = 11, PROOFS_MAX = 3 };
+enum { HEADER_BYTES = 12, NAME_BYTES_MAX = 255, OPT_BYTES = 11, PROOFS_MAX = 3, PACKET_BYTES_MAX = 4096 };
 enum { NODE_CUT = 1, NODE_DNAME = 2, NODE_LEASED = 4, NODE_CLASSES = 8 };
 
 /* One zone of the list (layout.ZONE_HEAD); its apex, its salt and its templates follow. */
@@ -95,7 +95,38 @@ struct backlog {
     uint16_t generation, by_kind[KINDS], by_flow[KINDS * ZONE_GROUPS * ADDRESS_GROUPS];
 };
 
+/* The head of a record in a ring of the collector (RECORD of stats/memory.py). */
+struct __attribute__((packed)) ring_record {
+    uint16_t first_bytes, second_bytes;
+    uint32_t weight;
+    uint64_t time_ns;
+    uint16_t port, type;
+    uint8_t protocol, rcode, client_class, zone_bytes, address_bytes, address[16];
+};
+
+/* Where responses are recorded, set by native.py, and the state of the sampling. */
+struct capture {
+    struct capture_memory *memory; /* NULL: nowhere */
+    uint64_t random;
+    uint32_t line, second, queries, samples, interval, since_dnstap;
+    uint16_t port; /* of the client, in network order; 0: unknown */
+    struct ring_record pending;
+};
+
+struct answered_query {
+    const struct question *question;
+    const struct zone *zone; /* NULL: none of ours */
+    const uint8_t *packet, *address;
+    const uint8_t *owner; /* the name whose bit is set, or NULL */
+    const uint8_t *classes; /* the classes of all addresses, or NULL */
+    int packet_bytes, address_bytes, owner_bytes;
+    uint8_t transport, rcode; /* at most 7 */
+};
+
 #pragma GCC visibility push(hidden)
+bool capture_query(struct capture *capture, const struct answered_query *answered, uint32_t now_s);
+void capture_response(struct capture *capture, const uint8_t *response, int bytes);
+void find_class(const uint8_t *stack, const struct question *q, struct client *client);
 uint32_t admit(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q, uint32_t zone,
                const uint8_t *address, int address_bytes);
 int write_shed_response(uint8_t *packet, int bytes, const struct question *q);

@@ -16,6 +16,7 @@ from node.dns.rate_limit import Limiter
 from node.dns.table import layout
 from node.dns.worker import stats
 from node.dns.worker.policy import Policy
+from node.stats.memory import RECORD, CaptureMemory
 from node.util.addresses import Network
 
 SOURCES = tuple(sorted(Path(__file__).parent.glob("*.[ch]")))
@@ -59,6 +60,19 @@ class _OptionPolicy(ctypes.Structure):
     )
 
 
+class _Capture(ctypes.Structure):
+    """``struct capture``."""
+
+    _fields_ = (
+        ("memory", ctypes.c_void_p),
+        ("random", ctypes.c_uint64),
+        ("line", ctypes.c_uint32),
+        ("sampling", ctypes.c_uint32 * 5),
+        ("port", ctypes.c_uint16),
+        ("pending", ctypes.c_uint8 * RECORD.size),
+    )
+
+
 class _Reader(ctypes.Structure):
     """``struct reader``."""
 
@@ -90,6 +104,7 @@ class _Reader(ctypes.Structure):
         ("hash_modulus", ctypes.c_uint64),
         ("hash_multiplier", ctypes.c_uint64),
         ("hash_powers", ctypes.c_uint64 * 32),
+        ("capture", _Capture),
     )
 
 
@@ -213,6 +228,13 @@ class NativeReader:
     def use_counters(self, line: memoryview) -> None:
         """Count in this line of ``stats``."""
         self.line, self._reader.line = line, _address_of(line)
+
+    def use_capture(self, memory: CaptureMemory, line: int) -> None:
+        """Record responses in a line of this memory, for statistics and dnstap."""
+        assert line < len(memory.lines)
+        self._capture_memory = memory  # keeps the memory alive to which the library points
+        capture = self._reader.capture
+        capture.memory, capture.line, capture.random = _address_of(memory.buffer), line, time.time_ns()
 
     def use_limiter(self, limiter: Limiter | None) -> None:
         """Limit the rate of responses with the accounts of this limiter; None removes the limit."""

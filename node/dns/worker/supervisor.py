@@ -255,7 +255,7 @@ class Supervisor:
             socket.send_fds(link, [ipc.TABLE], self.resources.table)
             ipc.send_json(link, ipc.POLICY, self.resources.rules(), [])
         else:
-            memory = [self.resources.counters, *self.resources.table]
+            memory = [self.resources.counters, *self.resources.table, self.resources.capture]
             sockets = [bound.fileno() for bound in slot.sockets]
             ipc.send_json(link, ipc.SETUP, self.resources.rules(), memory + sockets)
 

@@ -27,6 +27,7 @@ from node.dns.worker.backlog import NO_TICKET, Backlog, limited_shed_response
 from node.dns.worker.batch import Sender, SocketBatch, send_one
 from node.dns.worker.native import BATCH, BATCHES, NativeReader, checksum, rejection_reason
 from node.dns.worker.policy import Policy, from_row
+from node.stats.memory import FIRST_UDP_LINE, CaptureMemory
 
 _CONNECT_INTERVAL_S = 0.05
 _POLL_TIMEOUT_MS = 1000
@@ -60,9 +61,10 @@ class UdpWorker:
         signal.set_wakeup_fd(self._alarm)
         self._is_ending = False
         self._fds: list[int] = []
-        """Counters, table, epochs and sockets, for the next main process."""
+        """Counters, table, epochs, capture memory and sockets, for the next main process."""
         self._sockets: dict[int, tuple[socket.socket, SocketBatch]] = {}
         self._table: MappedTable | None = None
+        self._capture: CaptureMemory | None = None
         self._backlog = Backlog()
         self._policy = Policy()
         self._accounts: mmap.mmap | None = None
@@ -206,8 +208,9 @@ class UdpWorker:
 
     def _set_up(self, fds: list[int], rules: dict[str, Any]) -> None:
         """Start answering with these counters, table and sockets."""
-        counters, table, epochs, *sockets = fds
+        counters, table, epochs, capture, *sockets = fds
         self._fds = fds
+        self._capture = CaptureMemory(capture)
         self._line = stats.Stats(mmap.mmap(counters, stats.BYTES)).line(self._number)
         self._accounts = mmap.mmap(counters, ACCOUNTS_BYTES, offset=stats.BYTES)
         self._table = MappedTable(table, epochs, self._number)
@@ -235,13 +238,14 @@ class UdpWorker:
 
     def _load_reader(self) -> None:
         """Load the compiled reader unless it is in use. During an upgrade the library may not fit for a moment."""
-        if self._reader is not None or self._table is None:
+        if self._reader is not None or self._table is None or self._capture is None:
             return
         self._report_reader(rejection_reason())
         if self._refusal:
             return
         self._reader = NativeReader()
         self._reader.use_counters(self._line)
+        self._reader.use_capture(self._capture, FIRST_UDP_LINE + self._number)
         self._reader.set_policy(self._policy)
         self._reader.use_limiter(self._limiter)
         self._reader.use_table(self._table.buffer)

@@ -57,7 +57,7 @@ async def main(directory, zone_file, port, tls_port, udp_workers):
     server = DnsServer(settings, lambda: view)
     await server.start()
     await fast.start((f"127.0.0.1:{port}",))
-    tcp = TcpSupervisor(server, Policy(), certificate.files)
+    tcp = TcpSupervisor(server, Policy(), certificate.files, fast.capture_fd)
     fast.on_table = tcp.show_table
     serving = asyncio.create_task(tcp.run())
     await ended.wait()

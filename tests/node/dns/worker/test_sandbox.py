@@ -23,6 +23,7 @@ from node.dns.table.shared_memory import create_memory
 from node.dns.worker import ipc, sandbox, seccomp, stats
 from node.dns.worker.policy import Policy
 from node.dns.worker.process import WorkerResources, kill, read_stderr
+from node.stats import memory
 from tests.node.dns.tables import packet
 from tests.support.dns.tcp_worker import Served, serve
 from tests.support.dns.tls import certificate_name, server_context
@@ -143,13 +144,14 @@ def test_file_is_not_adopted_as_a_table(tmp_path: Path) -> None:
     """The main process would write to it."""
     heap, resources = Heap(), WorkerResources(Policy(), 1)
     counters = create_memory("counters", stats.BYTES + ACCOUNTS_BYTES)
+    capture = create_memory("capture", memory.size_bytes())
     with (tmp_path / "file").open("wb") as file:
         file.truncate(layout.MAPPED_BYTES)
         with pytest.raises(ValueError, match="not the shared memory"):
-            resources.take([counters, file.fileno(), heap.reader_fds[1]])
+            resources.take([counters, file.fileno(), heap.reader_fds[1], capture])
     with pytest.raises(PermissionError):
         os.ftruncate(counters, 0)
-    resources.take([counters, *map(os.dup, heap.reader_fds)])
+    resources.take([counters, *map(os.dup, heap.reader_fds), capture])
     resources.close()
     heap.close()
 

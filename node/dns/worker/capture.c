@@ -1,0 +1,192 @@
+/*
+ * Records responses for the collector. stats/memory.py describes the memory, and stats/recorder.py is the reference.
+ *
+ * Nothing here waits. Other processes can write all of the memory, so each value from it is masked or compared before
+ * it is used as an index.
+ */
+#define _GNU_SOURCE
+#include <string.h>
+#include <time.h>
+
+#include "native.h"
+
+enum { NAME_HASH_BITS = 22, DAY_S = 86400, RCODES = 8, ZONES_MAX = 1 << 16, INDEX_BITS = 17, PROBES_MAX = 64 };
+enum { SAMPLES_BYTES = 1 << 19, DNSTAP_BYTES = 1 << 23, SAMPLES_PER_S = 400, INTERVAL_MAX = 1 << 24 };
+
+struct ring {
+    uint64_t head, tail, dropped;
+};
+
+struct line_words {
+    uint64_t answers, zones, answers_seen;
+    struct ring samples, dnstap;
+    uint64_t unused[7];
+};
+
+struct zone_row {
+    uint64_t counts[RCODES];
+    uint8_t name_bytes, name[NAME_BYTES_MAX];
+    uint64_t seen[RCODES];
+};
+
+struct line {
+    uint16_t index[1 << INDEX_BITS]; /* rows by the hash of the apex, open addressing; 0: none */
+    struct zone_row rows[ZONES_MAX];
+    uint8_t samples[SAMPLES_BYTES], dnstap[DNSTAP_BYTES];
+};
+
+struct capture_memory {
+    uint64_t is_paused, dnstap_interval, has_new_bits, day, unused[12];
+    struct line_words words[127];
+    uint8_t name_fields[2][(1 << NAME_HASH_BITS) / 8];
+    struct line lines[];
+};
+
+#define LOAD(place) __atomic_load_n(&(place), __ATOMIC_ACQUIRE)
+#define STORE(place, value) __atomic_store_n(&(place), value, __ATOMIC_RELEASE)
+
+size_t native_capture_size(uint32_t lines) { return sizeof(struct capture_memory) + lines * sizeof(struct line); }
+
+/* `hash_name` of stats/samples.py */
+static inline uint64_t hash_name(const uint8_t *name, int bytes)
+{
+    const uint64_t multiplier = 0x9E3779B97F4A7C15u;
+    uint64_t state = 0, word = 0;
+    for (int at = 0; at < bytes; at += 8) {
+        if (at + 8 <= bytes) memcpy(&word, name + at, 8);
+        else if (at) memcpy(&word, name + bytes - 8, 8), word >>= 8 * (at + 8 - bytes); /* the rest, without a loop */
+        else for (int i = bytes; i--;) word = word << 8 | name[i];
+        state = (state ^ word) * multiplier;
+        state ^= state >> 32;
+    }
+    return state * multiplier;
+}
+
+/* Return the row of a zone, which may be a new one; the first row if there is no room. */
+static struct zone_row *find_row(struct line *line, struct line_words *words, const struct zone *zone)
+{
+    if (!zone) return line->rows;
+    uint64_t first = hash_name(zone->apex, zone->apex_bytes) >> (64 - INDEX_BITS);
+    for (uint64_t probe = 0; probe < PROBES_MAX; probe++) {
+        uint16_t *place = line->index + (first + probe) % (1 << INDEX_BITS), number = LOAD(*place);
+        struct zone_row *row = line->rows + number;
+        if (number && row->name_bytes == zone->apex_bytes && !memcmp(row->name, zone->apex, zone->apex_bytes)) return row;
+        if (number) continue;
+        uint64_t zones = LOAD(words->zones);
+        if (zones >= ZONES_MAX - 1) break;
+        row = line->rows + zones + 1;
+        row->name_bytes = zone->apex_bytes;
+        memcpy(row->name, zone->apex, zone->apex_bytes);
+        STORE(words->zones, zones + 1);
+        *place = (uint16_t)(zones + 1);
+        return row;
+    }
+    return line->rows;
+}
+
+static void set_name_bit(struct capture_memory *memory, const uint8_t *name, int bytes, uint32_t now_s)
+{
+    uint64_t bit = hash_name(name, bytes) >> (64 - NAME_HASH_BITS);
+    uint8_t *byte = memory->name_fields[now_s / DAY_S % 2] + bit / 8, mask = (uint8_t)(1 << bit % 8);
+    if (LOAD(*byte) & mask) return; /* a write would take the cache line from all other workers */
+    __atomic_fetch_or(byte, mask, __ATOMIC_RELAXED);
+    STORE(memory->has_new_bits, 1);
+}
+
+/* `Sampler.weigh` of stats/recorder.py */
+static uint32_t weigh(struct capture *capture, uint32_t now_s)
+{
+    if (now_s != capture->second) {
+        capture->interval = (now_s == capture->second + 1 ? capture->queries : 0) / SAMPLES_PER_S + 1;
+        capture->second = now_s, capture->queries = capture->samples = 0;
+    }
+    capture->queries++;
+    capture->random = capture->random * 6364136223846793005u + 1442695040888963407u; /* Knuth's MMIX generator */
+    uint32_t weight = capture->interval;
+    if ((capture->random >> 32) * weight >> 32) return 0;
+    if (++capture->samples % SAMPLES_PER_S == 0 && weight < INTERVAL_MAX) capture->interval *= 2;
+    return weight;
+}
+
+/* Return whether a ring has room for this many bytes; if not, count a dropped record. */
+static bool has_room(struct ring *ring, uint64_t ring_bytes, uint64_t bytes)
+{
+    if (LOAD(ring->head) - LOAD(ring->tail) <= ring_bytes - bytes) return true;
+    STORE(ring->dropped, ring->dropped + 1);
+    return false;
+}
+
+/* Copy bytes to a position in a ring, around its end if necessary; return the position after them. */
+static uint64_t put(uint8_t *data, uint64_t ring_bytes, uint64_t position, const void *from, uint64_t bytes)
+{
+    uint64_t start = position % ring_bytes, first = bytes < ring_bytes - start ? bytes : ring_bytes - start;
+    memcpy(data + start, from, first);
+    memcpy(data, (const uint8_t *)from + first, bytes - first);
+    return position + bytes;
+}
+
+static struct ring_record new_record(const struct capture *capture, const struct answered_query *answered)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    struct ring_record record = {
+        .weight = 1,
+        .time_ns = (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec,
+        .port = __builtin_bswap16(capture->port),
+        .type = answered->question->type,
+        .protocol = answered->transport,
+        .rcode = answered->rcode,
+        .zone_bytes = answered->zone ? answered->zone->apex_bytes : 0,
+        .address_bytes = (uint8_t)answered->address_bytes,
+    };
+    memcpy(record.address, answered->address, (size_t)answered->address_bytes);
+    return record;
+}
+
+static void put_sample(const struct capture *capture, const struct answered_query *answered, uint32_t weight)
+{
+    const struct question *q = answered->question;
+    struct ring *ring = &capture->memory->words[capture->line].samples;
+    uint8_t *data = capture->memory->lines[capture->line].samples;
+    if (!has_room(ring, SAMPLES_BYTES, sizeof(struct ring_record) + (size_t)q->bytes)) return;
+    struct ring_record record = new_record(capture, answered);
+    struct client client = {0};
+    if (answered->classes) find_class(answered->classes, q, &client);
+    record.first_bytes = (uint16_t)q->bytes, record.weight = weight, record.client_class = client.number;
+    uint64_t position = put(data, SAMPLES_BYTES, ring->head, &record, sizeof record);
+    STORE(ring->head, put(data, SAMPLES_BYTES, position, q->name, record.first_bytes));
+}
+
+/* Record a query before the response overwrites it. Return whether `capture_response` must follow, for dnstap. */
+bool capture_query(struct capture *capture, const struct answered_query *answered, uint32_t now_s)
+{
+    struct capture_memory *memory = capture->memory;
+    if (!memory || memory->is_paused) return false;
+    struct line *line = memory->lines + capture->line;
+    struct line_words *words = memory->words + capture->line;
+    uint64_t *count = find_row(line, words, answered->zone)->counts + answered->rcode;
+    STORE(*count, *count + 1);
+    STORE(words->answers, words->answers + 1);
+    if (answered->owner) set_name_bit(memory, answered->owner, answered->owner_bytes, now_s);
+    uint32_t weight = weigh(capture, now_s);
+    if (weight) put_sample(capture, answered, weight);
+    if (!memory->dnstap_interval || ++capture->since_dnstap < memory->dnstap_interval) return false;
+    capture->since_dnstap = 0;
+    if (!has_room(&words->dnstap, DNSTAP_BYTES, sizeof(struct ring_record) + 2 * PACKET_BYTES_MAX)) return false;
+    capture->pending = new_record(capture, answered);
+    capture->pending.first_bytes = (uint16_t)answered->packet_bytes;
+    put(line->dnstap, DNSTAP_BYTES, words->dnstap.head + sizeof capture->pending, answered->packet,
+        capture->pending.first_bytes);
+    return true;
+}
+
+/* Complete the record for dnstap; `bytes` is 0 if no response is sent. */
+void capture_response(struct capture *capture, const uint8_t *response, int bytes)
+{
+    struct ring *ring = &capture->memory->words[capture->line].dnstap;
+    uint8_t *data = capture->memory->lines[capture->line].dnstap;
+    struct ring_record *record = &capture->pending;
+    record->second_bytes = (uint16_t)bytes;
+    uint64_t position = put(data, DNSTAP_BYTES, ring->head, record, sizeof *record) + record->first_bytes;
+    STORE(ring->head, put(data, DNSTAP_BYTES, position, response, record->second_bytes));
+}

@@ -1,0 +1,204 @@
+"""The shared memory through which the processes that answer queries pass their traffic to the collector.
+
+Each such process writes its own line, so nobody takes a lock or waits. ``node/dns/worker/capture.c`` has the same
+layout. A page costs memory only after its first use.
+
+- The header has the words below, and then the words of each line.
+- Two fields have the bits of queried names: one for even days, one for odd days.
+- Each line has an index that only C uses, the counts by zone, a ring of samples and a ring for dnstap.
+
+The collector keeps its progress here, too. So the next collector, also that of the next main process, counts
+nothing twice. Workers can write all of this memory: readers trust none of it.
+"""
+
+import mmap
+import os
+import struct
+from collections.abc import Iterator
+
+from node.stats.samples import NAME_FIELD_BYTES, RCODES
+
+MAIN_LINE, TCP_LINE, FIRST_UDP_LINE = 0, 1, 2
+LINES_MAX = FIRST_UDP_LINE + 64
+
+WORD_PAUSED = 0
+"""Workers record nothing while it is set. The benchmark measures their cost that way."""
+WORD_DNSTAP_INTERVAL = 1
+"""Every Nth query goes to dnstap; 0 for none."""
+WORD_NEW_BITS = 2
+"""A bit of a name was set since the collector has cleared this word."""
+WORD_DAY = 3
+"""The day on which the collector has last emptied the previous day's field of bits."""
+
+LINE_ANSWERS, LINE_ZONES = 0, 1
+"""Words of a line: the number of its responses, and of its rows of counts after that for no zone."""
+_LINE_ANSWERS_SEEN, _LINE_SAMPLES, _LINE_DNSTAP = 2, 3, 6
+"""The collector's copy of ``LINE_ANSWERS``, and the first of three words of each ring."""
+_FIRST_LINE_WORD, _LINE_WORDS = 16, 16
+
+ZONES_MAX = 1 << 16
+"""Rows of counts in a line. The first is for names in no zone, and for zones beyond this number."""
+_ROW_WORDS, _SEEN_WORD, _NAME_WORD = 48, 40, 8
+"""A row has the counts by rcode, the size of the zone's name and that name, and the counts that the collector saw."""
+_DELTA_MAX = 2**32
+
+SAMPLES_PER_S = 400
+"""About this many samples are taken in a line each second, whatever its load."""
+RECORD = struct.Struct("<HHIQHHBBBBB16s")
+"""The head of a record in a ring: the sizes of its two parts, weight, time (nanoseconds since 1970), the client's port
+(0: unknown), type, protocol, rcode, class, the sizes of the zone's name and of the address, and the address.
+
+For dnstap the parts are the query and the response, if there was one. A sample has the queried name as its first part.
+"""
+
+_HEADER_BYTES = 16_384
+_INDEX_BYTES = 2 * ZONES_MAX * 2
+_ROWS_BYTES = ZONES_MAX * _ROW_WORDS * 8
+_SAMPLES_BYTES, _DNSTAP_BYTES = 1 << 19, 1 << 23
+_LINES_AT = _HEADER_BYTES + 2 * NAME_FIELD_BYTES
+_LINE_BYTES = _INDEX_BYTES + _ROWS_BYTES + _SAMPLES_BYTES + _DNSTAP_BYTES
+_HEAD, _TAIL, _DROPPED = range(3)
+_WORD_MASK = 2**64 - 1
+
+
+def size_bytes(lines: int = LINES_MAX) -> int:
+    """Return the size of the memory for this number of lines."""
+    return _LINES_AT + lines * _LINE_BYTES
+
+
+class Ring:
+    """A queue of records with one writer and one reader.
+
+    Head and tail count all bytes that were ever written and read. A record may wrap around the end.
+    """
+
+    def __init__(self, words: memoryview, data: memoryview) -> None:
+        self.words = words
+        self._data = data
+
+    @property
+    def dropped(self) -> int:
+        """The number of records for which there was no room."""
+        return self.words[_DROPPED]
+
+    def put(self, record: bytes) -> None:
+        """Add a record, or drop it if the ring is full."""
+        head, size = self.words[_HEAD], len(self._data)
+        if ((head - self.words[_TAIL]) & _WORD_MASK) + len(record) > size:
+            self.words[_DROPPED] = (self.dropped + 1) & _WORD_MASK
+            return
+        start = head % size
+        first, rest = record[: size - start], record[size - start :]
+        self._data[start : start + len(first)] = first
+        self._data[: len(rest)] = rest
+        self.words[_HEAD] = (head + len(record)) & _WORD_MASK
+
+    def peek(self, bytes_max: int) -> tuple[list[bytes], int]:
+        """Return copies of the oldest records, and the position to ``release`` when they are done.
+
+        ``bytes_max`` must exceed the longest record. If the ring is corrupt, the position skips all that it holds.
+        """
+        head, tail, size = self.words[_HEAD], self.words[_TAIL], len(self._data)
+        waiting = (head - tail) & _WORD_MASK
+        if not 0 < waiting <= size:
+            return [], head
+        start, wanted = tail % size, min(waiting, bytes_max)
+        data = bytes(self._data[start : start + wanted])
+        data += self._data[: wanted - len(data)]
+        records, at = [], 0
+        while at + RECORD.size <= wanted:
+            end = at + RECORD.size + data[at] + data[at + 2] + ((data[at + 1] + data[at + 3]) << 8)
+            if end > wanted:
+                break
+            records.append(data[at:end])
+            at = end
+        return records, (tail + at) & _WORD_MASK if records else head
+
+    def release(self, position: int) -> None:
+        """Give the room up to a position from ``peek`` back to the writer."""
+        self.words[_TAIL] = position
+
+    def clear(self) -> None:
+        """Discard all records."""
+        self.release(self.words[_HEAD])
+
+
+class Line:
+    """The part of the memory that one process writes."""
+
+    def __init__(self, words: memoryview, data: memoryview) -> None:
+        self.words = words
+        samples_at = _INDEX_BYTES + _ROWS_BYTES
+        dnstap_at = samples_at + _SAMPLES_BYTES
+        self._row_bytes = data[_INDEX_BYTES:samples_at]
+        self._row_words = self._row_bytes.cast("Q")
+        self.samples = Ring(words[_LINE_SAMPLES:_LINE_DNSTAP], data[samples_at:dnstap_at])
+        self.dnstap = Ring(words[_LINE_DNSTAP : _LINE_DNSTAP + 3], data[dnstap_at:])
+
+    def rows(self) -> range:
+        """Return the numbers of the rows in use."""
+        return range(min(self.words[LINE_ZONES] + 1, ZONES_MAX))
+
+    def zone_of(self, row: int) -> bytes:
+        """Return the wire name of a row's zone; empty for no zone."""
+        at = (row * _ROW_WORDS + _NAME_WORD) * 8
+        return bytes(self._row_bytes[at + 1 : at + 1 + self._row_bytes[at]])
+
+    def add_zone(self, zone: bytes) -> int:
+        """Return a new row for a zone, or that for no zone if all are in use."""
+        row = len(self.rows())
+        if row == ZONES_MAX:
+            return 0
+        at = (row * _ROW_WORDS + _NAME_WORD) * 8
+        self._row_bytes[at : at + 1 + len(zone)] = bytes((len(zone),)) + zone
+        self.words[LINE_ZONES] = row
+        return row
+
+    def count(self, row: int, rcode: int) -> None:
+        """Count a response; ``rcode`` is an index of ``RCODES``."""
+        place = row * _ROW_WORDS + rcode
+        self._row_words[place] = (self._row_words[place] + 1) & _WORD_MASK
+        self.words[LINE_ANSWERS] = (self.words[LINE_ANSWERS] + 1) & _WORD_MASK
+
+    def take_counts(self) -> Iterator[tuple[bytes, str, int]]:
+        """Yield zone, rcode and the number of responses since the last call, where there were any."""
+        answers, words = self.words[LINE_ANSWERS], self._row_words
+        if answers == self.words[_LINE_ANSWERS_SEEN]:
+            return
+        for row in self.rows():
+            counts_at = row * _ROW_WORDS
+            seen_at = counts_at + _SEEN_WORD
+            counts = words[counts_at : counts_at + len(RCODES)].tolist()
+            seen = words[seen_at : seen_at + len(RCODES)].tolist()
+            if counts == seen:
+                continue
+            zone = self.zone_of(row)
+            for rcode, count in enumerate(counts):
+                words[seen_at + rcode] = count
+                if 0 < count - seen[rcode] < _DELTA_MAX:
+                    yield zone, RCODES[rcode], count - seen[rcode]
+        self.words[_LINE_ANSWERS_SEEN] = answers
+
+
+class CaptureMemory:
+    """A mapping of the memory. The caller keeps the descriptor, whose size tells the number of lines."""
+
+    def __init__(self, fd: int) -> None:
+        size = os.fstat(fd).st_size
+        self.buffer = mmap.mmap(fd, size)
+        data = memoryview(self.buffer)
+        self.words = data[:_HEADER_BYTES].cast("Q")
+        self._fields = data[_HEADER_BYTES:_LINES_AT]
+        self.lines = []
+        for number, start in enumerate(range(_LINES_AT, size, _LINE_BYTES)):
+            word = _FIRST_LINE_WORD + number * _LINE_WORDS
+            self.lines.append(Line(self.words[word : word + _LINE_WORDS], data[start : start + _LINE_BYTES]))
+
+    def name_field(self, day: int) -> memoryview:
+        """Return the bits of the names that are queried on a day."""
+        start = day % 2 * NAME_FIELD_BYTES
+        return self._fields[start : start + NAME_FIELD_BYTES]
+
+    def dnstap_dropped(self) -> int:
+        """Return the number of queries that are missing in dnstap because a ring was full."""
+        return sum(line.dnstap.dropped for line in self.lines)

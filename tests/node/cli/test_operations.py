@@ -38,7 +38,7 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
     assert (
         "drained  www.example.com 192.0.2.10   out of DNS at index 48230; clients notice within about 5 s (TTL)\n"
         "drained  www.example.com 192.0.2.11   out of DNS at index 48230\n"
-        "ends 14:45:12; undo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
+        "ends 14:45:12\nundo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
     ) == result.out
     (request,) = node.writes
     assert {"endpoints": ["www.example.com/192.0.2.1*"], "action": "drain", "for_s": 1800.0} == request.body
@@ -97,8 +97,8 @@ def test_failover(qdns: Qdns, serve: Serve) -> None:
     reply = response(endpoint("192.0.2.21", published=True), endpoint("192.0.2.20", kind="down"))
     serve({f"PUT {WWW}/failover": reply})
     assert (
-        "www.example.com: 192.0.2.21 published, 192.0.2.20 withdrawn   index 48230   "
-        "until: qdns service failover www.example.com --auto\n"
+        "www.example.com: 192.0.2.21 published, 192.0.2.20 withdrawn   index 48230\n"
+        "undo: qdns service failover www.example.com --auto\n"
     ) == qdns("service", "failover", "www.example.com", "--to", "192.0.2.21").out
     assert 2 == qdns("service", "failover", "www.example.com").code
 
@@ -111,7 +111,7 @@ def test_maintenance(qdns: Qdns, serve: Serve) -> None:
     result = qdns("service", "maintenance", "www.example.com", "on", "--for", "1h", "--from", "2h")
     assert (
         "www.example.com: frozen in DNS (2 of 3 in DNS) until 15:12:00; probes continue, no alerts, no pushes"
-        "   index 48230\n"
+        "   index 48230\nundo: qdns undo 48230\n"
     ) == result.out
     assert {"for_s": 3600.0, "from_at": "2026-11-22T16:12:03Z"} == node.writes[0].body
     assert "maintenance ended" in qdns("service", "maintenance", "www.example.com", "off").out

@@ -161,6 +161,14 @@ groups:
           summary: "{{ $labels.instance }} sheds DNS messages that only its main process can answer"
           description: "This is a flood, or the answer table is not in use. Run qdns status."
 
+      - alert: QuorumdnsDnstapDropping
+        expr: rate(qdns_dns_dnstap_dropped_total[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} leaves queries out of dnstap"
+          description: "The receiver is slow or unreachable. Answers are not affected. Run qdns status."
+
       - alert: QuorumdnsConfigDrift
         expr: count(count by (hash) (qdns_config_info)) > 1
         for: 15m

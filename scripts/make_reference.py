@@ -104,6 +104,7 @@ TITLES: dict[type[Model], str] = {
     schema.DnsTable: "[dns]",
     schema.DnsTlsTable: "[dns] tls",
     schema.RateLimitTable: "[dns] rate_limit",
+    schema.DnstapTable: "[dns] dnstap",
     schema.EncryptionTable: "[encryption]",
     schema.ZoneTable: "[[zones]]",
     schema.ZoneDnssecTable: "[[zones]] dnssec",

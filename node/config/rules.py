@@ -77,6 +77,7 @@ def check_dns(draft: Draft, nodes: Sequence[Node]) -> None:
         for number, entry in enumerate(getattr(dns, key) or ()):
             check_key(draft, ("dns", key, number), entry.key)
     _check_grants(draft)
+    _check_dnstap(draft)
     if dns.tls_listen and dns.tls is None and draft.is_whole("dns", "tls"):
         draft.error(
             ("dns", "tls_listen"),
@@ -101,6 +102,18 @@ def check_dns(draft: Draft, nodes: Sequence[Node]) -> None:
             place = "no server" if own is None else f"where {own.name} answers DNS"
             message = f"{server} is {place}; a node cannot forward queries to itself"
             draft.error(("dns", "forward", number), message, code="loop")
+
+
+def _check_dnstap(draft: Draft) -> None:
+    dnstap = draft.root.dns.dnstap
+    if dnstap is None or not draft.is_whole("dns", "dnstap"):
+        return
+    if (dnstap.socket is None) == (dnstap.server is None):
+        draft.error(
+            ("dns", "dnstap"),
+            "dnstap needs either socket or server",
+            suggestion='dnstap = { socket = "/run/dnstap.sock" }',
+        )
 
 
 def _check_grants(draft: Draft) -> None:

@@ -270,6 +270,14 @@ class RateLimitTable(Table):
     )
 
 
+class DnstapTable(Table):
+    """``dnstap`` of [dns]: a receiver of queries and responses, with whole client addresses."""
+
+    socket: Annotated[FilePath | None, Key("Unix socket of the receiver")] = None
+    server: Annotated[BindAddress | None, Key("`ADDRESS:PORT` of a receiver over TCP, without encryption")] = None
+    sample: Annotated[int, Meta(ge=1, le=1_000_000), Key("send every Nth query and its response")] = 1
+
+
 _PRIVATE = ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "::1", "fc00::/7"]
 
 
@@ -310,6 +318,7 @@ class DnsTable(Table):
     rate_limit: Annotated[Off | RateLimitTable, Key("response rate limit over UDP; `false`: none")] = (
         default_text({})
     )
+    dnstap: Annotated[DnstapTable | None, Key("receiver of all queries and responses; see [dnstap](statistics.md#dnstap)")] = None
     allow_transfer: Annotated[
         list[AllowedEntry], Listed, Key("networks and `key:NAME` that may transfer zones; one match is enough")
     ] = default_text(["127.0.0.0/8", "::1"])

@@ -42,6 +42,7 @@ _DNS_MAPPINGS = (
 _DNS_COUNTERS = (
     ("rate_limited_truncated", "Responses truncated (TC) by the rate limit."),
     ("shed", "UDP messages truncated or dropped because the main process had no time for them."),
+    ("dnstap_dropped", "Queries missing in dnstap because its receiver or the collector was slow or absent."),
     ("internal_errors", "Queries answered with SERVFAIL because of a bug."),
     ("worker_forwarded", "Queries that UDP workers passed to the main process."),
     ("worker_refused", "Queries that UDP workers refused while the main process was not running."),

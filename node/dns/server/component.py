@@ -21,6 +21,7 @@ from node.config.schema import DnsTable
 from node.dns.classes import ClassViews
 from node.dns.cookie import RollingSecrets
 from node.dns.query_types import RespondSettings, View
+from node.dns.server import capture
 from node.dns.server.counters import dns_metrics
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder, ForwardSettings
@@ -33,10 +34,12 @@ from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.server.tcp_worker import READER
 from node.dns.sockets import ListenFailed
 from node.dns.table import layout
+from node.dns.table.shared_memory import create_memory
 from node.dns.worker import stats
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, why_no_workers
 from node.state.state import Changed
+from node.stats import memory
 from node.util.certificate_expiry import watch_expiry
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
@@ -101,6 +104,9 @@ class DnsComponent:
         self.udp_workers: UdpWorkers | None = None
         """None if the main process answers UDP."""
         self._tcp: TcpSupervisor | None = None
+        self._capture: capture.Capture | None = None
+        self._capture_fd = -1
+        self._collecting: asyncio.Task[None] | None = None
         self._certificate: Certificate | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self.server = DnsServer(DnsSettings(settings.node.dns), self.view, cluster.propose)
@@ -157,6 +163,7 @@ class DnsComponent:
             except BaseException:
                 await self.server.stop()
                 raise
+        self._start_capture()
         self._zones.subscribe(self._publish)
         self._zones.watch(self._extend_leases)
         self.state_changed(None)
@@ -175,15 +182,40 @@ class DnsComponent:
         while not self.freshness.has_data() and time.monotonic() < deadline:  # noqa: ASYNC110 - no event tells
             await asyncio.sleep(_READY_POLL_S)
 
+    def _directory(self, name: str) -> Path:
+        """Return a path in the data directory, or in a temporary one if there is none."""
+        if self._data_dir is not None:
+            return self._data_dir / name
+        self._home = self._home or tempfile.TemporaryDirectory(prefix="quorumdns-")
+        return Path(self._home.name) / name
+
+    @property
+    def stats_directory(self) -> Path:
+        """The directory in which the collector keeps the query statistics."""
+        return self._directory(capture.DIRECTORY)
+
+    def _start_capture(self) -> None:
+        """Start recording the responses of this process, and start the collector."""
+        if self.udp_workers is None:
+            self._capture_fd = create_memory("capture", memory.size_bytes(lines=1))
+        else:
+            self._capture_fd = os.dup(self.udp_workers.capture_fd)
+        self._capture = capture.Capture(self._capture_fd, self.stats_directory, self.view, self.settings.node.name)
+        self.server.record = self._capture.record
+        self._collecting = start_task(self._capture.run(), "supervises the collector")
+
+    async def _stop_capture(self) -> None:
+        if self._collecting is not None:
+            self.server.record = lambda *_: None  # the next main process may adopt the memory
+            self._collecting.cancel()
+            await asyncio.wait([self._collecting])
+            os.close(self._capture_fd)
+            self._collecting = None
+
     async def _start_workers(self, count: int, given: Mapping[str, socket.socket]) -> None:
         """Start the UDP workers and the TCP worker. Raises ``ListenFailed``."""
         settings = self.settings
-        if self._data_dir is None:
-            self._home = tempfile.TemporaryDirectory(prefix="quorumdns-")
-            folder = Path(self._home.name)
-        else:
-            folder = self._data_dir / WORKERS_DIRECTORY
-        supervisor = SupervisorSettings(folder, count, self._orphan_life_s)
+        supervisor = SupervisorSettings(self._directory(WORKERS_DIRECTORY), count, self._orphan_life_s)
         self.udp_workers = UdpWorkers(
             supervisor, self.view, self.server.answer_datagram, settings.policy, self._zones, self.server.share
         )
@@ -191,7 +223,7 @@ class DnsComponent:
         await self.udp_workers.start(self.server.addresses, given)
         self.server.limiter = self.udp_workers.apply_policy(settings.policy)
         if not self.server.settings.connections:
-            self._tcp = TcpSupervisor(self.server, settings.policy, settings.tls)
+            self._tcp = TcpSupervisor(self.server, settings.policy, settings.tls, self.udp_workers.capture_fd)
             self.udp_workers.on_table = self._tcp.show_table
             self._tasks.append(start_task(self._tcp.run(), "supervises the TCP worker"))
 
@@ -217,6 +249,7 @@ class DnsComponent:
             lines,
             0 if udp_workers is None else sum(slot.link is not None for slot in udp_workers.slots),
             self.server.share.shed,
+            0 if self._capture is None else self._capture.memory.dnstap_dropped(),
         )
 
     def worker_problem(self) -> str:
@@ -248,9 +281,10 @@ class DnsComponent:
         await self._notifier.stop()
         if self.udp_workers is not None:
             await (self.udp_workers.leave() if self.is_leaving else self.udp_workers.stop())
+        await self.server.stop()
+        await self._stop_capture()
         if self._home is not None:
             self._home.cleanup()
-        await self.server.stop()
         await self.freshness.save()
 
     def state_changed(self, changed: Changed | None) -> None:
@@ -279,6 +313,8 @@ class DnsComponent:
         self._notifier.settings = settings.notify
         self._cookies = _Cookies(settings)
         self.settings = settings
+        if self._capture is not None:
+            self._capture.apply_settings()
         if self.udp_workers is not None:
             self.server.limiter = self.udp_workers.apply_policy(settings.policy)
             self.udp_workers.settings_changed()

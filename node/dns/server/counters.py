@@ -72,7 +72,7 @@ _DROPS = ("short", "answer", "oversized", "unsent", "limited")
 
 
 def dns_metrics(
-    counters: Counters, lines: Mapping[str, Sequence[int]], processes: int, shed: int = 0
+    counters: Counters, lines: Mapping[str, Sequence[int]], processes: int, shed: int = 0, dnstap_dropped: int = 0
 ) -> dict[str, Any]:
     """Add the counters of this process and those of responses from the answer table, by transport.
 
@@ -102,6 +102,7 @@ def dns_metrics(
         "dropped": dict(sorted(dropped.items())),
         "rate_limited_truncated": counters.cut + events["cut"],
         "shed": shed + events["shed"],
+        "dnstap_dropped": dnstap_dropped,
         "internal_errors": counters.failures,
         "worker_forwarded": events["handed_up"],
         "worker_refused": events["away"],

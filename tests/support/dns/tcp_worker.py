@@ -1,6 +1,7 @@
 """Runs the DNS server with a TCP worker."""
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +16,8 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import Answer, StreamSettings
 from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.sockets import read_address
+from node.dns.table.shared_memory import create_memory
+from node.stats import memory
 from node.dns.worker.policy import Policy
 from node.util.tls import CertificateFiles
 from tests.node.dns.tables import AnswerTable
@@ -52,7 +55,8 @@ def serve(
         )
         server.streams.answer = answer or server.streams.answer
         await server.start()
-        tcp = TcpSupervisor(server, Policy(), CertificateFiles(folder / "cert.pem", folder / "key.pem"))
+        capture = create_memory("capture", memory.size_bytes())
+        tcp = TcpSupervisor(server, Policy(), CertificateFiles(folder / "cert.pem", folder / "key.pem"), capture)
         tcp.show_table(table.writer.heap)
         running = asyncio.create_task(tcp.run())
         port, tls_port = (read_address(each[0]).port for each in (server.addresses, server.tls_addresses))
@@ -62,5 +66,6 @@ def serve(
             running.cancel()
             await asyncio.wait([running])
             await server.stop()
+            os.close(capture)
 
     asyncio.run(run())

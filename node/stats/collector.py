@@ -1,0 +1,204 @@
+"""The collector: a process that reads what the others have recorded, feeds the statistics, and sends dnstap.
+
+Its standard input is a connection with the main process, and it ends with that. The first message has the memory of
+``memory.py``. Each message has the settings, and the reply says what does not work.
+"""
+
+import fcntl
+import json
+import os
+import select
+import signal
+import socket
+import sys
+import time
+from collections import Counter
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from node.stats.dnstap import DnstapSender
+from node.stats.memory import RECORD, WORD_DAY, WORD_NEW_BITS, CaptureMemory
+from node.stats.samples import DAY_S, NAME_FIELD_BYTES, NO_ZONE, PROTOCOLS, RCODES, Counts, Sample
+from node.stats.store import Store
+from node.zone.name import Name, is_canonical, is_within, plain
+
+MESSAGE_BYTES_MAX = 65_536
+_COLLECT_INTERVAL_S = 0.4
+"""Shorter than the time between two messages of the main process, so that each of them starts a round."""
+_BITS_INTERVAL_S = 2.0
+_IDLE_MS, _DNSTAP_MS = 1000, 50
+"""The longest sleep without and with dnstap."""
+_CLOSING_S = 0.3
+_SAMPLE_BYTES_MAX = 256 * 1024
+"""Maximum size of the samples that one round takes from a line."""
+_WEIGHT_MAX = 1 << 26
+_CLOCK_SKEW_S = 60.0
+_ZONES_PER_ROUND_MAX = 1 << 17
+
+
+@lru_cache(maxsize=4096)
+def _name_text(wire: bytes) -> str | None:
+    return plain(Name(wire)) if is_canonical(wire) else None
+
+
+def _network_text(address: bytes) -> str:
+    if len(address) == 4:
+        return socket.inet_ntop(socket.AF_INET, address[:3] + bytes(1)) + "/24"
+    return socket.inet_ntop(socket.AF_INET6, address[:7] + bytes(9)) + "/56"
+
+
+def read_sample(record: bytes, classes: dict[int, str], now_s: float) -> Sample | None:
+    """Decode a record of a ring of samples; return None if it is corrupt. ``classes`` has names by number."""
+    _, _, weight, time_ns, _, type_, protocol, rcode, class_number, zone_bytes, width, address = (
+        RECORD.unpack_from(record)
+    )
+    wire, time_s = record[RECORD.size :], time_ns / 1e9
+    if not (protocol < len(PROTOCOLS) and rcode < len(RCODES) and 0 < weight <= _WEIGHT_MAX):
+        return None
+    # The size comes first: the cache must not keep long texts.
+    name = _name_text(wire) if zone_bytes <= len(wire) <= 255 else None
+    if name is None or width not in (4, 16) or time_s > now_s + _CLOCK_SKEW_S:
+        return None
+    zone: str | None = NO_ZONE
+    if zone_bytes:
+        apex = Name(wire[-zone_bytes:])
+        zone = _name_text(apex) if is_within(Name(wire), apex) else None
+    if zone is None:
+        return None
+    client_class, network = classes.get(class_number, ""), _network_text(address[:width])
+    return Sample(time_s, name, type_, RCODES[rcode], zone, client_class, network, PROTOCOLS[protocol], weight)
+
+
+def take_samples(memory: CaptureMemory, classes: dict[int, str], now_s: float) -> list[Sample]:
+    """Remove the waiting samples from the rings, and return them."""
+    samples: list[Sample] = []
+    for line in memory.lines:
+        records, position = line.samples.peek(_SAMPLE_BYTES_MAX)
+        line.samples.release(position)
+        samples += filter(None, (read_sample(record, classes, now_s) for record in records))
+    return samples
+
+
+def take_counts(memory: CaptureMemory) -> Counts:
+    """Return the responses since the last call, also that of an earlier collector."""
+    counts: Counter[tuple[str, str]] = Counter()
+    for line in memory.lines:
+        for wire, rcode, count in line.take_counts():
+            zone = _name_text(wire) if len(counts) < _ZONES_PER_ROUND_MAX else None
+            counts[zone or NO_ZONE, rcode] += count
+    return dict(counts)
+
+
+def take_name_bits(memory: CaptureMemory, now_s: float) -> dict[int, bytes]:
+    """Return the bits of queried names by day, if there are new ones. A day's bits include those of earlier calls."""
+    today, fields = int(now_s // DAY_S), {}
+    if memory.words[WORD_DAY] != today:
+        # After days without a collector, older bits count for yesterday or today. That only makes names look used.
+        yesterday, empty = memory.name_field(today - 1), bytes(NAME_FIELD_BYTES)
+        if (bits := bytes(yesterday)) != empty:
+            fields[today - 1] = bits
+            yesterday[:] = empty
+        memory.words[WORD_DAY] = today
+    if memory.words[WORD_NEW_BITS]:
+        memory.words[WORD_NEW_BITS] = 0  # first: a bit that is set during the copy must not count as seen
+        fields[today] = bytes(memory.name_field(today))
+    return fields
+
+
+class Collector:
+    """The loop of the process."""
+
+    def __init__(self, link: socket.socket, memory: CaptureMemory, store: Store, version: str) -> None:
+        self._link = link
+        self._memory = memory
+        self._store = store
+        self._version = version
+        self._classes: dict[int, str] = {}
+        self._dnstap: DnstapSender | None = None
+        self._dnstap_settings: dict[str, Any] | None = None
+        self._collected_at_s = self._bits_at_s = 0.0
+        self._store_error = ""
+        memory.words[WORD_NEW_BITS] = 1  # a killed collector may not have saved the bits that it took
+
+    def run(self) -> None:
+        """Work until the main process closes the connection."""
+        while self._read_messages():
+            now_s = time.monotonic()
+            if now_s - self._collected_at_s >= _COLLECT_INTERVAL_S:
+                self._collected_at_s = now_s
+                self._collect(now_s)
+            if self._dnstap is None or not self._dnstap.proceed(now_s):
+                self._sleep()
+        self._collect(float("inf"))
+        self._store.close()
+        if self._dnstap is not None:
+            deadline_s = time.monotonic() + _CLOSING_S
+            while self._dnstap.proceed(now_s := time.monotonic()) and now_s < deadline_s:
+                pass
+            self._dnstap.close(_CLOSING_S)
+
+    def _sleep(self) -> None:
+        poll = select.poll()
+        poll.register(self._link, select.POLLIN)
+        if self._dnstap is not None and (awaited := self._dnstap.waits_for()):
+            poll.register(*awaited)
+        poll.poll(_IDLE_MS if self._dnstap is None else _DNSTAP_MS)
+
+    def _collect(self, monotonic_s: float) -> None:
+        now_s = time.time()
+        samples, counts = take_samples(self._memory, self._classes, now_s), take_counts(self._memory)
+        fields = {}
+        if monotonic_s - self._bits_at_s >= _BITS_INTERVAL_S:
+            self._bits_at_s, fields = monotonic_s, take_name_bits(self._memory, now_s)
+        FEED
+
+    def _read_messages(self) -> bool:
+        """Apply the settings and reply; return False when the main process has ended."""
+        try:
+            while message := self._link.recv(MESSAGE_BYTES_MAX):
+                self._apply(json.loads(message))
+                errors = {"dnstap": self._dnstap.error if self._dnstap else "", "store": self._store_error}
+                self._link.send(json.dumps(errors).encode())
+        except BlockingIOError:
+            return True
+        except ConnectionError:
+            pass
+        return False
+
+    def _apply(self, settings: dict[str, Any]) -> None:
+        self._classes = {number: name for name, number in settings["classes"].items()}
+        dnstap = settings["dnstap"]
+        if dnstap == self._dnstap_settings:
+            return
+        if self._dnstap is not None:
+            self._dnstap.close(_CLOSING_S)
+        self._dnstap, self._dnstap_settings = None, dnstap
+        rings = [line.dnstap for line in self._memory.lines]
+        if dnstap is None:
+            for ring in rings:
+                ring.clear()
+            return
+        address = dnstap["address"] if isinstance(dnstap["address"], str) else tuple(dnstap["address"])
+        self._dnstap = DnstapSender(address, rings, dnstap["identity"], self._version)
+
+
+def main(arguments: list[str]) -> int:
+    """Run the collector. Arguments: the directory of the statistics, and the version that dnstap names."""
+    directory, version = Path(arguments[0]), arguments[1]
+    # systemd signals all processes of a service. This one must save its data after the others have stopped.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    link = socket.socket(fileno=0)
+    _, fds, _, _ = socket.recv_fds(link, 1, 1)
+    link.setblocking(False)
+    try:
+        directory.mkdir(mode=0o700, exist_ok=True)
+        # The collector of a killed main process may still be saving.
+        fcntl.flock(os.open(directory, os.O_RDONLY), fcntl.LOCK_EX)
+        store = Store(directory)
+    except OSError as error:
+        print(f"cannot use {directory}: {error.strerror}", file=sys.stderr)  # noqa: T201 - the main process logs it
+        return 1
+    Collector(link, CaptureMemory(fds[0]), store, version).run()
+    return 0

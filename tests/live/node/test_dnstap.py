@@ -1,0 +1,147 @@
+"""dnstap, read by ``fstrm_capture`` and ``dnstap-read``, while the receiver and the collector come and go."""
+
+import contextlib
+import os
+import shutil
+import signal
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import dns.message
+import dns.query
+import pytest
+import requests
+
+from node.zone.name import from_text
+from tests.live.processes import worker_pid
+from tests.node.dns.tables import packet
+from tests.support.process import Process, free_port
+from tests.support.wait import wait_until
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.skipif(not all(map(shutil.which, ("fstrm_capture", "dnstap-read"))), reason="a program is missing"),
+]
+
+CONFIG = """
+[dns]
+listen = "127.0.0.1:{{port}}"
+udp_workers = {workers}
+{dnstap}
+[[zones]]
+name = "example.org"
+records = "*.w A 192.0.2.1"
+"""
+BY_SOCKET = 'dnstap = { socket = "{folder}/tap" }'
+
+
+@contextlib.contextmanager
+def receiver(output: Path, *address: str) -> Iterator["subprocess.Popen[bytes]"]:
+    words = ["fstrm_capture", "-t", "protobuf:dnstap.Dnstap", "-w", str(output), *address]
+    with subprocess.Popen(words, stderr=subprocess.DEVNULL) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+def wait_for_response(capture: "subprocess.Popen[bytes]", output: Path, label: str) -> None:
+    """Wait until the receiver has saved the query for a label, and its response."""
+
+    def is_saved() -> bool:
+        if not output.exists():
+            return False
+        capture.send_signal(signal.SIGHUP)  # it flushes its file
+        return output.read_bytes().count(label.encode()) >= 2
+
+    wait_until(is_saved, f"the receiver has {label}", every_s=0.1)
+
+
+def read_lines(output: Path, *options: str) -> list[str]:
+    return subprocess.run(["dnstap-read", *options, output], check=True, capture_output=True, text=True).stdout.splitlines()
+
+
+def ask(node: Process, label: str, *, over_tcp: bool = False, type_: str = "A") -> None:
+    send = dns.query.tcp if over_tcp else dns.query.udp
+    query = dns.message.make_query(f"{label}.w.example.org.", type_)
+    assert 0 == send(query, "127.0.0.1", port=node.port, timeout=30).rcode()
+
+
+def status(node: Process) -> dict[str, Any]:
+    body: dict[str, Any] = requests.get(f"http://127.0.0.1:{node.api}/v1/status?scope=local", timeout=30).json()
+    return body
+
+
+def has_problem(node: Process, code: str) -> bool:
+    return code in requests.get(f"http://127.0.0.1:{node.api}/v1/status", timeout=30).text
+
+
+def collector_pid(node: Process) -> int:
+    assert node.process is not None
+    return worker_pid(node.process.pid, "node.stats.collector")
+
+
+@pytest.mark.parametrize("workers", [1, 0])
+def test_each_query_and_response_is_read(tmp_path: Path, workers: int) -> None:
+    """The receiver starts late, and a reload has switched dnstap on."""
+    port, output = str(free_port()), tmp_path / "output"
+    with Process(tmp_path, CONFIG.format(workers=workers, dnstap="")) as node:
+        ask(node, "unseen")
+        node.reload(CONFIG.format(workers=workers, dnstap=f'dnstap = {{ server = "127.0.0.1:{port}" }}'))
+        ask(node, "by-udp")
+        ask(node, "by-tcp", over_tcp=True)
+        ask(node, "by-main", type_="NSEC")
+        wait_until(lambda: has_problem(node, "dnstap_unreachable"), "the missing receiver is reported")
+        with receiver(output, "-a", "127.0.0.1", "-p", port) as capture:
+            wait_until(lambda: not has_problem(node, "dnstap_unreachable"), "the receiver is connected")
+            for label in ("by-udp", "by-tcp", "by-main"):
+                wait_for_response(capture, output, label)
+    rows = [line.split() for line in read_lines(output)]
+    questions = [("UDP", "by-udp", "A"), ("TCP", "by-tcp", "A"), ("UDP", "by-main", "NSEC")]
+    expected = [
+        (kind, protocol, f"{label}.w.example.org/IN/{type_}")
+        for protocol, label, type_ in questions
+        for kind in ("AQ", "AR")
+    ]
+    assert sorted(expected) == sorted((row[2], row[-3], row[-1]) for row in rows)
+    assert all(row[3].startswith("127.0.0.1:") for row in rows)
+    details = "\n".join(read_lines(output, "-y"))
+    assert "version: quorumdns" in details
+    assert "IN A 192.0.2.1" in details
+
+
+def test_failures_of_the_collector_delay_no_answer(tmp_path: Path) -> None:
+    output, address = tmp_path / "output", ("-u", str(tmp_path / "tap"))
+    with Process(tmp_path, CONFIG.format(workers=1, dnstap=BY_SOCKET)) as node:
+        with receiver(output, *address) as capture:
+            wait_until(lambda: not has_problem(node, "dnstap_unreachable"), "the receiver is connected")
+            os.kill(collector_pid(node), signal.SIGKILL)
+            ask(node, "while-killed")
+            wait_until(lambda: has_problem(node, "collector_replaced"), "the end is reported")
+            wait_for_response(capture, output, "while-killed")
+
+            stalled = collector_pid(node)
+            os.kill(stalled, signal.SIGSTOP)
+            ask(node, "while-stalled")
+            wait_until(lambda: len(node.events("collector.replaced")) == 2, "the collector is replaced")
+            assert "it hung" == node.events("collector.replaced")[1]["detail"]
+            wait_for_response(capture, output, "while-stalled")
+        assert 4 <= len(read_lines(output))
+        assert 0 == status(node)["answers"]["dnstap_dropped"]
+
+        # Without a receiver the ring fills, and each query is still answered.
+        long_query = packet(from_text(("x" * 60 + ".") * 3 + "w.example.org."), 1)
+        with socket.socket(type=socket.SOCK_DGRAM) as client:
+            client.settimeout(30)
+            client.connect(("127.0.0.1", node.port))
+            for _ in range(20_000 // 20):
+                for _ in range(20):
+                    client.send(long_query)
+                assert all(client.recv(512).endswith(bytes((192, 0, 2, 1))) for _ in range(20))
+        wait_until(lambda: has_problem(node, "dnstap_dropped"), "the loss is reported")
+        assert 0 < status(node)["answers"]["dnstap_dropped"] < 20_000
+        last = collector_pid(node)
+    assert not Path(f"/proc/{last}").exists()

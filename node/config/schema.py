@@ -274,7 +274,9 @@ class DnstapTable(Table):
     """``dnstap`` of [dns]: a receiver of queries and responses, with whole client addresses."""
 
     socket: Annotated[FilePath | None, Key("Unix socket of the receiver")] = None
-    server: Annotated[BindAddress | None, Key("`ADDRESS:PORT` of a receiver over TCP, without encryption")] = None
+    server: Annotated[BindAddress | None, Key("`ADDRESS:PORT` of a receiver over TCP, without encryption")] = (
+        None
+    )
     sample: Annotated[int, Meta(ge=1, le=1_000_000), Key("send every Nth query and its response")] = 1
 
 
@@ -318,7 +320,9 @@ class DnsTable(Table):
     rate_limit: Annotated[Off | RateLimitTable, Key("response rate limit over UDP; `false`: none")] = (
         default_text({})
     )
-    dnstap: Annotated[DnstapTable | None, Key("receiver of all queries and responses; see [dnstap](statistics.md#dnstap)")] = None
+    dnstap: Annotated[
+        DnstapTable | None, Key("receiver of all queries and responses; see [dnstap](statistics.md#dnstap)")
+    ] = None
     allow_transfer: Annotated[
         list[AllowedEntry], Listed, Key("networks and `key:NAME` that may transfer zones; one match is enough")
     ] = default_text(["127.0.0.0/8", "::1"])

@@ -11,6 +11,7 @@ import select
 import signal
 import socket
 import sys
+import threading
 import time
 from collections import Counter
 from functools import lru_cache
@@ -20,13 +21,16 @@ from typing import Any
 from node.stats.dnstap import DnstapSender
 from node.stats.memory import RECORD, WORD_DAY, WORD_NEW_BITS, CaptureMemory
 from node.stats.samples import DAY_S, NAME_FIELD_BYTES, NO_ZONE, PROTOCOLS, RCODES, Counts, Sample
-from node.stats.store import Store
+from node.stats.store import Store, StoreError
 from node.zone.name import Name, is_canonical, is_within, plain
 
 MESSAGE_BYTES_MAX = 65_536
 _COLLECT_INTERVAL_S = 0.4
 """Shorter than the time between two messages of the main process, so that each of them starts a round."""
 _BITS_INTERVAL_S = 2.0
+_FLUSH_INTERVAL_S, _IDLE_FLUSH_INTERVAL_S = 1.5, 10.0
+"""Without queries, a flush only notes that the node was running."""
+_FLUSH_LATE_S = 30.0
 _IDLE_MS, _DNSTAP_MS = 1000, 50
 """The longest sleep without and with dnstap."""
 _CLOSING_S = 0.3
@@ -106,6 +110,49 @@ def take_name_bits(memory: CaptureMemory, now_s: float) -> dict[int, bytes]:
     return fields
 
 
+class Flusher:
+    """Flushes the store in a thread, so that a slow disk does not hold up dnstap."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._thread: threading.Thread | None = None
+        self._started_s = -_IDLE_FLUSH_INTERVAL_S
+        self.has_news = False
+        self.error = ""
+        """Why the last flush has failed; empty if it has not."""
+
+    def proceed(self, now_s: float) -> None:
+        """Start a flush if one is due."""
+        passed_s = now_s - self._started_s
+        if self._thread is not None and self._thread.is_alive():
+            if passed_s > _FLUSH_LATE_S:
+                self.error = f"writing takes more than {_FLUSH_LATE_S:g} seconds"
+        elif passed_s >= (_FLUSH_INTERVAL_S if self.has_news else _IDLE_FLUSH_INTERVAL_S):
+            self._started_s, self.has_news = now_s, False
+            self._thread = threading.Thread(target=self._flush)
+            self._thread.start()
+
+    def close(self) -> None:
+        if self._thread is not None:
+            self._thread.join()
+        self._flush()
+        self._store.close()
+
+    def _flush(self) -> None:
+        try:
+            self._store.flush(time.time())
+        except StoreError as error:
+            self.error = str(error)
+        else:
+            self.error = ""
+
+
+def _end_process(failure: threading.ExceptHookArgs) -> None:
+    """End after an internal error in a thread: the main process logs it, and starts another collector."""
+    threading.__excepthook__(failure)
+    os._exit(70)
+
+
 class Collector:
     """The loop of the process."""
 
@@ -118,7 +165,7 @@ class Collector:
         self._dnstap: DnstapSender | None = None
         self._dnstap_settings: dict[str, Any] | None = None
         self._collected_at_s = self._bits_at_s = 0.0
-        self._store_error = ""
+        self._flusher = Flusher(store)
         memory.words[WORD_NEW_BITS] = 1  # a killed collector may not have saved the bits that it took
 
     def run(self) -> None:
@@ -128,10 +175,11 @@ class Collector:
             if now_s - self._collected_at_s >= _COLLECT_INTERVAL_S:
                 self._collected_at_s = now_s
                 self._collect(now_s)
+                self._flusher.proceed(now_s)
             if self._dnstap is None or not self._dnstap.proceed(now_s):
                 self._sleep()
         self._collect(float("inf"))
-        self._store.close()
+        self._flusher.close()
         if self._dnstap is not None:
             deadline_s = time.monotonic() + _CLOSING_S
             while self._dnstap.proceed(now_s := time.monotonic()) and now_s < deadline_s:
@@ -151,14 +199,18 @@ class Collector:
         fields = {}
         if monotonic_s - self._bits_at_s >= _BITS_INTERVAL_S:
             self._bits_at_s, fields = monotonic_s, take_name_bits(self._memory, now_s)
-        FEED
+        self._store.add_samples(samples)
+        self._store.add_counts(counts)
+        for day, bits in fields.items():
+            self._store.add_bits(day, bits)
+        self._flusher.has_news |= bool(samples or counts or fields)
 
     def _read_messages(self) -> bool:
         """Apply the settings and reply; return False when the main process has ended."""
         try:
             while message := self._link.recv(MESSAGE_BYTES_MAX):
                 self._apply(json.loads(message))
-                errors = {"dnstap": self._dnstap.error if self._dnstap else "", "store": self._store_error}
+                errors = {"dnstap": self._dnstap.error if self._dnstap else "", "store": self._flusher.error}
                 self._link.send(json.dumps(errors).encode())
         except BlockingIOError:
             return True
@@ -189,6 +241,7 @@ def main(arguments: list[str]) -> int:
     # systemd signals all processes of a service. This one must save its data after the others have stopped.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    threading.excepthook = _end_process
     link = socket.socket(fileno=0)
     _, fds, _, _ = socket.recv_fds(link, 1, 1)
     link.setblocking(False)
@@ -196,9 +249,8 @@ def main(arguments: list[str]) -> int:
         directory.mkdir(mode=0o700, exist_ok=True)
         # The collector of a killed main process may still be saving.
         fcntl.flock(os.open(directory, os.O_RDONLY), fcntl.LOCK_EX)
-        store = Store(directory)
     except OSError as error:
         print(f"cannot use {directory}: {error.strerror}", file=sys.stderr)  # noqa: T201 - the main process logs it
         return 1
-    Collector(link, CaptureMemory(fds[0]), store, version).run()
+    Collector(link, CaptureMemory(fds[0]), Store(directory), version).run()
     return 0

@@ -86,7 +86,9 @@ class DnstapSender:
     only when a ring is full, where the writer counts them. A chunk that was sent in part is sent again.
     """
 
-    def __init__(self, address: str | tuple[str, int], rings: Sequence[Ring], identity: str, version: str) -> None:
+    def __init__(
+        self, address: str | tuple[str, int], rings: Sequence[Ring], identity: str, version: str
+    ) -> None:
         """``address`` is the path of a Unix socket, or an IP address and a port."""
         self._address = address
         self._rings = rings
@@ -201,7 +203,10 @@ class DnstapSender:
             ring = self._rings[self._turn]
             records, position = ring.peek(_CHUNK_BYTES)
             if records:
-                self._unsent, self._sending = memoryview(encode_frames(records, *self._envelope)), (ring, position)
+                self._unsent, self._sending = (
+                    memoryview(encode_frames(records, *self._envelope)),
+                    (ring, position),
+                )
                 return True
             ring.release(position)
         return False

@@ -64,14 +64,17 @@ class Recorder:
         self._since_dnstap = 0
 
     def record(
-        self, answered: AnsweredQuery, time_ns: int, address: Callable[[], bytes], client_class: Callable[[], int]
+        self,
+        answered: AnsweredQuery,
+        time_ns: int,
+        address: Callable[[], bytes],
+        client_class: Callable[[], int],
     ) -> None:
         """Count a response. The client's packed address and class number are asked for only if they are needed."""
         second, rcode = time_ns // 10**9, min(answered.rcode, len(RCODES) - 1)
-        row = self._rows.get(answered.zone)
-        if row is None and (row := self._line.add_zone(answered.zone)):
+        if answered.zone not in self._rows and (row := self._line.add_zone(answered.zone)):
             self._rows[answered.zone] = row
-        self._line.count(row, rcode)
+        self._line.count(self._rows.get(answered.zone, 0), rcode)
         if answered.owner:
             self._set_bit(name_bit(answered.owner), second // DAY_S)
 

@@ -73,8 +73,29 @@ class Bench:
 
     def _send(self, queries: str, seconds: float, rate: int | None = None) -> int:
         """Return the number of responses."""
-        words = ["taskset", "-c", str(self._client_core), "dnsperf", "-s", "127.0.0.1", "-p", str(self._node.port)]
-        words += ["-d", str(self._node.folder / queries), "-l", str(seconds), "-e", "-c", "8", "-q", "200", "-t", "1"]
+        words = [
+            "taskset",
+            "-c",
+            str(self._client_core),
+            "dnsperf",
+            "-s",
+            "127.0.0.1",
+            "-p",
+            str(self._node.port),
+        ]
+        words += [
+            "-d",
+            str(self._node.folder / queries),
+            "-l",
+            str(seconds),
+            "-e",
+            "-c",
+            "8",
+            "-q",
+            "200",
+            "-t",
+            "1",
+        ]
         words += ["-Q", str(rate)] if rate else []
         output = subprocess.run(words, check=True, capture_output=True, text=True).stdout
         return int(re.findall(r"Queries completed:\s+(\d+)", output)[0])

@@ -127,7 +127,11 @@ MANY = (
         ),
         {"STEP": ("5", "0")},
     ),
-    ("QuorumdnsDnstapDropping", (('qdns_dns_dnstap_dropped_total{instance="ns1"}', "0+STEPx120"),), {"STEP": ("100", "0")}),
+    (
+        "QuorumdnsDnstapDropping",
+        (('qdns_dns_dnstap_dropped_total{instance="ns1"}', "0+STEPx120"),),
+        {"STEP": ("100", "0")},
+    ),
     ("QuorumdnsShedding", (('qdns_dns_shed_total{instance="ns1"}', "0+STEPx120"),), {"STEP": ("100", "0")}),
     (
         "QuorumdnsBackupStale",

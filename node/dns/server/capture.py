@@ -76,7 +76,9 @@ class Capture:
             name, type_ = query.question.name, query.question.type
         zone = None if name is None else zone_for(view.zones, name, type_)
         apex, owner = b"" if zone is None else zone.name, result.owner or b""
-        answered = AnsweredQuery(packet, response, client.transport, name or b"", type_, result.rcode, apex, owner)
+        answered = AnsweredQuery(
+            packet, response, client.transport, name or b"", type_, result.rcode, apex, owner
+        )
         address, client_class = partial(_packed_address, client), partial(_find_class, packet, client, view)
         self._recorder.record(answered, time.time_ns(), address, client_class)
 

@@ -200,7 +200,9 @@ class DnsComponent:
             self._capture_fd = create_memory("capture", memory.size_bytes(lines=1))
         else:
             self._capture_fd = os.dup(self.udp_workers.capture_fd)
-        self._capture = capture.Capture(self._capture_fd, self.stats_directory, self.view, self.settings.node.name)
+        self._capture = capture.Capture(
+            self._capture_fd, self.stats_directory, self.view, self.settings.node.name
+        )
         self.server.record = self._capture.record
         self._collecting = start_task(self._capture.run(), "supervises the collector")
 

@@ -72,7 +72,11 @@ _DROPS = ("short", "answer", "oversized", "unsent", "limited")
 
 
 def dns_metrics(
-    counters: Counters, lines: Mapping[str, Sequence[int]], processes: int, shed: int = 0, dnstap_dropped: int = 0
+    counters: Counters,
+    lines: Mapping[str, Sequence[int]],
+    processes: int,
+    shed: int = 0,
+    dnstap_dropped: int = 0,
 ) -> dict[str, Any]:
     """Add the counters of this process and those of responses from the answer table, by transport.
 

@@ -48,7 +48,9 @@ _SHORTEST_TIMEOUT = struct.pack("ll", 0, 1)
 class TcpSupervisor:
     """Runs the TCP worker for a started server whose settings leave the connections to it."""
 
-    def __init__(self, server: DnsServer, policy: Policy, tls: CertificateFiles | None, capture_fd: int) -> None:
+    def __init__(
+        self, server: DnsServer, policy: Policy, tls: CertificateFiles | None, capture_fd: int
+    ) -> None:
         """``capture_fd`` is the memory for statistics; the caller keeps it open."""
         self._server = server
         self._capture_fd = capture_fd

@@ -18,12 +18,15 @@ import requests
 from node.zone.name import from_text
 from tests.live.processes import worker_pid
 from tests.node.dns.tables import packet
-from tests.support.process import Process, free_port
+from tests.support.ports import free_port
+from tests.support.process import Process
 from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(not all(map(shutil.which, ("fstrm_capture", "dnstap-read"))), reason="a program is missing"),
+    pytest.mark.skipif(
+        not all(map(shutil.which, ("fstrm_capture", "dnstap-read"))), reason="a program is missing"
+    ),
 ]
 
 CONFIG = """
@@ -32,7 +35,8 @@ listen = "127.0.0.1:{{port}}"
 udp_workers = {workers}
 {dnstap}
 [[zones]]
-name = "example.org"
+name = "example.net"
+nameservers = ["ns1.example.org"]
 records = "*.w A 192.0.2.1"
 """
 BY_SOCKET = 'dnstap = { socket = "{folder}/tap" }'
@@ -61,12 +65,14 @@ def wait_for_response(capture: "subprocess.Popen[bytes]", output: Path, label: s
 
 
 def read_lines(output: Path, *options: str) -> list[str]:
-    return subprocess.run(["dnstap-read", *options, output], check=True, capture_output=True, text=True).stdout.splitlines()
+    return subprocess.run(
+        ["dnstap-read", *options, output], check=True, capture_output=True, text=True
+    ).stdout.splitlines()
 
 
 def ask(node: Process, label: str, *, over_tcp: bool = False, type_: str = "A") -> None:
     send = dns.query.tcp if over_tcp else dns.query.udp
-    query = dns.message.make_query(f"{label}.w.example.org.", type_)
+    query = dns.message.make_query(f"{label}.w.example.net.", type_)
     assert 0 == send(query, "127.0.0.1", port=node.port, timeout=30).rcode()
 
 
@@ -102,7 +108,7 @@ def test_each_query_and_response_is_read(tmp_path: Path, workers: int) -> None:
     rows = [line.split() for line in read_lines(output)]
     questions = [("UDP", "by-udp", "A"), ("TCP", "by-tcp", "A"), ("UDP", "by-main", "NSEC")]
     expected = [
-        (kind, protocol, f"{label}.w.example.org/IN/{type_}")
+        (kind, protocol, f"{label}.w.example.net/IN/{type_}")
         for protocol, label, type_ in questions
         for kind in ("AQ", "AR")
     ]
@@ -133,7 +139,7 @@ def test_failures_of_the_collector_delay_no_answer(tmp_path: Path) -> None:
         assert 0 == status(node)["answers"]["dnstap_dropped"]
 
         # Without a receiver the ring fills, and each query is still answered.
-        long_query = packet(from_text(("x" * 60 + ".") * 3 + "w.example.org."), 1)
+        long_query = packet(from_text(("x" * 60 + ".") * 3 + "w.example.net."), 1)
         with socket.socket(type=socket.SOCK_DGRAM) as client:
             client.settimeout(30)
             client.connect(("127.0.0.1", node.port))

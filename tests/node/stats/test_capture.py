@@ -118,7 +118,9 @@ def test_query_is_recorded(
     assert Sample(sample.time_s, name, type_, rcode, zone, "", "192.0.2.0/24", "udp", 1) == sample
     assert before_s - 0.001 <= sample.time_s <= time.time()
     assert {(zone, rcode): 1} == take_counts(answerer.memory)
-    assert ({name_bit(from_text(owner))} if owner else set()) == bits_of(take_name_bits(answerer.memory, time.time()))
+    assert ({name_bit(from_text(owner))} if owner else set()) == bits_of(
+        take_name_bits(answerer.memory, time.time())
+    )
     assert ([], {}) == (answerer.samples(), take_counts(answerer.memory))
 
 
@@ -192,7 +194,9 @@ def test_each_day_has_its_own_bits() -> None:
     record_at(recorder, first, 11 * DAY_S - 1)
     record_at(recorder, second, 11 * DAY_S)
     fields = take_name_bits(mapped, 11 * DAY_S + 1)
-    assert {10: {name_bit(first)}, 11: {name_bit(second)}} == {day: bits_of({day: fields[day]}) for day in fields}
+    assert {10: {name_bit(first)}, 11: {name_bit(second)}} == {
+        day: bits_of({day: fields[day]}) for day in fields
+    }
     record_at(recorder, second, 12 * DAY_S)
     assert {name_bit(second)} == bits_of({12: take_name_bits(mapped, 12 * DAY_S)[12]})
 
@@ -203,7 +207,9 @@ def test_next_main_process_continues_the_counts() -> None:
         record_at(Recorder(mapped, 0), from_text("a."), 1)
         assert {("a", "NOERROR"): 1} == take_counts(mapped)
     assert 2 == len(mapped.lines[0].rows())
-    assert {("eu", "tls")} == {(sample.client_class, sample.protocol) for sample in take_samples(mapped, {2: "eu"}, 1)}
+    assert {("eu", "tls")} == {
+        (sample.client_class, sample.protocol) for sample in take_samples(mapped, {2: "eu"}, 1)
+    }
 
 
 @given(st.binary(min_size=256, max_size=256), st.integers(0, 2**64 - 1), st.integers(0, 300))

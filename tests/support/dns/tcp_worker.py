@@ -17,8 +17,8 @@ from node.dns.server.tcp import Answer, StreamSettings
 from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.sockets import read_address
 from node.dns.table.shared_memory import create_memory
-from node.stats import memory
 from node.dns.worker.policy import Policy
+from node.stats import memory
 from node.util.tls import CertificateFiles
 from tests.node.dns.tables import AnswerTable
 from tests.node.dns.zones import view
@@ -56,7 +56,9 @@ def serve(
         server.streams.answer = answer or server.streams.answer
         await server.start()
         capture = create_memory("capture", memory.size_bytes())
-        tcp = TcpSupervisor(server, Policy(), CertificateFiles(folder / "cert.pem", folder / "key.pem"), capture)
+        tcp = TcpSupervisor(
+            server, Policy(), CertificateFiles(folder / "cert.pem", folder / "key.pem"), capture
+        )
         tcp.show_table(table.writer.heap)
         running = asyncio.create_task(tcp.run())
         port, tls_port = (read_address(each[0]).port for each in (server.addresses, server.tls_addresses))

@@ -78,7 +78,7 @@ class Ring:
 
     @property
     def dropped(self) -> int:
-        """The number of records for which there was no room."""
+        """The number of records for which there was no space."""
         return self.words[_DROPPED]
 
     def put(self, record: bytes) -> None:
@@ -115,7 +115,7 @@ class Ring:
         return records, (tail + at) & _WORD_MASK if records else head
 
     def release(self, position: int) -> None:
-        """Give the room up to a position from ``peek`` back to the writer."""
+        """Give the space up to a position from ``peek`` back to the writer."""
         self.words[_TAIL] = position
 
     def clear(self) -> None:

@@ -62,7 +62,7 @@ static inline uint64_t hash_name(const uint8_t *name, int bytes)
     return state * multiplier;
 }
 
-/* Return the row of a zone, which may be a new one; the first row if there is no room. */
+/* Return the row of a zone, which may be a new one; the first row if there is no space. */
 static struct zone_row *find_row(struct line *line, struct line_words *words, const struct zone *zone)
 {
     if (!zone) return line->rows;
@@ -108,8 +108,8 @@ static uint32_t weigh(struct capture *capture, uint32_t now_s)
     return weight;
 }
 
-/* Return whether a ring has room for this many bytes; if not, count a dropped record. */
-static bool has_room(struct ring *ring, uint64_t ring_bytes, uint64_t bytes)
+/* Return whether a ring has space for this many bytes; if not, count a dropped record. */
+static bool has_space(struct ring *ring, uint64_t ring_bytes, uint64_t bytes)
 {
     if (LOAD(ring->head) - LOAD(ring->tail) <= ring_bytes - bytes) return true;
     STORE(ring->dropped, ring->dropped + 1);
@@ -148,7 +148,7 @@ static void put_sample(const struct capture *capture, const struct answered_quer
     const struct question *q = answered->question;
     struct ring *ring = &capture->memory->words[capture->line].samples;
     uint8_t *data = capture->memory->lines[capture->line].samples;
-    if (!has_room(ring, SAMPLES_BYTES, sizeof(struct ring_record) + (size_t)q->bytes)) return;
+    if (!has_space(ring, SAMPLES_BYTES, sizeof(struct ring_record) + (size_t)q->bytes)) return;
     struct ring_record record = new_record(capture, answered);
     struct client client = {0};
     if (answered->classes) find_class(answered->classes, q, &client);
@@ -172,7 +172,7 @@ bool capture_query(struct capture *capture, const struct answered_query *answere
     if (weight) put_sample(capture, answered, weight);
     if (!memory->dnstap_interval || ++capture->since_dnstap < memory->dnstap_interval) return false;
     capture->since_dnstap = 0;
-    if (!has_room(&words->dnstap, DNSTAP_BYTES, sizeof(struct ring_record) + 2 * PACKET_BYTES_MAX)) return false;
+    if (!has_space(&words->dnstap, DNSTAP_BYTES, sizeof(struct ring_record) + 2 * PACKET_BYTES_MAX)) return false;
     capture->pending = new_record(capture, answered);
     capture->pending.first_bytes = (uint16_t)answered->packet_bytes;
     put(line->dnstap, DNSTAP_BYTES, words->dnstap.head + sizeof capture->pending, answered->packet,

@@ -15,7 +15,7 @@ from node.api.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
 from node.state.model.command import PutEndpoint
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster
-from tests.support.api.forms import send
+from tests.support.api.forms import fields, send
 from tests.support.api.pages import text
 
 SECRET = "qdns_reader_1234"
@@ -82,7 +82,8 @@ def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
     for address in ("192.0.2.1", "192.0.2.2"):
         api.put(record, json={"rdatas": [address]}).raise_for_status()
     path = f"/undo/{api.cluster.state.index - 1}"
-    assert path == send(api, path, next="/zones").headers["location"]
+    sent = api.call("POST", path, data=fields(api.get("/new-zone"), next="/zones"))
+    assert path == sent.headers["location"]
     assert ["192.0.2.2"] == api.get(record).json()["rdatas"]
 
 

@@ -23,8 +23,10 @@ from node.dns.message import opt_record
 from node.dns.query_types import Client, RespondSettings, Send
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings
 from node.dns.respond import respond
+from node.dns.table.shared_memory import create_memory
 from node.dns.worker.native import NativeReader, StreamReader, load_library
 from node.dns.worker.policy import Policy
+from node.stats.memory import WORD_DNSTAP_INTERVAL, CaptureMemory, size_bytes
 from node.zone.name import from_text, to_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
@@ -155,9 +157,16 @@ class _Both:
         self.stream = StreamReader(library)
         self.stream.set_policy(self.policy)
         self.stream.use_table(self.twin.writer.heap.buffer)
+        self.capture = CaptureMemory(create_memory("capture", size_bytes(lines=2)))
+        self.capture.words[WORD_DNSTAP_INTERVAL] = 1
+        for line, reader in enumerate((self.native, self.stream)):
+            reader.use_capture(self.capture, line)
 
     def change(self, chance: random.Random) -> None:
-        """Change a record, so that blocks move and readers get a notice."""
+        """Change a record, so that blocks move and readers get a notice. Empty the rings of the collector."""
+        for line in self.capture.lines:
+            line.samples.clear()
+            line.dnstap.clear()
         apex, name = (
             from_text("example."),
             from_text(chance.choice(("www.example.", "new.example.", "*.wild.example."))),

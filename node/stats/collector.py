@@ -28,7 +28,10 @@ MESSAGE_BYTES_MAX = 65_536
 _COLLECT_INTERVAL_S = 0.4
 """Shorter than the time between two messages of the main process, so that each of them starts a round."""
 _BITS_INTERVAL_S = 2.0
-_FLUSH_INTERVAL_S, _IDLE_FLUSH_INTERVAL_S = 1.5, 10.0
+_FLUSH_INTERVAL_S_MIN, _FLUSH_INTERVAL_S_MAX = 1.5, 5.0
+_FLUSH_SHARE = 0.003
+"""The part of a core for flushes. After one that took 12 ms, the next follows in 4 seconds."""
+_IDLE_FLUSH_INTERVAL_S = 10.0
 """Without queries, a flush only notes that the node was running."""
 _FLUSH_LATE_S = 30.0
 _IDLE_MS, _DNSTAP_MS = 1000, 50
@@ -117,6 +120,7 @@ class Flusher:
         self._store = store
         self._thread: threading.Thread | None = None
         self._started_s = -_IDLE_FLUSH_INTERVAL_S
+        self._interval_s = _FLUSH_INTERVAL_S_MIN
         self.has_news = False
         self.error = ""
         """Why the last flush has failed; empty if it has not."""
@@ -127,7 +131,7 @@ class Flusher:
         if self._thread is not None and self._thread.is_alive():
             if passed_s > _FLUSH_LATE_S:
                 self.error = f"writing takes more than {_FLUSH_LATE_S:g} seconds"
-        elif passed_s >= (_FLUSH_INTERVAL_S if self.has_news else _IDLE_FLUSH_INTERVAL_S):
+        elif passed_s >= (self._interval_s if self.has_news else _IDLE_FLUSH_INTERVAL_S):
             self._started_s, self.has_news = now_s, False
             self._thread = threading.Thread(target=self._flush)
             self._thread.start()
@@ -139,12 +143,15 @@ class Flusher:
         self._store.close()
 
     def _flush(self) -> None:
+        began_s = time.thread_time()
         try:
             self._store.flush(time.time())
         except StoreError as error:
             self.error = str(error)
         else:
             self.error = ""
+        interval_s = (time.thread_time() - began_s) / _FLUSH_SHARE
+        self._interval_s = min(max(interval_s, _FLUSH_INTERVAL_S_MIN), _FLUSH_INTERVAL_S_MAX)
 
 
 def _end_process(failure: threading.ExceptHookArgs) -> None:

@@ -42,7 +42,7 @@ _ROW_WORDS, _SEEN_WORD, _NAME_WORD = 48, 40, 8
 """A row has the counts by rcode, the size of the zone's name and that name, and the counts that the collector saw."""
 _DELTA_MAX = 2**32
 
-SAMPLES_PER_S = 400
+SAMPLES_PER_S = 200
 """About this many samples are taken in a line each second, whatever its load."""
 RECORD = struct.Struct("<HHIQHHBBBBB16s")
 """The head of a record in a ring: the sizes of its two parts, weight, time (nanoseconds since 1970), the client's port

@@ -28,7 +28,7 @@ class AnsweredQuery(NamedTuple):
 class Sampler:
     """Chooses about ``SAMPLES_PER_S`` queries a second at random, so that no pattern of queries can hide from it.
 
-    The previous second sets the interval: after 40,000 queries, one in 101 is taken. If the load rises within a
+    The previous second sets the interval: after 20,000 queries, one in 101 is taken. If the load rises within a
     second, the interval doubles after each ``SAMPLES_PER_S`` samples.
     """
 

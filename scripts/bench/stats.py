@@ -35,7 +35,7 @@ file = "{{folder}}/zone"
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--seconds", type=float, default=5.0, help="length of a flood (default %(default)s)")
-    parser.add_argument("--rounds", type=int, default=30, help="pairs of short runs (default %(default)s)")
+    parser.add_argument("--rounds", type=int, default=40, help="pairs of short runs (default %(default)s)")
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -47,7 +47,7 @@ def run(arguments: argparse.Namespace) -> int:
         with Process(folder, CONFIG.replace("DNSTAP", "")) as node:
             bench = Bench(node)
             results = [
-                bench.measure_cost(arguments.rounds),
+                bench.measure_cost(arguments.rounds, arguments.seconds),
                 bench.measure_memory(arguments.seconds),
                 bench.measure_dnstap(arguments.seconds),
             ]
@@ -100,34 +100,37 @@ class Bench:
         output = subprocess.run(words, check=True, capture_output=True, text=True).stdout
         return int(re.findall(r"Queries completed:\s+(\d+)", output)[0])
 
-    def _times_s(self) -> tuple[float, float]:
-        return processor_s(self._worker), processor_s(self._collector)
+    def _collector_share(self, queries: str, seconds: float, rate: int | None = None) -> tuple[int, float]:
+        """Send queries; return the number of responses, and the part of a core that the collector has used."""
+        before_s, started_s = processor_s(self._collector), time.monotonic()
+        answers = self._send(queries, seconds, rate)
+        return answers, (processor_s(self._collector) - before_s) / (time.monotonic() - started_s)
 
-    def measure_cost(self, rounds: int) -> bool:
-        """Compare the worker's processor time per answer with and without recording, and add the collector's."""
+    def measure_cost(self, rounds: int, seconds: float) -> bool:
+        """Compare the worker's processor time per answer with and without recording, and add the collector's.
+
+        The collector gets the same number of samples at any load. So its part of a core is what it would take from a
+        saturated worker on the same core, also if the client cannot saturate the worker.
+        """
         ratios, paused_us = [], []
-        collector_s = worker_s = 0.0
         for number in range(rounds):
             costs_s = {}
             for is_paused in (number % 2, 1 - number % 2):
                 self._memory.words[WORD_PAUSED] = is_paused
-                before_s = self._times_s()
-                answers = self._send("mixed", 0.5)
-                after_s = self._times_s()
-                costs_s[is_paused] = (after_s[0] - before_s[0]) / answers
-                # The collector works after a delay, so its time in paused runs counts, too.
-                collector_s += after_s[1] - before_s[1]
-                worker_s += 0 if is_paused else after_s[0] - before_s[0]
+                before_s = processor_s(self._worker)
+                answers = self._send("mixed", 0.3)
+                costs_s[is_paused] = (processor_s(self._worker) - before_s) / answers
             ratios.append(costs_s[0] / costs_s[1])
             paused_us.append(costs_s[1] * 1e6)
         self._memory.words[WORD_PAUSED] = 0
         low, middle, high = (ratio - 1 for ratio in statistics.quantiles(ratios))
+        _, share = self._collector_share("mixed", 3 * seconds)
         print(
             f"worker: {statistics.median(paused_us):.2f} us per answer; statistics add {middle:.1%} "
-            f"(quartiles {low:.1%} and {high:.1%}; target {COST_MAX:.0%})"
+            f"(quartiles {low:.1%} and {high:.1%})"
         )
-        print(f"collector, which needs no worker's core: {collector_s / worker_s:.1%} of the worker's time")
-        return middle <= COST_MAX
+        print(f"collector: {share:.1%} of a core; together {middle + share:.1%} (target {COST_MAX:.0%})")
+        return middle + share <= COST_MAX
 
     def measure_memory(self, seconds: float) -> bool:
         """The first flood fills the rings and the tables of frequent names; later ones must add nothing."""
@@ -146,10 +149,8 @@ class Bench:
             try:
                 wait_until(address.exists, "the receiver listens")
                 self._node.reload(CONFIG.replace("DNSTAP", f'dnstap = {{ socket = "{address}" }}'))
-                before_s, started_s = processor_s(self._collector), time.monotonic()
-                answers = self._send("mixed", 2 * seconds, DNSTAP_RATE)
+                answers, share = self._collector_share("mixed", 2 * seconds, DNSTAP_RATE)
                 rate = answers / (2 * seconds)
-                share = (processor_s(self._collector) - before_s) / (time.monotonic() - started_s)
                 wait_until(lambda: not self._line.dnstap.peek(2**18)[0], "the collector has sent all")
                 self._node.reload(CONFIG.replace("DNSTAP", ""))
                 time.sleep(1.5)  # the collector ends the stream

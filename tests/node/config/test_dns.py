@@ -72,6 +72,13 @@ BROKEN = {
         "TXTT",
     ),
     "a grant without a name": (f'{KEY}grant = ["  "]\n', 4, 10, "a grant has a name"),
+    "dnstap without a receiver": ("[dns]\ndnstap = { sample = 10 }\n", 2, 10, "either socket or server"),
+    "dnstap with two receivers": (
+        '[dns]\ndnstap = { socket = "tap", server = "192.0.2.5:6000" }\n',
+        2,
+        10,
+        "either socket or server",
+    ),
     "TLS without a certificate": (
         '[dns]\ntls_listen = ["127.0.0.1:853"]\n',
         2,

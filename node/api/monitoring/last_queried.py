@@ -1,0 +1,175 @@
+"""Tells when names were last queried. In doubt the answer is "unknown": people delete records because of it.
+
+A response sets only the bit of the name that was asked for. But it can also carry the target of a CNAME, the addresses
+of a mail server, or glue, and then resolvers need not ask for those. So a name counts as queried whenever a name that
+leads to it was.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Annotated
+
+from msgspec import Struct
+
+from node.api.context import ApiContext
+from node.api.http.field_types import doc
+from node.api.monitoring.traffic import ask_nodes
+from node.dns.tree_walk import NAME_STARTS, locate, targets_of
+from node.state.state import State
+from node.stats.database import NAME_DAYS
+from node.stats.reader import Question
+from node.stats.samples import DAY_S, name_bit
+from node.util.text import pluralize
+from node.zone.name import Name, is_within, iter_ancestors, plain
+from node.zone.rrset import CNAME, DNAME, A
+from node.zone.zone import Zone
+
+SOURCES_MAX = 100
+"""Names that are followed back from one name."""
+BITS_MAX = 5_000
+"""More do not fit into the URL of one request."""
+_CACHED_ZONES_MAX = 8
+
+
+class LastQueried(Struct):
+    """When a name was last queried. Days begin at midnight UTC."""
+
+    name: str
+    days_ago: Annotated[int | None, doc("day of the last known query: 0 is today; null if none is known")]
+    unused_s: Annotated[int, doc("time for which it was certainly not queried")]
+    text: Annotated[str, doc("such as: today, 3 days ago, not in 30 days, unknown")]
+    reason: Annotated[str, doc("why nothing is known of the time before unused_s; empty if it was queried then")]
+
+    @property
+    def sentence(self) -> str:
+        if self.text == "unknown":
+            return f"It is unknown when {self.name} was last queried: {self.reason}."
+        if self.text.startswith("not "):
+            return f"{self.name} was not queried in the last {self.text.removeprefix('not in ')}."
+        return f"{self.name} was queried {self.text}."
+
+
+@dataclass(slots=True)
+class _References:
+    """The records of a zone that point at names in it."""
+
+    owners: defaultdict[Name, set[Name]] = field(default_factory=lambda: defaultdict(set))
+    """By the name that answers for their target, which can be a wildcard."""
+    redirected: set[Name] = field(default_factory=set)
+    """Owners and targets of DNAME records."""
+
+
+_cache: dict[tuple[Name, int], _References] = {}
+"""By name and digest of the zone. Only the event loop uses it."""
+
+
+def _find_references(zone: Zone) -> _References:
+    references = _References()
+    for name, node in zone.nodes.items():
+        for rrset in node.plain:
+            if rrset.type == DNAME:
+                references.redirected.update((name, Name(rrset.rdatas[0].lower())))
+            elif rrset.type == CNAME or rrset.type in NAME_STARTS:
+                targets = [Name(rrset.rdatas[0].lower())] if rrset.type == CNAME else targets_of(rrset)
+                for target in targets:
+                    if is_within(target, zone.name):
+                        answering = target if target in zone.nodes else locate(zone, target, A).owner
+                        references.owners[answering].add(name)
+    return references
+
+
+def _find_sources(zone: Zone, references: _References, name: Name) -> list[Name]:
+    """Return the name, and those whose answers can have its records. The search ends after ``SOURCES_MAX``."""
+    sources = list(dict.fromkeys((name, locate(zone, name, A).owner if name in zone.nodes else name)))
+    seen = set(sources)
+    for source in sources:  # the list grows meanwhile
+        for owner in references.owners.get(source, ()):
+            if len(sources) > SOURCES_MAX:
+                return sources
+            if owner not in seen:
+                seen.add(owner)
+                sources.append(owner)
+    return sources
+
+
+def _find_unseen_uses(state: State, zone: Zone) -> set[str]:
+    """Return the names in the zone that the cluster reads without a query, and those that classes lead to."""
+    names: set[str] = set()
+    for service_state in state.whole.services.values():
+        for host_name, host in service_state.hosts.items():
+            names.add(host_name.removesuffix("."))
+            names.update(map(plain, host.names))
+    for class_rrsets in state.class_rrsets.values():
+        for rrset in (row.rrset for row in class_rrsets if row.zone == zone.name):
+            targets = [Name(rrset.rdatas[0].lower())] if rrset.type == CNAME else targets_of(rrset)
+            names.update(plain(locate(zone, target, A).owner) for target in targets if is_within(target, zone.name))
+    return names
+
+
+def _find_other_servers(context: ApiContext, zone: Name) -> str:
+    """Return why other servers answer for the zone too; an empty text if none is known to."""
+    state = context.state().whole
+    if any(zone in row.spec.zones for row in state.targets.values()):
+        return "the zone is pushed to other servers"
+    if zone in state.secondary_zones:
+        return "the zone's primary answers queries too"
+    return "the zone has secondaries" if context.dns.monitor.has_secondaries(zone) else ""
+
+
+async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Name]) -> dict[Name, LastQueried]:
+    """Return when these names of a zone were last queried, on any node. Pass at most 1,000 names."""
+    now_s, state = context.cluster.now_ms() // 1000, context.state()
+    references = _cache.pop((zone.name, zone.digest), None) or await asyncio.to_thread(_find_references, zone)
+    _cache[zone.name, zone.digest] = references
+    if len(_cache) > _CACHED_ZONES_MAX:
+        del _cache[next(iter(_cache))]
+
+    def find_bits() -> tuple[dict[Name, list[int]], dict[Name, str]]:
+        unseen_uses, bits, doubts = _find_unseen_uses(state, zone), {}, {}
+        for name in names:
+            sources = _find_sources(zone, references, name)
+            bits[name] = [name_bit(source) for source in sources]
+            if len(sources) > SOURCES_MAX:
+                doubts[name] = "too many records point at it"
+            elif any(plain(source) in unseen_uses for source in sources):
+                doubts[name] = "an ALIAS, a service or a record for a class points at it"
+            elif any(references.redirected.intersection(iter_ancestors(source)) for source in sources):
+                doubts[name] = "a DNAME record concerns it"
+        return bits, doubts
+
+    bits, doubts = await asyncio.to_thread(find_bits)
+    wanted = dict.fromkeys(name_bits[0] for name_bits in bits.values())
+    for name_bits in bits.values():
+        wanted.update(dict.fromkeys(name_bits))
+    asked = frozenset(islice(wanted, BITS_MAX))
+    traffic = await ask_nodes(context, Question(now_s, bits=tuple(sorted(asked))))
+    zone_doubt = _find_other_servers(context, zone.name)
+    if traffic.missing:
+        zone_doubt = zone_doubt or f"no statistics from {', '.join(node.node for node in traffic.missing)}"
+    youngest = max(traffic.reports, key=lambda report: report.complete_since_s)
+    known_s = max(0, min(int(now_s - youngest.complete_since_s), NAME_DAYS * DAY_S))
+    rows = {}
+    for name, name_bits in bits.items():
+        days = [report.days[bit] for report in traffic.reports for bit in name_bits if bit in report.days]
+        doubt = zone_doubt or doubts.get(name, "")
+        if not asked.issuperset(name_bits):
+            doubt = doubt or "too many records point at it"
+        rows[name] = _judge(name, now_s, max(days, default=None), 0 if doubt else known_s, doubt, youngest.name)
+    return rows
+
+
+def _judge(name: Name, now_s: int, day: int | None, known_s: int, doubt: str, youngest: str) -> LastQueried:
+    """``known_s`` is the time for which all queries are known; ``youngest`` is the node that limits it."""
+    days_ago = None if day is None else max(0, now_s // DAY_S - day)
+    if day is not None and days_ago is not None and days_ago <= NAME_DAYS:
+        idle_s = max(0, now_s - (day + 1) * DAY_S)
+        if idle_s <= known_s:
+            text = {0: "today", 1: "yesterday"}.get(days_ago, f"{days_ago} days ago")
+            return LastQueried(plain(name), days_ago, idle_s, text, "")
+    whole_days = known_s // DAY_S
+    age = pluralize(whole_days, "day") if whole_days else "less than a day"
+    text = f"not in {age}" if whole_days else "unknown"
+    return LastQueried(plain(name), days_ago, known_s, text, doubt or f"{youngest} has statistics for {age}")

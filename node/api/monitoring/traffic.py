@@ -1,0 +1,114 @@
+"""Asks all nodes for their traffic, and adds it up."""
+
+import asyncio
+from collections import Counter
+from dataclasses import dataclass
+from typing import Annotated
+from urllib.parse import quote
+
+import msgspec
+from msgspec import Struct
+
+from node.api.context import ApiContext
+from node.api.http.field_types import doc
+from node.state.state import State, ZoneView
+from node.stats.reader import Question, Report, read_report
+from node.stats.samples import DAY_S
+from node.zone.name import Name, plain
+
+NODE_PATH = "/v1/stats/node"
+RANGES_S = {"1h": 3_600, "24h": DAY_S, "7d": 7 * DAY_S, "30d": 30 * DAY_S}
+
+
+class MissingNode(Struct):
+    """A node whose traffic is missing or out of date."""
+
+    node: str
+    reason: Annotated[str, doc("why, in words")]
+
+
+@dataclass(frozen=True, slots=True)
+class Traffic:
+    """The reports of all nodes on one question."""
+
+    question: Question
+    reports: list[Report]
+    missing: list[MissingNode]
+
+    def by_rcode(self) -> Counter[str]:
+        totals = Counter[str]()
+        for report in self.reports:
+            totals.update({rcode: sum(steps.values()) for rcode, steps in report.counts.items()})
+        return totals
+
+    def by_node(self) -> Counter[str]:
+        totals = Counter[str]()
+        for report in self.reports:
+            totals[report.name] = sum(sum(steps.values()) for steps in report.counts.values())
+        return totals
+
+    def top(self, position: int) -> Counter[str]:
+        """Return the sums for one of ``question.tops``."""
+        totals = Counter[str]()
+        for report in self.reports:
+            if position < len(report.tops):
+                totals.update(report.tops[position])
+        return totals
+
+    def rates(self, rcode: str = "") -> list[float | None]:
+        """Return the queries per second in each step; None where no node has counted."""
+        rates: list[float | None] = []
+        for start_s in self.question.starts_s:
+            seconds = max((report.seconds.get(start_s, 0) for report in self.reports), default=0)
+            queries = 0
+            for report in self.reports:
+                queries += sum(steps.get(start_s, 0) for key, steps in report.counts.items() if rcode in ("", key))
+            rates.append(round(queries / seconds, 4) if seconds else None)
+        return rates
+
+    def latest_rate(self) -> float | None:
+        """Return the queries per second in the last two steps: the last one may have only just begun."""
+        starts_s = self.question.starts_s[-2:]
+        seconds = queries = 0.0
+        for report in self.reports:
+            seconds = max(seconds, sum(report.seconds.get(start_s, 0) for start_s in starts_s))
+            for steps in report.counts.values():
+                queries += sum(steps.get(start_s, 0) for start_s in starts_s)
+        return queries / seconds if seconds else None
+
+
+def visible_zones(state: State, zone: Name | None = None) -> tuple[str, ...] | None:
+    """Return ``Question.zones`` for a zone of the State, or for all that the client may see."""
+    if zone is not None:
+        return (plain(zone),)
+    return tuple(sorted(map(plain, state.zones))) if isinstance(state, ZoneView) else None
+
+
+async def read_own_report(context: ApiContext, question: Question) -> Report:
+    return await asyncio.to_thread(read_report, context.dns.stats_directory, context.node, question)
+
+
+async def ask_nodes(context: ApiContext, question: Question, *, asks_replicas: bool = True) -> Traffic:
+    """Return the traffic of the cluster. The caller limits the question to the client's zones."""
+    state, replicas = context.state(), context.cluster.status().replica_names
+    path = f"{NODE_PATH}?question={quote(msgspec.json.encode(question), safe=',:')}"
+    own, answers = await asyncio.gather(
+        read_own_report(context, question), context.peers.ask(path, replicas if asks_replicas else ())
+    )
+    reports = [own]
+    errors = dict.fromkeys((*(member.name for member in state.members), *replicas), "it was not asked")
+    errors[context.node] = own.error
+    for name, answer in answers.items():
+        try:
+            if answer.row is not None:
+                reports.append(msgspec.convert(answer.row, Report, str_keys=True))
+            errors[name] = answer.error or reports[-1].error
+        except msgspec.ValidationError:
+            errors[name] = "it runs another version"
+    # The reasons name internal addresses.
+    missing = [
+        MissingNode(name, "it did not report" if context.is_limited else error)
+        for name, error in sorted(errors.items())
+        if error
+    ]
+    return Traffic(question, reports, missing)

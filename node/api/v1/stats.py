@@ -1,0 +1,217 @@
+"""/v1/stats: the traffic of all nodes, added up."""
+
+from typing import Annotated, cast
+
+import msgspec
+from msgspec import Struct
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http import names
+from node.api.http.field_types import Timestamp, doc
+from node.api.http.http_types import Parameter, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_count, read_limit, read_name_pattern
+from node.api.http.routes import LIMIT, LIMIT_MAX, Route, name_parameter
+from node.api.monitoring.last_queried import LastQueried, find_last_queried
+from node.api.monitoring.traffic import NODE_PATH, MissingNode, Traffic, ask_nodes, read_own_report, visible_zones
+from node.api.v1.rows import format_time
+from node.stats.database import Topic
+from node.stats.reader import Question
+from node.stats.samples import DAY_S, RCODES
+from node.zone.name import is_within, plain
+from node.zone.rrset import type_to_text
+
+GROUPS = ("name", "zone", "client", "class", "type", "rcode", "node")
+_FILTERS = (
+    Parameter("zone", {"type": "string"}, "only queries in this zone"),
+    name_parameter("queries"),
+    Parameter("rcode", {"enum": list(RCODES)}, "only responses with this code"),
+    LIMIT,
+)
+
+
+class TopRow(Struct):
+    """The queries with one name, client network or other key."""
+
+    key: Annotated[str, doc("empty for queries outside all zones or classes")]
+    queries: int
+
+
+class Statistics(Struct):
+    """The traffic of a period."""
+
+    since: Annotated[Timestamp, doc("start of the period, rounded down to a step of the history")]
+    queries: int
+    items: list[TopRow]
+    is_estimate: Annotated[bool, doc("whether the items come from samples")]
+    step_s: int
+    rates: Annotated[list[float | None], doc("queries per second in each step; null where unknown")]
+    missing: list[MissingNode]
+
+
+class QueryRow(Struct):
+    """A sampled query."""
+
+    time: Timestamp
+    node: str
+    name: str
+    type: str
+    rcode: str
+    client: Annotated[str, doc("the sender's /24 or /56")]
+    class_name: str
+    protocol: str
+    weight: Annotated[int, doc("number of queries that it stands for")]
+
+
+class RecentQueries(Struct):
+    """The latest sampled queries, oldest first."""
+
+    items: list[QueryRow]
+    next: Annotated[str, doc("the value of after that gets newer ones")]
+    has_gap: Annotated[bool, doc("whether samples since after were left out")]
+    missing: list[MissingNode]
+
+
+class LastQueriedList(Struct):
+    """When names were last queried."""
+
+    items: list[LastQueried]
+
+
+def _read_filters(context: ApiContext, request: Request) -> Question:
+    state, zone_text = context.state(), request.query.get("zone")
+    zone = None if zone_text is None else names.named_zone(state, zone_text).name
+    return Question(
+        context.cluster.now_ms() // 1000,
+        zones=visible_zones(state, zone),
+        name=read_name_pattern(request).removesuffix("."),
+        rcode=request.query.get("rcode", ""),
+    )
+
+
+def top_rows(traffic: Traffic, position: int, limit: int) -> list[TopRow]:
+    """Return the most frequent keys for one of the question's ``tops``."""
+    is_type = traffic.question.tops[position][0] == "type"
+    return [
+        TopRow(type_to_text(int(key)) if is_type else key, queries)
+        for key, queries in traffic.top(position).most_common(limit)
+    ]
+
+
+@Route(
+    "GET",
+    "/v1/stats",
+    "read",
+    returns=Statistics,
+    query=(
+        Parameter("by", {"enum": list(GROUPS)}, "what to group the queries by; default: name"),
+        Parameter("since_s", {"type": "integer", "minimum": 1, "maximum": 30 * DAY_S}, "period; default: 3600"),
+        *_FILTERS,
+    ),
+)
+async def get_stats(context: ApiContext, request: Request) -> Response:
+    """Show the query rate and the most frequent names, zones or clients."""
+    group, limit, question = request.query.get("by", "name"), read_limit(request, 20), _read_filters(context, request)
+    if question.name and group in ("zone", "class", "type"):
+        raise Problem("bad_request", f"queries of a name cannot be grouped by {group}", "group them by client")
+    if question.name and group == "client" and question.zones is None:
+        raise Problem("bad_request", "the clients of a name are kept by zone", "name the zone too")
+    tops = () if group in ("rcode", "node") else ((cast("Topic", group), question.rcode),)
+    span_s = read_count(request, "since_s", 3_600)
+    traffic = await ask_nodes(context, msgspec.structs.replace(question, span_s=span_s, tops=tops))
+    if tops:
+        items = top_rows(traffic, 0, limit)
+    else:
+        totals = traffic.by_node() if group == "node" else traffic.by_rcode()
+        items = [TopRow(key, queries) for key, queries in totals.most_common(limit)]
+    starts_s = traffic.question.starts_s
+    statistics = Statistics(
+        since=format_time(starts_s.start * 1000),
+        queries=traffic.by_rcode().total(),
+        items=items,
+        is_estimate=bool(question.name) or group not in ("zone", "rcode", "node"),
+        step_s=starts_s.step,
+        rates=traffic.rates(),
+        missing=traffic.missing,
+    )
+    return json_response(statistics, context.state().index)
+
+
+def query_rows(traffic: Traffic) -> list[QueryRow]:
+    """Return the samples of all nodes, oldest first."""
+    rows = [
+        QueryRow(
+            time=format_time(int(sample.time_s * 1000)),
+            node=report.name,
+            name=sample.name,
+            type=type_to_text(sample.type),
+            rcode=sample.rcode,
+            client=sample.network,
+            class_name=sample.client_class,
+            protocol=sample.protocol,
+            weight=sample.weight,
+        )
+        for report in traffic.reports
+        for sample in report.samples
+    ]
+    return sorted(rows, key=lambda row: row.time or "")
+
+
+@Route(
+    "GET",
+    "/v1/stats/recent",
+    "read",
+    returns=RecentQueries,
+    query=(*_FILTERS, Parameter("after", {"type": "string"}, "next of the previous response")),
+)
+async def get_recent_queries(context: ApiContext, request: Request) -> Response:
+    """Show the latest sampled queries."""
+    after = {}
+    for position in request.query.get("after", "").split():
+        node, _, number = position.rpartition(":")
+        if not (number.isascii() and number.isdigit() and len(number) <= 18):
+            raise Problem("bad_request", "after is not the next of an earlier response")
+        after[node] = int(number)
+    limit = read_limit(request)
+    traffic = await ask_nodes(context, msgspec.structs.replace(_read_filters(context, request), after=after, limit=limit))
+    rows = query_rows(traffic)
+    has_gap = any(report.skipped_samples for report in traffic.reports) or (bool(after) and len(rows) > limit)
+    after = after | {report.name: report.last_sample for report in traffic.reports if not report.error}
+    next_text = " ".join(f"{node}:{number}" for node, number in after.items())
+    return json_response(RecentQueries(rows[-limit:], next_text, has_gap, traffic.missing), context.state().index)
+
+
+@Route(
+    "GET",
+    "/v1/stats/last-queried",
+    "read",
+    returns=LastQueriedList,
+    query=(
+        Parameter("names", {"type": "string"}, "up to 1,000 names of one zone, separated by spaces"),
+        Parameter("zone", {"type": "string"}, "their zone; default: the closest one of the first name"),
+    ),
+)
+async def get_last_queried(context: ApiContext, request: Request) -> Response:
+    """Show when names were last queried."""
+    texts = request.query.get("names", "").split()
+    if not 0 < len(texts) <= LIMIT_MAX:
+        raise Problem("bad_request", f"names needs 1 to {LIMIT_MAX} names, separated by spaces")
+    wanted = [names.read_name(text) for text in texts]
+    zone = names.named_zone(context.state(), request.query.get("zone", "-"), wanted[0])
+    for name in wanted:
+        if not is_within(name, zone.name):
+            raise Problem("bad_request", f"{plain(name)} is not in the zone {plain(zone.name)}")
+    rows = await find_last_queried(context, zone, wanted)
+    return json_response(LastQueriedList(list(rows.values())), context.state().index)
+
+
+@Route("GET", NODE_PATH, "read", documented=False, answers_early=True)
+async def get_own_report(context: ApiContext, request: Request) -> Response:
+    """Answer another node's question about the traffic of this one."""
+    try:
+        question = msgspec.json.decode(request.query.get("question", ""), type=Question)
+    except msgspec.DecodeError as error:
+        raise Problem("bad_request", f"the question is invalid: {error}", "read /v1/stats") from None
+    report = await read_own_report(context, question)
+    return Response(msgspec.json.encode(report), media_type="application/json")

@@ -1,0 +1,200 @@
+"""Reads the traffic of one node from the file that its collector writes."""
+
+import contextlib
+import json
+import sqlite3
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.stats.database import ALL_ZONES, FILE_NAME, OPEN, TIERS, Tier, Topic
+from node.stats.samples import DAY_S, NAME_BITS, Sample
+from node.stats.top_keys import KEYS_MAX
+from node.util.text import PATTERN_CHARACTERS_MAX, Glob
+
+STALE_S = 60
+"""Figures are out of date if the collector has not written for this long."""
+SAMPLES_MAX = 500
+_CHARACTERS_MAX = 90_000
+"""Room for the keys of a report, and half as much for its samples: other nodes accept only short responses."""
+_COUNTS = msgspec.json.Decoder(dict[str, int])
+
+
+class Question(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The parts of its traffic that a node is asked for. All nodes get the same ``now_s``, so their steps match."""
+
+    now_s: Annotated[int, Meta(ge=0, le=2**40)]
+    span_s: Annotated[int, Meta(ge=0, le=30 * DAY_S)] = 0
+    """The period for counts and top keys; 0 for none."""
+    zones: tuple[str, ...] | None = None
+    """None for all traffic."""
+    name: Annotated[str, Meta(max_length=PATTERN_CHARACTERS_MAX)] = ""
+    """A pattern. It works for counts, samples and the topics ``name`` and ``client``; the last needs ``zones``."""
+    rcode: str = ""
+    tops: Annotated[tuple[tuple[Topic, str], ...], Meta(max_length=8)] = ()
+    """Topics, each with an rcode or an empty text."""
+    limit: Annotated[int, Meta(ge=1, le=KEYS_MAX)] = KEYS_MAX
+    after: dict[str, Annotated[int, Meta(ge=0, le=2**62)]] | None = None
+    """Asks for samples: by node, the ``last_sample`` of its previous report."""
+    bits: tuple[Annotated[int, Meta(ge=0, lt=NAME_BITS)], ...] = ()
+
+    @property
+    def tier(self) -> Tier:
+        return next(tier for tier in TIERS if tier.span_s >= self.span_s)
+
+    @property
+    def starts_s(self) -> range:
+        """The starts of the steps of the counts. Those of a name come from top keys, so they are coarser."""
+        step_s = self.tier.top_step_s if self.name else self.tier.count_step_s
+        return range(self.tier.first_s(self.now_s, self.span_s), self.now_s + 1, step_s)
+
+
+class Report(Struct):
+    """One node's answer to a question."""
+
+    name: str
+    error: str = ""
+    """Why the figures are missing or out of date."""
+    complete_since_s: float = 0
+    seconds: dict[int, float] = {}
+    """The time in which the node has counted, by start of the step."""
+    counts: dict[str, dict[int, int]] = {}
+    """Queries by rcode and start of the step."""
+    tops: list[dict[str, int]] = []
+    samples: list[Sample] = []
+    last_sample: int = 0
+    skipped_samples: bool = False
+    days: dict[int, int] = {}
+    """The last day on which a bit was set, by bit."""
+
+
+def read_report(directory: Path, node: str, question: Question) -> Report:
+    """Answer a question. This reads the disk, so call it in a thread. An unusable file gives a report with an error."""
+    path = directory / FILE_NAME
+    try:
+        with contextlib.closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True)) as connection:
+            connection.execute("BEGIN")  # a minute that moves between tiers meanwhile would count twice
+            return _Reader(connection, question).read(node)
+    except (sqlite3.Error, OSError, ValueError) as error:
+        reason = f"its statistics cannot be read: {error}" if path.exists() else "it has no statistics yet"
+        return Report(node, error=reason)
+
+
+class _Reader:
+    def __init__(self, connection: sqlite3.Connection, question: Question) -> None:
+        self._execute = connection.execute
+        self._question = question
+        self._pattern = Glob(question.name or "*")
+        self._starts_s = question.starts_s
+        self._zones = json.dumps((ALL_ZONES,) if question.zones is None else question.zones)
+        # With all starts listed, SQLite jumps to the rows of the zones. With a range it would read those of all zones.
+        self._periods = "tier IN (?, ?) AND start_s IN (SELECT DISTINCT start_s FROM recorded WHERE start_s >= ?)"
+        self._period_values = (OPEN, question.tier.span_s, self._starts_s.start)
+
+    def read(self, node: str) -> Report:
+        question = self._question
+        progress = self._execute("SELECT complete_since_s, flushed_s FROM progress").fetchone()
+        if progress is None:
+            return Report(node, error="it has no statistics yet")
+        report = Report(node, complete_since_s=progress[0])
+        if question.now_s - progress[1] > STALE_S:
+            report.error = f"its statistics ended {(question.now_s - progress[1]) / 60:.0f} min ago"
+        if question.span_s:
+            self._add_counts(report)
+            report.tops = [self._read_top(topic, rcode) for topic, rcode in question.tops]
+        if question.after is not None:
+            self._add_samples(report, question.after.get(node))
+        statement = "SELECT bit, day FROM queried WHERE bit IN (SELECT value FROM json_each(?))"
+        report.days = dict(self._execute(statement, (json.dumps(question.bits),)))
+        return report
+
+    def _step_of(self, start_s: int) -> int:
+        return start_s - start_s % self._starts_s.step
+
+    def _add_counts(self, report: Report) -> None:
+        statement = "SELECT start_s, seconds FROM recorded WHERE tier IN (?, ?) AND start_s >= ?"
+        for start_s, seconds in self._execute(statement, self._period_values):
+            step = self._step_of(start_s)
+            report.seconds[step] = report.seconds.get(step, 0) + seconds
+        for start_s, rcode, queries in self._iter_counts():
+            if self._question.rcode in ("", rcode):
+                by_step, step = report.counts.setdefault(rcode, {}), self._step_of(start_s)
+                by_step[step] = by_step.get(step, 0) + queries
+
+    def _select(self, columns: str, table: str, rest: str = "", *values: str) -> sqlite3.Cursor:
+        """Select the rows of the period and the zones."""
+        where = f"{self._periods} AND zone IN (SELECT value FROM json_each(?)) {rest}"
+        statement = f"SELECT {columns} FROM {table} WHERE {where}"  # noqa: S608  # composed of constants
+        return self._execute(statement, (*self._period_values, self._zones, *values))
+
+    def _iter_counts(self) -> Iterator[tuple[int, str, int]]:
+        if not self._question.name:
+            yield from self._select("start_s, rcode, queries", "counts")
+            return
+        for start_s, counts in self._iter_tables("name"):
+            for key, queries in counts.items():
+                rcode, _, name = key.partition(" ")
+                if self._pattern.matches(name):
+                    yield start_s, rcode, queries
+
+    def _iter_tables(self, topic: Topic) -> Iterator[tuple[int, dict[str, int]]]:
+        if topic == "zone" and self._question.zones is not None:
+            for start_s, zone, rcode, queries in self._select("start_s, zone, rcode, queries", "counts"):
+                yield start_s, {f"{rcode} {zone}": queries}
+            return
+        # A period of top keys can begin before the first step in which the node has counted.
+        step_s = self._question.tier.top_step_s
+        starts_s = [*range(self._starts_s.start, self._starts_s.stop, step_s)]
+        starts_s += [row[0] for row in self._execute("SELECT start_s FROM recorded WHERE tier = ?", (OPEN,))]
+        statement = (
+            "SELECT start_s, counts FROM tops WHERE tier IN (?, ?) AND start_s >= ? AND topic = ?"
+            " AND start_s IN (SELECT value FROM json_each(?)) AND zone IN (SELECT value FROM json_each(?))"
+        )
+        for start_s, text in self._execute(statement, (*self._period_values, topic, json.dumps(starts_s), self._zones)):
+            yield start_s, _COUNTS.decode(text)
+
+    def _read_top(self, topic: Topic, wanted_rcode: str) -> dict[str, int]:
+        question = self._question
+        is_pair = topic == "client" and bool(question.name)
+        prefix = f"{wanted_rcode} " if wanted_rcode else ""
+        sums: dict[str, int] = {}
+        for _, counts in self._iter_tables("name-client" if is_pair else topic):
+            for key, queries in counts.items():
+                if key.startswith(prefix):
+                    value = key.partition(" ")[2]
+                    sums[value] = sums.get(value, 0) + queries
+        totals = Counter[str]() if question.name else Counter(sums)
+        for value, queries in sums.items() if question.name else ():
+            name, _, network = value.partition(" ")
+            if self._pattern.matches(name):
+                totals[network if is_pair else name] += queries
+        top, characters_left = {}, _CHARACTERS_MAX // len(question.tops)
+        for value, queries in totals.most_common(question.limit):
+            characters_left -= len(value)
+            if characters_left < 0:
+                break
+            top[value] = queries
+        return top
+
+    def _add_samples(self, report: Report, after: int | None) -> None:
+        """Add the newest samples, oldest first."""
+        question, characters_left = self._question, _CHARACTERS_MAX // 2
+        first, last = self._execute("SELECT min(number), max(number) FROM recent").fetchone()
+        report.last_sample = last or 0
+        report.skipped_samples = bool(after and first and first > after + 1)
+        zones = None if question.zones is None else set(question.zones)
+        for row in self._execute("SELECT * FROM recent WHERE number > ? ORDER BY number DESC", (after or 0,)):
+            sample = Sample(*row[1:])
+            is_wanted = (zones is None or sample.zone in zones) and question.rcode in ("", sample.rcode)
+            if not is_wanted or not self._pattern.matches(sample.name):
+                continue
+            characters_left -= len(sample.name) + len(sample.zone)
+            if len(report.samples) == min(question.limit, SAMPLES_MAX) or characters_left < 0:
+                report.skipped_samples = after is not None
+                break
+            report.samples.append(sample)
+        report.samples.reverse()

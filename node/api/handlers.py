@@ -8,6 +8,7 @@ from starlette.responses import RedirectResponse, Response
 import node.api.dashboard.account
 import node.api.dashboard.audit
 import node.api.dashboard.classes
+import node.api.dashboard.home
 import node.api.dashboard.login
 import node.api.dashboard.new_zone
 import node.api.dashboard.oidc
@@ -19,6 +20,7 @@ import node.api.dashboard.service_edit
 import node.api.dashboard.services
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens
+import node.api.dashboard.traffic
 import node.api.dashboard.zone_edit
 import node.api.dashboard.zones
 import node.api.etcd.reads

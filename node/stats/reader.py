@@ -91,8 +91,6 @@ class _Reader:
         self._pattern = Glob(question.name or "*")
         self._starts_s = question.starts_s
         self._zones = json.dumps((ALL_ZONES,) if question.zones is None else question.zones)
-        # With all starts listed, SQLite jumps to the rows of the zones. With a range it would read those of all zones.
-        self._periods = "tier IN (?, ?) AND start_s IN (SELECT DISTINCT start_s FROM recorded WHERE start_s >= ?)"
         self._period_values = (OPEN, question.tier.span_s, self._starts_s.start)
 
     def read(self, node: str) -> Report:
@@ -125,15 +123,18 @@ class _Reader:
                 by_step, step = report.counts.setdefault(rcode, {}), self._step_of(start_s)
                 by_step[step] = by_step.get(step, 0) + queries
 
-    def _select(self, columns: str, table: str, rest: str = "", *values: str) -> sqlite3.Cursor:
-        """Select the rows of the period and the zones."""
-        where = f"{self._periods} AND zone IN (SELECT value FROM json_each(?)) {rest}"
-        statement = f"SELECT {columns} FROM {table} WHERE {where}"  # noqa: S608  # composed of constants
-        return self._execute(statement, (*self._period_values, self._zones, *values))
+    def _select_counts(self) -> sqlite3.Cursor:
+        # With all starts listed, SQLite jumps to the rows of the zones. With a range it would read those of all zones.
+        statement = (
+            "SELECT start_s, zone, rcode, queries FROM counts WHERE tier IN (?, ?)"
+            " AND start_s IN (SELECT start_s FROM recorded WHERE start_s >= ?)"
+            " AND zone IN (SELECT value FROM json_each(?))"
+        )
+        return self._execute(statement, (*self._period_values, self._zones))
 
     def _iter_counts(self) -> Iterator[tuple[int, str, int]]:
         if not self._question.name:
-            yield from self._select("start_s, rcode, queries", "counts")
+            yield from ((start_s, rcode, queries) for start_s, _, rcode, queries in self._select_counts())
             return
         for start_s, counts in self._iter_tables("name"):
             for key, queries in counts.items():
@@ -143,7 +144,7 @@ class _Reader:
 
     def _iter_tables(self, topic: Topic) -> Iterator[tuple[int, dict[str, int]]]:
         if topic == "zone" and self._question.zones is not None:
-            for start_s, zone, rcode, queries in self._select("start_s, zone, rcode, queries", "counts"):
+            for start_s, zone, rcode, queries in self._select_counts():
                 yield start_s, {f"{rcode} {zone}": queries}
             return
         # A period of top keys can begin before the first step in which the node has counted.
@@ -154,7 +155,9 @@ class _Reader:
             "SELECT start_s, counts FROM tops WHERE tier IN (?, ?) AND start_s >= ? AND topic = ?"
             " AND start_s IN (SELECT value FROM json_each(?)) AND zone IN (SELECT value FROM json_each(?))"
         )
-        for start_s, text in self._execute(statement, (*self._period_values, topic, json.dumps(starts_s), self._zones)):
+        for start_s, text in self._execute(
+            statement, (*self._period_values, topic, json.dumps(starts_s), self._zones)
+        ):
             yield start_s, _COUNTS.decode(text)
 
     def _read_top(self, topic: Topic, wanted_rcode: str) -> dict[str, int]:

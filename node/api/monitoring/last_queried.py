@@ -41,15 +41,10 @@ class LastQueried(Struct):
     days_ago: Annotated[int | None, doc("day of the last known query: 0 is today; null if none is known")]
     unused_s: Annotated[int, doc("time for which it was certainly not queried")]
     text: Annotated[str, doc("such as: today, 3 days ago, not in 30 days, unknown")]
-    reason: Annotated[str, doc("why nothing is known of the time before unused_s; empty if it was queried then")]
-
-    @property
-    def sentence(self) -> str:
-        if self.text == "unknown":
-            return f"It is unknown when {self.name} was last queried: {self.reason}."
-        if self.text.startswith("not "):
-            return f"{self.name} was not queried in the last {self.text.removeprefix('not in ')}."
-        return f"{self.name} was queried {self.text}."
+    reason: Annotated[
+        str, doc("why nothing is known of the time before unused_s; empty if it was queried then")
+    ]
+    sentence: Annotated[str, doc("the same as a sentence")]
 
 
 @dataclass(slots=True)
@@ -105,7 +100,9 @@ def _find_unseen_uses(state: State, zone: Zone) -> set[str]:
     for class_rrsets in state.class_rrsets.values():
         for rrset in (row.rrset for row in class_rrsets if row.zone == zone.name):
             targets = [Name(rrset.rdatas[0].lower())] if rrset.type == CNAME else targets_of(rrset)
-            names.update(plain(locate(zone, target, A).owner) for target in targets if is_within(target, zone.name))
+            names.update(
+                plain(locate(zone, target, A).owner) for target in targets if is_within(target, zone.name)
+            )
     return names
 
 
@@ -168,8 +165,12 @@ def _judge(name: Name, now_s: int, day: int | None, known_s: int, doubt: str, yo
         idle_s = max(0, now_s - (day + 1) * DAY_S)
         if idle_s <= known_s:
             text = {0: "today", 1: "yesterday"}.get(days_ago, f"{days_ago} days ago")
-            return LastQueried(plain(name), days_ago, idle_s, text, "")
+            return LastQueried(plain(name), days_ago, idle_s, text, "", f"{plain(name)} was queried {text}.")
     whole_days = known_s // DAY_S
     age = pluralize(whole_days, "day") if whole_days else "less than a day"
-    text = f"not in {age}" if whole_days else "unknown"
-    return LastQueried(plain(name), days_ago, known_s, text, doubt or f"{youngest} has statistics for {age}")
+    reason = doubt or f"{youngest} has statistics for {age}"
+    if whole_days:
+        text, sentence = f"not in {age}", f"{plain(name)} was not queried in the last {age}."
+    else:
+        text, sentence = "unknown", f"It is unknown when {plain(name)} was last queried: {reason}."
+    return LastQueried(plain(name), days_ago, known_s, text, reason, sentence)

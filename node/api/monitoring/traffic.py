@@ -62,7 +62,9 @@ class Traffic:
             seconds = max((report.seconds.get(start_s, 0) for report in self.reports), default=0)
             queries = 0
             for report in self.reports:
-                queries += sum(steps.get(start_s, 0) for key, steps in report.counts.items() if rcode in ("", key))
+                queries += sum(
+                    steps.get(start_s, 0) for key, steps in report.counts.items() if rcode in ("", key)
+                )
             rates.append(round(queries / seconds, 4) if seconds else None)
         return rates
 

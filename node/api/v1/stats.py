@@ -14,7 +14,14 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit, read_name_pattern
 from node.api.http.routes import LIMIT, LIMIT_MAX, Route, name_parameter
 from node.api.monitoring.last_queried import LastQueried, find_last_queried
-from node.api.monitoring.traffic import NODE_PATH, MissingNode, Traffic, ask_nodes, read_own_report, visible_zones
+from node.api.monitoring.traffic import (
+    NODE_PATH,
+    MissingNode,
+    Traffic,
+    ask_nodes,
+    read_own_report,
+    visible_zones,
+)
 from node.api.v1.rows import format_time
 from node.stats.database import Topic
 from node.stats.reader import Question
@@ -112,7 +119,11 @@ def top_rows(traffic: Traffic, position: int, limit: int) -> list[TopRow]:
 )
 async def get_stats(context: ApiContext, request: Request) -> Response:
     """Show the query rate and the most frequent names, zones or clients."""
-    group, limit, question = request.query.get("by", "name"), read_limit(request, 20), _read_filters(context, request)
+    group, limit, question = (
+        request.query.get("by", "name"),
+        read_limit(request, 20),
+        _read_filters(context, request),
+    )
     if question.name and group in ("zone", "class", "type"):
         raise Problem("bad_request", f"queries of a name cannot be grouped by {group}", "group them by client")
     if question.name and group == "client" and question.zones is None:
@@ -174,12 +185,16 @@ async def get_recent_queries(context: ApiContext, request: Request) -> Response:
             raise Problem("bad_request", "after is not the next of an earlier response")
         after[node] = int(number)
     limit = read_limit(request)
-    traffic = await ask_nodes(context, msgspec.structs.replace(_read_filters(context, request), after=after, limit=limit))
+    traffic = await ask_nodes(
+        context, msgspec.structs.replace(_read_filters(context, request), after=after, limit=limit)
+    )
     rows = query_rows(traffic)
     has_gap = any(report.skipped_samples for report in traffic.reports) or (bool(after) and len(rows) > limit)
     after = after | {report.name: report.last_sample for report in traffic.reports if not report.error}
     next_text = " ".join(f"{node}:{number}" for node, number in after.items())
-    return json_response(RecentQueries(rows[-limit:], next_text, has_gap, traffic.missing), context.state().index)
+    return json_response(
+        RecentQueries(rows[-limit:], next_text, has_gap, traffic.missing), context.state().index
+    )
 
 
 @Route(

@@ -68,7 +68,7 @@ def stats(
     else:
         session.out.show(reply, lambda reply, out: _show_table(reply, out, by))
     _warn_of_missing(reply["missing"])
-    return ExitCode.UNCONFIRMED if reply["missing"] else ExitCode.DONE
+    return ExitCode.DEGRADED if reply["missing"] else ExitCode.DONE
 
 
 def _show_table(reply: Json, out: Printer, by: str) -> None:
@@ -102,7 +102,9 @@ def follow(session: Session, name: str | None, zone: str | None, rcode: str | No
     out, after, missing_nodes = session.out, None, set()
     while True:
         limit = 10 if after is None else 1000
-        reply = session.client.get("/v1/stats/recent", name=name, zone=zone, rcode=rcode, after=after, limit=limit)
+        reply = session.client.get(
+            "/v1/stats/recent", name=name, zone=zone, rcode=rcode, after=after, limit=limit
+        )
         _warn_of_missing(row for row in reply["missing"] if row["node"] not in missing_nodes)
         after, missing_nodes = reply["next"], {row["node"] for row in reply["missing"]}
         if reply["has_gap"]:
@@ -118,5 +120,14 @@ def follow(session: Session, name: str | None, zone: str | None, rcode: str | No
 
 def _query_line(row: Json) -> str:
     sampled = f"1 of {row['weight']}" if row["weight"] > 1 else ""
-    parts = (row["time"][11:19], row["node"], row["client"], row["protocol"], row["name"], row["type"], row["rcode"], sampled)
+    parts = (
+        row["time"][11:19],
+        row["node"],
+        row["client"],
+        row["protocol"],
+        row["name"],
+        row["type"],
+        row["rcode"],
+        sampled,
+    )
     return "  ".join(filter(None, parts))

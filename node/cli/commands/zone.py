@@ -21,6 +21,7 @@ from node.cli.commands.secondaries import (
     source_fields,
 )
 from node.cli.errors import ExitCode, Failure, usage
+from node.cli.last_queried import remark_zone_traffic
 from node.cli.main import Command, Group
 from node.cli.options import Duration, client_options, complete_zones
 from node.cli.output import Column, Json, Printer, report
@@ -381,6 +382,7 @@ def create_zone(
 @write_options
 def delete_zone(session: Session, name: str) -> None:
     """Delete a zone and all its records."""
+    remark_zone_traffic(session, name)
     session.confirm("delete zone", name)
     reply = session.client.write("DELETE", _path(name))
     report(session.out, "deleted", f"zone {name} and all its records", reply)

@@ -1,0 +1,150 @@
+"""/v1/stats and the Traffic pages."""
+
+import hashlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.api.context import Token
+from node.api.peers import PeerAnswer
+from node.stats.samples import DAY_S, NAME_FIELD_BYTES, Sample, name_bit
+from node.stats.store import Store
+from node.zone.name import from_text
+from tests.node.api.conftest import NOW_MS, Api, FakeCluster
+from tests.support.api.pages import text
+
+NOW_S = NOW_MS // 1000
+HOSTILE = "<script>alert</script>.example.org"
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Iterator[Store]:
+    store = Store(tmp_path)
+    yield store
+    store.close()
+
+
+def make_api(cluster: FakeCluster, directory: Path, silent: str = "", **fields: Any) -> Api:
+    """Return an API whose two other nodes have the same traffic as its own."""
+
+    async def ask(path: str, _replicas: object = ()) -> dict[str, PeerAnswer]:
+        if not path.startswith("/v1/stats/node"):
+            return {}
+        async with peer.client() as client:
+            row = (await client.get(path)).json()
+        return {
+            name: PeerAnswer(error="refused by 10.0.0.9")
+            if name == silent
+            else PeerAnswer(row | {"name": name})
+            for name in ("ns2", "ns3")
+        }
+
+    peer = Api(cluster, dns__stats_directory=directory)
+    return Api(cluster, dns__stats_directory=directory, peers__ask=ask, **fields)
+
+
+def add_traffic(store: Store) -> None:
+    for name, zone, rcode, network, weight in (
+        ("www.example.org", "example.org", "NOERROR", "192.0.2.0/24", 10),
+        (HOSTILE, "example.org", "NXDOMAIN", "198.51.100.0/24", 2),
+        ("secret.example.net", "example.net", "NOERROR", "203.0.113.0/24", 7),
+    ):
+        store.add_samples([Sample(NOW_S, name, 1, rcode, zone, "", network, "udp", weight)])
+        store.add_counts({(zone, rcode): weight})
+    store.flush(NOW_S)
+
+
+def test_nodes_are_added_up_and_silent_ones_named(cluster: FakeCluster, store: Store, tmp_path: Path) -> None:
+    add_traffic(store)
+    api = make_api(cluster, tmp_path, silent="ns3")
+    for query, expected in {
+        "by=name": {"www.example.org": 20, "secret.example.net": 14, HOSTILE: 4},
+        "by=zone": {"example.org": 24, "example.net": 14},
+        "by=node&zone=example.org": {"ns1": 12, "ns2": 12},
+        "by=client&rcode=NXDOMAIN": {"198.51.100.0/24": 4},
+        "by=client&zone=example.org&name=www.*": {"192.0.2.0/24": 20},
+        "by=type&since_s=2592000": {"A": 38},
+    }.items():
+        reply = api.get(f"/v1/stats?{query}").json()
+        assert expected == {row["key"]: row["queries"] for row in reply["items"]}
+        assert sum(expected.values()) == reply["queries"]
+        assert [{"node": "ns3", "reason": "refused by 10.0.0.9"}] == reply["missing"]
+
+
+def test_follower_gets_each_query_once(cluster: FakeCluster, store: Store, tmp_path: Path) -> None:
+    api, after = make_api(cluster, tmp_path), ""
+    for has_traffic in (True, False, True):
+        if has_traffic:
+            add_traffic(store)
+        reply = api.get("/v1/stats/recent", params={"name": "www.*", "after": after}).json()
+        assert ["www.example.org"] * 3 * has_traffic == [row["name"] for row in reply["items"]]
+        after = reply["next"]
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        *(f"/v1/stats?by={group}" for group in ("name", "zone", "client")),
+        *("/v1/stats/recent", "/traffic", "/traffic?name=*", "/zones/example.org/traffic?range=30d"),
+        "/services/www.example.org/traffic",
+    ],
+)
+def test_client_of_one_zone_sees_only_its_traffic(
+    cluster: FakeCluster, store: Store, tmp_path: Path, path: str
+) -> None:
+    add_traffic(store)
+    tokens = (Token("team", hashlib.sha256(b"qdns_team").hexdigest(), ("read:zone=example.org",)),)
+    api, headers = make_api(cluster, tmp_path, "ns3", tokens=tokens), {"Authorization": "Bearer qdns_team"}
+    response = api.get(path, headers=headers)
+    assert 200 == response.status_code
+    assert (
+        "192.0.2.0/24" in response.text
+        or '"queries":24' in response.text.replace(" ", "")
+        or "www.example.org" in response.text
+    )
+    assert not [word for word in ("example.net", "203.0.113", "10.0.0.9") if word in response.text]
+    assert 403 == api.get('/v1/stats/node?question={"now_s":1}', headers=headers).status_code
+
+
+def test_page_escapes_names(cluster: FakeCluster, store: Store, tmp_path: Path) -> None:
+    add_traffic(store)
+    for path in ("/traffic", "/traffic?name=*"):
+        page = make_api(cluster, tmp_path, silent="ns3").get(path).text
+        assert ("<script>alert" in page, "&lt;script&gt;alert" in page) == (False, True)
+        assert "Queries to ns3 are missing." in text(page)
+
+
+def test_last_queried(cluster: FakeCluster, store: Store, tmp_path: Path) -> None:
+    api = make_api(cluster, tmp_path)
+    records = {
+        "alias": ("CNAME", "middle.example.org."),
+        "middle": ("CNAME", "host.wild.example.org."),
+        "*.wild": ("A", "192.0.2.1"),
+        "child": ("NS", "ns.child.example.org."),
+        "ns.child": ("A", "192.0.2.2"),
+        "idle": ("A", "192.0.2.3"),
+    }
+    for name, (type_, rdata) in records.items():
+        path = f"/v1/zones/example.org/rrsets/{name}.example.org/{type_}"
+        assert api.put(path, json={"rdatas": [rdata], "ttl": 60}).is_success
+    for name, days_ago in (("alias", 0), ("child", 2)):
+        bits = 1 << name_bit(from_text(f"{name}.example.org"))
+        store.add_bits(NOW_S // DAY_S - days_ago, bits.to_bytes(NAME_FIELD_BYTES, "little"))
+
+    def ask(api: Api) -> list[str]:
+        names = " ".join(f"{name}.example.org" for name in ("*.wild", "ns.child", "idle"))
+        return [
+            row["text"] for row in api.get("/v1/stats/last-queried", params={"names": names}).json()["items"]
+        ]
+
+    for now_s in range(NOW_S - 3 * DAY_S, NOW_S + 1, 3_600):
+        store.flush(now_s)
+    assert ["today", "2 days ago", "not in 3 days"] == ask(api)
+    unknown = ["today", "unknown", "unknown"]
+    assert unknown == ask(make_api(cluster, tmp_path, silent="ns2"))
+    assert unknown == ask(make_api(cluster, tmp_path, dns__monitor__has_secondaries=lambda _zone: True))
+    cluster.now_ms += 7_200_000
+    store.flush(NOW_S + 7_200)
+    assert "unknown" == ask(api)[2]

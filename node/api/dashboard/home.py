@@ -1,5 +1,6 @@
 """Home: open problems, the checklist of the first start, totals, services and recent activity."""
 
+import asyncio
 from collections import Counter
 from dataclasses import dataclass
 from itertools import islice
@@ -11,14 +12,17 @@ from node.api.context import ApiContext
 from node.api.dashboard.badges import health_badge
 from node.api.dashboard.layout import as_sentence, page, render_page, url_part
 from node.api.dashboard.sentences import activity_lines
+from node.api.dashboard.traffic import read_range, summarize
 from node.api.http.http_types import Reply, Request
 from node.api.monitoring.cluster_status import ClusterStatus, compute_with_status
 from node.api.monitoring.problem_rows import StatusProblem
+from node.api.monitoring.traffic import RANGES_S, ask_nodes
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import ServiceSummary
 from node.probe.history import uptime_percent
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import State, ZoneView, listed_services
+from node.stats.reader import Question
 from node.util.text import pluralize
 from node.zone.name import plain
 
@@ -56,12 +60,19 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     if isinstance(context.state(), ZoneView):
         return RedirectResponse("/zones", 303)
 
+    chosen, now_s = read_range(request, "24h"), context.cluster.now_ms() // 1000
+    # Home is open all day, so it leaves the replicas alone; there can be dozens.
+    charted, last_hour = await asyncio.gather(
+        *(ask_nodes(context, Question(now_s, RANGES_S[key]), asks_replicas=False) for key in (chosen, "1h"))
+    )
+
     def show(context: ApiContext, status: ClusterStatus) -> Response:
         state = context.state()
         tones = Counter(health_badge(stored)[1] for stored in listed_services(state).values())
         words = {"ok": "healthy", "warn": "degraded", "bad": "down", "": "not checked"}
         return render_page(
             "home.html.j2", context, request, part="home", command="qdns status", status=status,
+            range=chosen, traffic=summarize(charted), last_hour=summarize(last_hour),
             problems=_problem_banners(status), services=_service_rows(context, state),
             services_note=", ".join(f"{tones[tone]} {word}" for tone, word in words.items() if tones[tone]),
             signed_zones=sum(zone.is_signed for zone in state.zones.values()),

@@ -78,7 +78,7 @@ async def _show(
         after={} if name else None,
     )
     traffic = await ask_nodes(context, question)
-    tops = [
+    tops: list[tuple[str, str, list[TopRow]]] = [
         (title, topic, top_rows(traffic, position, ROWS_SHOWN))
         for position, (title, (topic, _)) in enumerate(tables.items())
     ]

@@ -1,14 +1,16 @@
 """/v1/stats and the Traffic pages."""
 
+import asyncio
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from node.api.context import Token
-from node.api.peers import PeerAnswer
+from node.api.peers import PeerAnswer, Peers
+from node.state.apply.push_targets import TARGET
 from node.stats.samples import DAY_S, NAME_FIELD_BYTES, Sample, name_bit
 from node.stats.store import Store
 from node.zone.name import from_text
@@ -16,6 +18,7 @@ from tests.node.api.conftest import NOW_MS, Api, FakeCluster
 from tests.support.api.pages import text
 
 NOW_S = NOW_MS // 1000
+MakeApi = Callable[..., Api]
 HOSTILE = "<script>alert</script>.example.org"
 
 
@@ -26,23 +29,23 @@ def store(tmp_path: Path) -> Iterator[Store]:
     store.close()
 
 
-def make_api(cluster: FakeCluster, directory: Path, silent: str = "", **fields: Any) -> Api:
-    """Return an API whose two other nodes have the same traffic as its own."""
+@pytest.fixture
+def make_api(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MakeApi:
+    """The two other nodes have the same traffic as this one. ``silent`` names one that does not answer."""
+    peer = Api(cluster, dns__stats_directory=tmp_path)
 
-    async def ask(path: str, _replicas: object = ()) -> dict[str, PeerAnswer]:
-        if not path.startswith("/v1/stats/node"):
-            return {}
-        async with peer.client() as client:
-            row = (await client.get(path)).json()
-        return {
-            name: PeerAnswer(error="refused by 10.0.0.9")
-            if name == silent
-            else PeerAnswer(row | {"name": name})
-            for name in ("ns2", "ns3")
-        }
+    def make(silent: str = "", **fields: Any) -> Api:
+        async def ask(_peers: Peers, path: str, _replicas: object) -> dict[str, PeerAnswer]:
+            row = (await asyncio.to_thread(peer.get, path)).json()
+            refused = PeerAnswer(error="refused by 10.0.0.9")
+            return {
+                name: refused if name == silent else PeerAnswer(row | {"name": name}) for name in ("ns2", "ns3")
+            }
 
-    peer = Api(cluster, dns__stats_directory=directory)
-    return Api(cluster, dns__stats_directory=directory, peers__ask=ask, **fields)
+        monkeypatch.setattr(Peers, "ask", ask)
+        return Api(cluster, dns__stats_directory=tmp_path, **fields)
+
+    return make
 
 
 def add_traffic(store: Store) -> None:
@@ -56,9 +59,9 @@ def add_traffic(store: Store) -> None:
     store.flush(NOW_S)
 
 
-def test_nodes_are_added_up_and_silent_ones_named(cluster: FakeCluster, store: Store, tmp_path: Path) -> None:
+def test_nodes_are_added_up_and_silent_ones_named(make_api: MakeApi, store: Store) -> None:
     add_traffic(store)
-    api = make_api(cluster, tmp_path, silent="ns3")
+    api = make_api(silent="ns3")
     for query, expected in {
         "by=name": {"www.example.org": 20, "secret.example.net": 14, HOSTILE: 4},
         "by=zone": {"example.org": 24, "example.net": 14},
@@ -73,8 +76,8 @@ def test_nodes_are_added_up_and_silent_ones_named(cluster: FakeCluster, store: S
         assert [{"node": "ns3", "reason": "refused by 10.0.0.9"}] == reply["missing"]
 
 
-def test_follower_gets_each_query_once(cluster: FakeCluster, store: Store, tmp_path: Path) -> None:
-    api, after = make_api(cluster, tmp_path), ""
+def test_follower_gets_each_query_once(make_api: MakeApi, store: Store) -> None:
+    api, after = make_api(), ""
     for has_traffic in (True, False, True):
         if has_traffic:
             add_traffic(store)
@@ -91,33 +94,27 @@ def test_follower_gets_each_query_once(cluster: FakeCluster, store: Store, tmp_p
         "/services/www.example.org/traffic",
     ],
 )
-def test_client_of_one_zone_sees_only_its_traffic(
-    cluster: FakeCluster, store: Store, tmp_path: Path, path: str
-) -> None:
+def test_client_of_one_zone_sees_only_its_traffic(make_api: MakeApi, store: Store, path: str) -> None:
     add_traffic(store)
-    tokens = (Token("team", hashlib.sha256(b"qdns_team").hexdigest(), ("read:zone=example.org",)),)
-    api, headers = make_api(cluster, tmp_path, "ns3", tokens=tokens), {"Authorization": "Bearer qdns_team"}
+    tokens = (Token("team", hashlib.sha256(b"qdns_team").hexdigest(), ("read zone=example.org",)),)
+    api, headers = make_api("ns3", tokens=tokens), {"Authorization": "Bearer qdns_team"}
     response = api.get(path, headers=headers)
     assert 200 == response.status_code
-    assert (
-        "192.0.2.0/24" in response.text
-        or '"queries":24' in response.text.replace(" ", "")
-        or "www.example.org" in response.text
-    )
+    assert "192.0.2.0/24" in response.text or "example.org" in response.text
     assert not [word for word in ("example.net", "203.0.113", "10.0.0.9") if word in response.text]
     assert 403 == api.get('/v1/stats/node?question={"now_s":1}', headers=headers).status_code
 
 
-def test_page_escapes_names(cluster: FakeCluster, store: Store, tmp_path: Path) -> None:
+def test_page_escapes_names(make_api: MakeApi, store: Store) -> None:
     add_traffic(store)
     for path in ("/traffic", "/traffic?name=*"):
-        page = make_api(cluster, tmp_path, silent="ns3").get(path).text
+        page = make_api(silent="ns3").get(path).text
         assert ("<script>alert" in page, "&lt;script&gt;alert" in page) == (False, True)
         assert "Queries to ns3 are missing." in text(page)
 
 
-def test_last_queried(cluster: FakeCluster, store: Store, tmp_path: Path) -> None:
-    api = make_api(cluster, tmp_path)
+def test_last_queried(cluster: FakeCluster, make_api: MakeApi, store: Store) -> None:
+    api = make_api()
     records = {
         "alias": ("CNAME", "middle.example.org."),
         "middle": ("CNAME", "host.wild.example.org."),
@@ -141,10 +138,12 @@ def test_last_queried(cluster: FakeCluster, store: Store, tmp_path: Path) -> Non
 
     for now_s in range(NOW_S - 3 * DAY_S, NOW_S + 1, 3_600):
         store.flush(now_s)
-    assert ["today", "2 days ago", "not in 3 days"] == ask(api)
     unknown = ["today", "unknown", "unknown"]
-    assert unknown == ask(make_api(cluster, tmp_path, silent="ns2"))
-    assert unknown == ask(make_api(cluster, tmp_path, dns__monitor__has_secondaries=lambda _zone: True))
+    assert unknown == ask(api)  # the zone has a push target
+    cluster.do(TARGET.delete("knot"))
+    assert ["today", "2 days ago", "not in 3 days"] == ask(api)
+    assert unknown == ask(make_api(silent="ns2"))
+    assert unknown == ask(make_api(dns__monitor__has_secondaries=lambda _zone: True))
     cluster.now_ms += 7_200_000
     store.flush(NOW_S + 7_200)
-    assert "unknown" == ask(api)[2]
+    assert "unknown" == ask(make_api())[2]

@@ -64,7 +64,7 @@ class ActivityLine:
     """What one log entry did."""
 
     index: int
-    at: str
+    at: str | None
     text: str
     reason: str
 

@@ -26,7 +26,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
     except Problem as problem:
         match_text = problem.detail
     return render_page(
-        "classes.html.j2", context, request, part="zones", command="qdns class list",
+        "classes.html.j2", context, request, part="settings", command="qdns class list",
         classes=CLASSES.show_all(context, state), maps=classes.map_rows(state), address=address, match_text=match_text,
         class_keys=options(ClientClass),
     )  # fmt: skip
@@ -45,7 +45,7 @@ def get_class(context: ApiContext, request: Request) -> Reply:
         )
         edited = next((as_dict(row) for row in rows if row.key == request.query.get("edit")), {})
         return render_page(
-            "class.html.j2", context, request, part="zones", command=f"qdns class show {name}",
+            "class.html.j2", context, request, part="settings", command=f"qdns class show {name}",
             client_class=client_class, rows=rows, edited=edited, class_keys=options(ClientClass),
         )  # fmt: skip
 
@@ -68,7 +68,7 @@ def change_class(context: ApiContext, request: Request) -> Reply:
         title, proposal = "Set the class", call_api(CLASSES.put, context, request, {"name": name}, body)
         action = "set"
     return propose_or_preview(
-        context, request, proposal, part="zones", title=f"{title} {name}",
+        context, request, proposal, part="settings", title=f"{title} {name}",
         command=f"qdns class {action} {quote(name)}", next_path="/settings/classes",
     )  # fmt: skip
 
@@ -85,6 +85,6 @@ def change_records(context: ApiContext, request: Request) -> Reply:
     proposal = call_api(classes.put_rrset if rdatas else classes.delete_rrset, context, request, values, body)
     words = " ".join(map(quote, ("set" if rdatas else "remove", values["name"], values["type"], *rdatas)))
     return propose_or_preview(
-        context, request, proposal, part="zones", title=f"Change records for {name}",
+        context, request, proposal, part="settings", title=f"Change records for {name}",
         command=f"qdns record {words} --for {name}", next_path=f"/settings/classes/{name}",
     )  # fmt: skip

@@ -25,7 +25,7 @@ from node.api.dashboard.badges import count_failing_services, service_badges, zo
 from node.api.dashboard.line_chart import bar_paths, line_chart
 from node.api.http.http_types import LOCAL, Proposal, Request, index_headers
 from node.api.http.problem_details import Problem
-from node.api.http.routes import Route
+from node.api.http.routes import ROUTES, Route
 from node.api.monitoring.cluster_status import linked_origins, node_links
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
@@ -402,7 +402,12 @@ def render_page(
 
 def settings_tabs(context: ApiContext, request: Request) -> list[tuple[str, str, str]]:
     """Return the key, title and path of the settings pages that a client may open."""
-    tabs = [(key, title, f"/settings/{key}") for key, title in _SETTINGS_TABS.items()]
+    patterns = {route.pattern for route in ROUTES}
+    tabs = [
+        (key, title, f"/settings/{key}")
+        for key, title in _SETTINGS_TABS.items()
+        if f"/settings/{key}" in patterns
+    ]
     if isinstance(context.state(), ZoneView):
         return [(key, title, path) for key, title, path in tabs if path in ZONE_PATHS]
     is_admin = request.identity.has_scope("cluster:admin")

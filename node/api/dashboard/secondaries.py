@@ -25,7 +25,7 @@ async def show_secondaries(context: ApiContext, request: Request) -> Response:
     """Show which serial each secondary has."""
     rows, after = await survey_page(context, request)
     return render_page(
-        "secondaries.html.j2", context, request, part="zones", command="qdns zone secondaries", rows=rows, after=after
+        "secondaries.html.j2", context, request, part="settings", command="qdns zone secondaries", rows=rows, after=after
     )  # fmt: skip
 
 
@@ -38,7 +38,7 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
         rows = CATALOGS.show_all(context, state)
         name = request.form.get("edit") or request.query.get("edit")
         return render_page(
-            "catalogs.html.j2", context, request, part="zones", command="qdns catalog list", catalogs=rows,
+            "catalogs.html.j2", context, request, part="settings", command="qdns catalog list", catalogs=rows,
             edited=next((row for row in rows if row["name"] == name), None), catalog_keys=options(Catalog),
         )  # fmt: skip
 

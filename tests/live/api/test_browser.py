@@ -25,6 +25,7 @@ from node.state.model.command_types import (
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.api.conftest import KEYRING, SEED, ZONE, Api, FakeCluster
+from tests.support.api.cluster_tables import Node
 from tests.support.api.forms import SERVICE
 from tests.support.api.server import SETTINGS, serve, until
 from tests.support.browser import AXE, BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
@@ -148,6 +149,21 @@ def test_login_and_logout(cluster: FakeCluster) -> None:
     assert not [each for each in errors if "401" not in each]
 
 
+def test_untouched_form_of_a_push_target_changes_nothing(cluster: FakeCluster) -> None:
+    api = Node(cluster).api(cluster)
+    target = {"type": "rfc2136", "server": "127.0.0.1:1", "zones": ["a.test", "b.test"], "fence": True}
+    api.put("/v1/push/knot", json=target | {"min_interval": "5s", "ownership": "name"}).raise_for_status()
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, []) as page:
+            page.goto("/settings/push")
+            page.get_by_text("Edit or delete").click()
+            page.get_by_role("button", name="Show changes").click()
+            page.get_by_text("No changes.").wait_for()
+
+    run_in_thread(cluster, work, tables__push_target=api.context.tables.push_target)
+
+
 def page_paths() -> list[str]:
     """Return a path for every page that is registered."""
     routes = [
@@ -182,7 +198,8 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
         with page_of(server, errors, viewport=viewport, extra_http_headers=headers) as page:
             for path in (*page_paths(), *PAGES_WITH_QUERIES):
                 response = page.request.get(path)
-                assert (path, 200) == (path, response.status)
+                if not response.ok:
+                    found.append(f"{path}: status {response.status}")
                 if "text/html" not in response.headers["content-type"]:
                     continue  # a download
                 page.goto(path)
@@ -190,7 +207,7 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
                 found.extend(f"{path}: {defect}" for defect in page_defects(page))
 
     run_in_thread(cluster, work)
-    assert [] == found
+    assert not found, "\n".join(found)
     assert [] == errors
     if not AXE.exists():
         pytest.skip("axe-core, which .ci/run installs, is missing: only the width was checked")

@@ -203,6 +203,7 @@ SECTIONS: Mapping[str, CommandModules] = {
         "status": (f"{_PACKAGE}.status:status", "Show cluster health and problems."),
         "query": (f"{_PACKAGE}.query:query", "Send a DNS query to the cluster's nodes."),
         "explain": (f"{_PACKAGE}.query:explain", "Explain the answer to a DNS query."),
+        "stats": (f"{_PACKAGE}.stats:stats", "Show the most queried names and top clients."),
         "event": (f"{_PACKAGE}.event:event", "Show what changed in the cluster."),
         "events": (f"{_PACKAGE}.event:list_events", ""),
         "doctor": (f"{_PACKAGE}.doctor:doctor", "Find problems and suggest fixes."),

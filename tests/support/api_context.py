@@ -3,6 +3,7 @@
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import reduce
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -71,7 +72,8 @@ def _stub_components() -> dict[str, Any]:
         "dns": SimpleNamespace(
             server=SimpleNamespace(addresses=("127.0.0.1:9000",)),
             freshness=SimpleNamespace(not_ready_reason=str, outdated_reason=str, is_expired=bool),
-            monitor=SimpleNamespace(survey=survey, warnings=()),
+            monitor=SimpleNamespace(survey=survey, warnings=(), has_secondaries=lambda _zone: False),
+            stats_directory=Path("/nonexistent"),
             answer_counts=dict,
             names=dict,
             worker_problem=str,

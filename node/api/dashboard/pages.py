@@ -1,7 +1,5 @@
 """Cluster, events, push and query pages."""
 
-from collections import Counter
-from collections.abc import Iterable
 from itertools import islice
 from shlex import quote
 from typing import Literal
@@ -14,25 +12,21 @@ from node.api.dashboard.layout import form, page, redirect_after, render_page, s
 from node.api.dashboard.receivers import edit_target, settings_of_type
 from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Download, Reply, Request, compute_if_large
-from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit
 from node.api.monitoring.cluster_status import ClusterStatus, compute_with_status
 from node.api.monitoring.node_status import NodeStatus
-from node.api.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
+from node.api.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
 from node.api.peers import PeerAnswer
 from node.api.v1 import push
 from node.api.v1.bulk import get_backup
 from node.api.v1.event_rows import event_row
 from node.api.v1.events import compute_explanation, entry_row, explanation_row, read_patterns
 from node.api.v1.nodes import (
-    QUERY_HISTORY_PATH,
     REPLICATION_HISTORY_PATH,
     change_nodes,
     leader_row,
     merge_histories,
-    query_history_row,
-    read_steps,
 )
 from node.api.v1.search import SearchMatch, find_rows
 from node.state.changes.older_events import iter_kept_events
@@ -87,45 +81,6 @@ def _lag_series(nodes: list[NodeStatus], lags: Lags) -> Lags:
         else:
             series[node.name] = steps
     return series | merge_lags(replica_lags)
-
-
-@page("/queries")
-async def get_queries(context: ApiContext, request: Request) -> Response:
-    """Show the DNS responses of the nodes: their rate, response codes and types. ``scope=all`` asks the replicas, too."""
-    replicas = context.cluster.status().replica_names - {context.node}
-    asks_all = request.query.get("scope") == "all"
-    answers = await context.peers.ask(QUERY_HISTORY_PATH, replicas if asks_all else ())
-    rows = [
-        as_dict(query_history_row(context)),
-        *(answer.row for answer in answers.values() if answer.row is not None),
-    ]
-    series: dict[str, list[int | None]] = {name: [None] * STEPS for name in sorted({context.node, *answers})}
-    for row in rows:
-        series |= read_steps(row, "responses", step_number(context.cluster.now_ms()))
-    rates = {
-        name: [None if count is None else round(count / STEP_S) for count in steps]
-        for name, steps in series.items()
-    }
-    titles = {"rcodes": "Response codes", "types": "Types", "names": "Names in a sample"}
-    tables = [(title, _sum_counts(row.get(key) for row in rows)) for key, title in titles.items()]
-    return render_page(
-        "queries.html.j2", context, request, part="traffic", command="qdns status",
-        span_min=STEP_S * STEPS // 60, rates=chart(rates, STEP_S, "/s"),
-        asks_all=asks_all, missing_replicas=len(replicas - {row["name"] for row in rows}),
-        tables=tables,
-    )  # fmt: skip
-
-
-def _sum_counts(reports: Iterable[object]) -> list[tuple[str, int, float]]:
-    """Return names with their count and percentage over all nodes, the greatest first."""
-    counts = Counter[str]()
-    for report in reports:
-        if not isinstance(report, dict):
-            continue  # a node of another version may send something else
-        for name, count in report.items():
-            counts[str(name)] += count if isinstance(count, int) else 0
-    total = counts.total()
-    return [(name, count, 100 * count / total) for name, count in counts.most_common() if count > 0]
 
 
 @form("/nodes", "cluster:admin")

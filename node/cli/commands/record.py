@@ -2,6 +2,7 @@
 
 import math
 import shlex
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import chain
@@ -12,11 +13,15 @@ import click
 from node.cli.api_address import segment
 from node.cli.commands.bulk import replace_records, set_ttl
 from node.cli.errors import ExitCode, Failure, usage
+from node.cli.last_queried import iter_last_queried, remark_last_query
 from node.cli.main import Command, Group
 from node.cli.options import Duration, client_options, complete_classes, complete_zones
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.writes import write_options
+from node.stats.database import NAME_DAYS
+from node.stats.samples import DAY_S
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -100,18 +105,48 @@ def record() -> None:
 @click.argument("zone", required=False, shell_complete=complete_zones)
 @click.option("--name", metavar="PATTERN", help="Name pattern; * matches anything.")
 @click.option("--type", "type_", metavar="TYPE", help="Record type.")
+@click.option("--unused", type=Duration(), metavar="TIME", help="Only names not queried in this time.")
 @_FOR
 @client_options
 def list_records(
-    session: Session, zone: str | None, name: str | None, type_: str | None, class_name: str | None
-) -> None:
+    session: Session,
+    zone: str | None,
+    name: str | None,
+    type_: str | None,
+    unused: float | None,
+    class_name: str | None,
+) -> int | None:
     """List records."""
+    if unused is not None and (zone is None or not 0 < unused <= NAME_DAYS * DAY_S):
+        raise usage(
+            f"--unused needs a zone, and a time of up to {NAME_DAYS}d",
+            "qdns record list example.org --unused 30d",
+        )
     client = session.client
     zones = [zone] if zone else [row["zone"] for row in client.items("/v1/zones")]
     # Both are lazy, so the ordinary records are not fetched for a class.
     ordinary = chain.from_iterable(_iter_rrsets(client, zone_name, name, type_) for zone_name in zones)
     for_classes = client.items("/v1/class-rrsets", zone=zone, name=name, type=type_, class_name=class_name)
-    write_rrsets(session.out, for_classes if class_name else chain(ordinary, for_classes))
+    rrsets = for_classes if class_name else chain(ordinary, for_classes)
+    if zone is not None and unused is not None:
+        return _list_unused(session, zone, list(rrsets), unused)
+    write_rrsets(session.out, rrsets)
+    return None
+
+
+def _list_unused(session: Session, zone: str, rrsets: list[Json], period_s: float) -> int:
+    """Print the records whose names were certainly not queried, and warn of those about which nobody knows."""
+    names = list(dict.fromkeys(rrset["name"] for rrset in rrsets))
+    unused_names, doubts = set(), Counter[str]()
+    for row in iter_last_queried(session.client, zone, names):
+        if row["unused_s"] >= period_s:
+            unused_names.add(_dotted(row["name"]))
+        elif row["reason"] and (row["days_ago"] is None or row["days_ago"] * DAY_S > period_s):
+            doubts[row["reason"]] += 1
+    write_rrsets(session.out, [rrset for rrset in rrsets if rrset["name"] in unused_names])
+    for reason, count in doubts.items():
+        click.echo(f"warning: unknown for {pluralize(count, 'name')}: {reason}", err=True)
+    return ExitCode.DEGRADED if doubts else ExitCode.DONE
 
 
 @record.command("get", example="qdns record get www.example.org")
@@ -262,6 +297,7 @@ def remove_record(
     Without VALUES all records of the type are removed.
     """
     path = _path(zone, name, type_, class_name)
+    remark_last_query(session, name, zone)
     if values:
         reply = session.client.write("PATCH", path, {"remove": _records(type_, values)})
     else:

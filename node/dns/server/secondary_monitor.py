@@ -49,6 +49,14 @@ class SecondaryMonitor:
         self.warnings: list[str] = []
         """A warning for each configured secondary with a problem."""
 
+    def has_secondaries(self, name: Name) -> bool:
+        """Return whether servers outside the cluster get NOTIFY for a zone."""
+        state, settings = self._state(), self._settings()
+        return bool(
+            configured_targets(state, name, settings)
+            or other_targets(state, name, settings, self._egress).targets
+        )
+
     async def survey(
         self, names: Sequence[Name], *, name_servers: bool = True
     ) -> dict[Name, list[SecondaryLag]]:

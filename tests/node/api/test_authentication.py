@@ -74,7 +74,7 @@ def test_node_token_reads_only_what_nodes_ask(cluster: FakeCluster) -> None:
     for path in (
         "status?scope=local",
         "replication-history",
-        "query-history",
+        "stats/node?question=%7B%22now_s%22:1%7D",
         "probe-history?service=www.example.org",
     ):
         assert 200 == api.get(f"/v1/{path}", headers=bearer("between-nodes")).status_code

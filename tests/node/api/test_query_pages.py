@@ -1,33 +1,11 @@
 """Query statistics and the public status page."""
 
-from typing import Any
-
 from node.api.context import Token
 from node.api.monitoring.status_page import StatusPage
 from node.state.model.command import DeleteService, PutService
 from node.zone.name import from_text
 from tests.node.api.conftest import WWW, Api, FakeCluster
 from tests.support.api.pages import text
-
-
-def test_query_rate(cluster: FakeCluster) -> None:
-    counts: dict[str, Any] = {"rcodes": {"NOERROR": 10, "NXDOMAIN": 5}, "types": {"A": 15}}
-    api = Api(cluster, dns__answer_counts=lambda: counts)
-    history = api.context.query_history
-    for rcodes in (
-        {"NOERROR": 10, "NXDOMAIN": 5},
-        {"NOERROR": 1010, "NXDOMAIN": 5},
-        {"NOERROR": 1010, "NXDOMAIN": 1005},
-    ):
-        counts = {"rcodes": rcodes, "types": {"A": sum(rcodes.values())}}
-        history.record(lambda: counts, cluster.now_ms)  # noqa: B023
-        cluster.now_ms += 10_000
-    row = api.get("/v1/query-history").json()
-    assert [None, 1000, 1000, None] == row["responses"]["ns1"][-4:]
-    assert ({"NOERROR": 1000, "NXDOMAIN": 1000}, {"A": 2000}) == (row["rcodes"], row["types"])
-    shown = text(api.get("/queries").text)
-    assert "ns1 100 /s throughout" in shown
-    assert "NXDOMAIN 1,000 50.00 %" in shown
 
 
 def test_status_page_is_public_and_shows_no_names(cluster: FakeCluster) -> None:

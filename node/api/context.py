@@ -34,6 +34,7 @@ from node.metrics.counters import NodeCounters, ProbeSummary
 from node.notify.alarms import Alarms
 from node.notify.notifier import Notifier
 from node.probe.prober import Prober
+from node.probe.trials import Trial
 from node.push.pusher import Pusher
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import PushProgress
@@ -213,6 +214,12 @@ class ApiContext:
     """Concurrent zone file imports."""
     downloads: RequestSlots = field(default_factory=lambda: RequestSlots(4))
     """Concurrent downloads of backups and zone files."""
+    trial_slots: RequestSlots = field(default_factory=lambda: RequestSlots(4))
+    """Concurrent tests of health checks."""
+    trial_counts: LoginAttempts = field(default_factory=LoginAttempts)
+    """Such tests in the last minute, by client."""
+    offered_trials: dict[str, Trial] = field(default_factory=dict)
+    """Running tests that other nodes have yet to fetch, by secret ID. Change it in the event loop only."""
     login_attempts: LoginAttempts = field(default_factory=LoginAttempts)
     local_sessions: LocalSessions = field(default_factory=LocalSessions)
     order: NameOrder = field(default_factory=NameOrder)

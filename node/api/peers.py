@@ -127,6 +127,17 @@ class Peers:
         # Other clients may share the task, so one that disconnects must not cancel it.
         return await asyncio.shield(task)
 
+    async def ask_node(self, name: str, path: str, deadline_s: float = DEADLINE_S) -> PeerAnswer:
+        """Return the answer of one voter or learner; it is neither cached nor shared."""
+        url = self._find_urls(()).get(name)
+        if url is None:
+            return PeerAnswer(error="its API URL is not known")
+        token = self._find_tokens().get(name, "")
+        try:
+            return await asyncio.wait_for(self._ask_in_thread(url, path, token, deadline_s), deadline_s)
+        except TimeoutError:
+            return PeerAnswer(error=f"no answer within {deadline_s:g} s")
+
     def _keep(self, question: _Question, now_s: float, task: asyncio.Task[Mapping[str, PeerAnswer]]) -> None:
         """Remember a request, and forget outdated ones."""
         self._asked = {
@@ -153,7 +164,7 @@ class Peers:
             future.cancel()  # requests that still wait for a thread must not pile up
         return answers
 
-    async def _ask_in_thread(self, url: str, path: str, token: str) -> PeerAnswer:
+    async def _ask_in_thread(self, url: str, path: str, token: str, deadline_s: float = DEADLINE_S) -> PeerAnswer:
         """Use a daemon thread: the lookup of a host name has no deadline, and an executor's threads delay the exit."""
         loop = asyncio.get_running_loop()
         finished: asyncio.Future[PeerAnswer] = loop.create_future()
@@ -162,7 +173,7 @@ class Peers:
         def run() -> None:
             answer = PeerAnswer(error="internal error; see the log")
             try:
-                answer = self._ask(url, path, token)
+                answer = self._ask(url, path, token, deadline_s)
             finally:
                 with contextlib.suppress(RuntimeError):  # the event loop was closed meanwhile
                     loop.call_soon_threadsafe(finished.set_result, answer)
@@ -175,13 +186,13 @@ class Peers:
         # The thread keeps its slot until it really ends, even if the caller has given up.
         return await asyncio.shield(finished)
 
-    def _ask(self, url: str, path: str, token: str) -> PeerAnswer:
+    def _ask(self, url: str, path: str, token: str, deadline_s: float) -> PeerAnswer:
         """Fetch one answer; runs in a thread and never raises."""
         parts = urlsplit(url)
         headers = {"Authorization": f"Bearer {token}"} if token else {}
         try:
             tls = trusting_context(self._ca) if parts.scheme == "https" else None
-            limits = Limits(DEADLINE_S, ROW_BYTES_MAX)
+            limits = Limits(deadline_s, ROW_BYTES_MAX)
             response = fetch("GET", url.rstrip("/") + path, limits, headers=headers, tls=tls)
             return PeerAnswer(row=_read_row(response))
         except HttpError as error:

@@ -76,6 +76,8 @@ class EndpointProbe:
     next_regular_s: float = 0.0
     """Time of the next regular probe; additional probes do not change it."""
     task: "asyncio.Task[None] | None" = None
+    trial_result: "asyncio.Future[ProbeResult] | None" = None
+    """Set if it is part of a trial: it runs once, and only this future gets the result."""
     is_removed: bool = False
     streak: ProbeStreak = field(default_factory=ProbeStreak)
     last: ProbeResult | None = None

@@ -1,6 +1,7 @@
 """Probes endpoints on schedule and passes the results to the voter."""
 
 import asyncio
+import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -12,17 +13,17 @@ import structlog
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.health.service import is_host_name
+from node.health.service import Endpoint, is_host_name
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
 from node.probe.address_reporter import AddressReporter
 from node.probe.checks import ProbeResources
 from node.probe.credential_sources import credential_sources
-from node.probe.endpoint_probe import EndpointProbe, Schedule
+from node.probe.endpoint_probe import EndpointProbe, Schedule, config_of
 from node.probe.heartbeats import Heartbeats
 from node.probe.history import History
-from node.probe.host_lookups import HostLookups
+from node.probe.host_lookups import HostLookup, HostLookups
 from node.probe.host_probe import probe_host, with_host
 from node.probe.isolation import IsolationDetector
 from node.probe.meter import BEHIND_PERCENT, Meter
@@ -31,12 +32,13 @@ from node.probe.probed_endpoints import ProbedEndpoints
 from node.probe.resolver import Resolver
 from node.probe.result import ProbeResult
 from node.probe.shares import PERCENT, Share, Shares, connection_count, current_share
+from node.probe.trials import LOOKUP_S, WAIT_S, Trial
 from node.probe.voter import Voter, is_up_for_others, why_stale
 from node.state.model.command import Command
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.util.tasks import start_task
-from node.zone.name import Name, to_text
+from node.zone.name import Name, from_text, to_text
 from raft.proposal import Outcome
 
 
@@ -220,6 +222,62 @@ class Prober:
             self._wake.set()
         return True
 
+    def latest_latency_ms(self, fqdn: Name, address: str) -> int | None:
+        """Return the latency of the last probe of an endpoint; None if it failed or is too old."""
+        probe = self._probed.find(fqdn, address)
+        if probe is None or probe.last is None or probe.is_stale or probe.config.check.kind == "push":
+            return None
+        return probe.last.latency_ms if probe.last.up else None
+
+    # --- trials ------------------------------------------------------------------------------------
+
+    async def run_trial(self, trial: Trial) -> dict[str, ProbeResult]:
+        """Probe once each endpoint that this node would probe, and return the results by address.
+
+        The probes take the way of all others, so the egress policy and the share of the zone apply.
+        """
+        endpoints = [
+            endpoint
+            for endpoint in trial.service.endpoints
+            if not endpoint.probe_from or self._node in endpoint.probe_from
+        ]
+        results = await asyncio.gather(*(self._try_endpoint(trial, endpoint) for endpoint in endpoints))
+        return {endpoint.address: result for endpoint, result in zip(endpoints, results, strict=True)}
+
+    async def _try_endpoint(self, trial: Trial, endpoint: Endpoint) -> ProbeResult:
+        service, is_limited = trial.service, endpoint.address in trial.limited
+        config = config_of(service)._replace(timeout_s=trial.timeout_s)
+        probe = EndpointProbe(service.fqdn, endpoint.address, endpoint.target, config)
+        probe.limited_zone = service.zone if is_limited else None
+        if probe.needs_addresses:
+            probe.addresses = await self._look_up_for_trial(trial, endpoint.target, is_limited=is_limited)
+        result = probe.trial_result = asyncio.get_running_loop().create_future()
+        self._schedule.put(probe, self._clock_s())
+        self._wake.set()
+        try:
+            await asyncio.wait((result,), timeout=WAIT_S + trial.timeout_s)
+        finally:
+            self._cancel(probe)
+        if result.done():
+            return result.result()
+        return ProbeResult(False, 0, "this node is too busy to check", tried=False)
+
+    async def _look_up_for_trial(self, trial: Trial, name: str, *, is_limited: bool) -> tuple[str, ...]:
+        service, host, started_s = trial.service, trial.hosts[name], self._clock_s()
+        if not host.lookup:
+            return host.addresses
+        lookup = HostLookup(from_text(host.lookup), service.zone, is_limited)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(LOOKUP_S):
+                await self.lookups.run(lookup, LOOKUP_S)
+        result = self.lookups.derive_result(
+            lookup, service.fqdn, family=service.family, is_limited=is_limited, is_redirected=host.lookup != name
+        )
+        if is_limited and not result.addresses:
+            # An internal name is answered sooner than one that does not exist. The client must not see that.
+            await asyncio.sleep(started_s + LOOKUP_S - self._clock_s())
+        return result.addresses or ()
+
     # --- schedule ----------------------------------------------------------------------------------
 
     async def _schedule_probes(self) -> None:
@@ -264,7 +322,7 @@ class Prober:
             probe = self._schedule.pop_due(now_s)
             if probe is None:
                 break
-            if probe.needs_addresses:
+            if probe.needs_addresses and probe.trial_result is None:
                 self._update_addresses(probe)
             if probe.limited_zone is None:
                 self._meter.start(now_s - probe.due_s)
@@ -301,11 +359,8 @@ class Prober:
         self.lookups.refresh(changed_services)
         changes = self._probed.refresh(self._state(), changed_services)
         for probe in changes.removed:
-            self._schedule.remove(probe)
-            self._shares.remove(probe)
+            self._cancel(probe)
             self._heartbeats.forget(probe.fqdn, probe.address)
-            if probe.task is not None:
-                probe.task.cancel()
         for probe in changes.new:
             self._schedule_first(probe)
         for probe in changes.reconfigured:
@@ -317,6 +372,12 @@ class Prober:
             if probe in self._schedule and probe.due_s > now_s:
                 self._schedule.put(probe, now_s)
         self._voter.compare(changes.voted)
+
+    def _cancel(self, probe: EndpointProbe) -> None:
+        self._schedule.remove(probe)
+        self._shares.remove(probe)
+        if probe.task is not None:
+            probe.task.cancel()
 
     def _running_s(self, now_s: float) -> float:
         """Return the running time without pauses of the process, which must not make results look old."""
@@ -408,6 +469,9 @@ class Prober:
         if resume and not result.up:
             probe.note_failed_resumption(self._clock_s())
         self._meter.finish(result.up, took_s)
+        if probe.trial_result is not None:
+            probe.trial_result.set_result(result)
+            return
         self._on_probe(probe.fqdn, result.up, took_s)
         if probe.is_removed:
             return

@@ -81,6 +81,8 @@ def _stub_components() -> dict[str, Any]:
         "prober": SimpleNamespace(
             summary=ProbeSummary,
             history=History(),
+            latest_latency_ms=lambda _fqdn, _address: None,
+            run_trial=returning({}),
             permissions=SimpleNamespace(refusal=lambda *_, **__: None),
             lookups=HostLookups("", State, StubResolver(), EgressPolicy(), time.monotonic, list),
             record_heartbeat=lambda _fqdn, _address: False,

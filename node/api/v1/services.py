@@ -366,6 +366,7 @@ class ProbeHistoryRow(Struct):
     span: str
     step_s: int
     endpoints: dict[str, list[Cell | None]]
+    latest_ms: Annotated[dict[str, int | None], doc("latency of the last probe of each endpoint; null if it failed")]
 
 
 @Route(
@@ -383,9 +384,14 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
     text = request.query.get("service")
     if not text:
         raise Problem("bad_request", "service is missing: /v1/probe-history?service=www.example.org&span=1h")
-    stored, span = find_service(context.state(), text), request.query.get("span", "1h")
+    row = probe_history_row(context, find_service(context.state(), text), request.query.get("span", "1h"))
+    return json_response(row, context.state().index)
+
+
+def probe_history_row(context: ApiContext, stored: ServiceState, span: str) -> ProbeHistoryRow:
+    """Return this node's probes of a service in a span of ``LATENCY_SPANS``."""
     fqdn = stored.service.fqdn
-    row = ProbeHistoryRow(
+    return ProbeHistoryRow(
         name=context.node,
         service=plain(fqdn),
         span=span,
@@ -393,8 +399,8 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
         endpoints={
             address: context.prober.history.cells(fqdn, address, span) for address, _ in stored.endpoints
         },
+        latest_ms={address: context.prober.latest_latency_ms(fqdn, address) for address, _ in stored.endpoints},
     )
-    return json_response(row, context.state().index)
 
 
 SINCE_S_MAX = 366 * 86_400

@@ -1,0 +1,174 @@
+"""Test the check of a service from all nodes, also before it is saved.
+
+The token of the nodes only reads, and must not be able to define a probe. So the node that has authorized the test
+only tells the others an ID, and they fetch the trial from the API URL that they know for that voter.
+"""
+
+import asyncio
+import secrets
+import time
+from collections.abc import Mapping
+from typing import Annotated, Literal
+from urllib.parse import urlencode
+
+import msgspec
+import structlog
+from msgspec import Struct
+from starlette.responses import Response
+
+from node.api.auth.authorization import require_allowed
+from node.api.auth.check_permissions import require_permitted_checks, with_author
+from node.api.auth.confirmation import require_confirmation
+from node.api.context import ApiContext
+from node.api.http.field_types import doc
+from node.api.http.http_types import Parameter, Reply, Request, json_response
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem
+from node.api.http.routes import Route
+from node.api.peers import DEADLINE_S, PeerAnswer
+from node.api.v1.bulk import state_after
+from node.api.v1.services import find_service, put_service
+from node.health.service import Service
+from node.probe.result import ProbeResult
+from node.probe.trials import Trial
+from node.state.model.command import Command, PutService
+from node.zone.name import Name, plain
+
+LIMITED_ENDPOINTS_MAX = 16
+"""Maximum number of endpoints in a test of a client without the scope ``admin``."""
+TESTS_PER_MINUTE = 10
+"""For each such client, on each node."""
+_ID = Parameter("id", {"type": "string", "maxLength": 64}, "the test")
+logger = structlog.get_logger()
+
+
+class ProbeOutcome(Struct):
+    """The result of one probe."""
+
+    address: str
+    result: Annotated[Literal["up", "down", "untested"], doc("untested: the node could not check")]
+    latency_ms: int
+    evidence: str
+
+
+class NodeOutcomes(Struct):
+    """The probes of one node."""
+
+    name: str
+    probes: list[ProbeOutcome]
+    error: Annotated[str, doc("why the node did not take part")] = ""
+
+
+class ServiceTestRow(Struct):
+    """The results of a test, by node."""
+
+    service: str
+    nodes: list[NodeOutcomes]
+
+
+@Route("POST", "/v1/services/{fqdn}/test", "services:write", Service, returns=ServiceTestRow, is_heavy=True, makes_entry=False)
+def post_test(context: ApiContext, request: Request) -> Reply:
+    """Probe the endpoints once from all nodes: those of the service, or of a definition in the body."""
+    command = put_service(context, request).command if request.body else None
+    trial = plan_trial(context, request, read_name(request.values["fqdn"]), command)
+
+    async def respond() -> Response:
+        return json_response(await run_trial(context, request, trial), context.state().index)
+
+    return respond()
+
+
+def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Command | None) -> Trial:
+    """Return the trial for a service as it is, or as it would be after a command. Raises ``Problem``.
+
+    The command passes all that its commit would have to, so a test can send nothing that the client could not save.
+    """
+    identity, state = request.identity, context.state().whole
+    if command is None:
+        stored = find_service(context.state(), plain(fqdn))
+        require_allowed(identity, PutService(stored.service), state)
+    else:
+        require_allowed(identity, command, state)
+        require_permitted_checks(context, identity, command, state)
+        require_confirmation(context, request, command)
+        stored = state_after(state, with_author(identity, command), request, context).services[fqdn]
+    service = stored.service
+    if service.check.kind in ("none", "push"):
+        raise Problem("invalid", "there is nothing to test: the nodes send nothing for this kind of check")
+    if not service.endpoints:
+        raise Problem("invalid", "there is nothing to test: add an endpoint first")
+    if identity.has_quota and len(service.endpoints) > LIMITED_ENDPOINTS_MAX:
+        raise Problem("forbidden", f"only administrators can test more than {LIMITED_ENDPOINTS_MAX} endpoints at once")
+    return Trial.of(stored)
+
+
+async def run_trial(context: ApiContext, request: Request, trial: Trial) -> ServiceTestRow:
+    """Run a trial on all voters. Raises ``Problem`` if the client or the node has too many."""
+    actor, fqdn = request.identity.name, plain(trial.service.fqdn)
+    if request.identity.has_quota:
+        client, now_s = actor.partition("/")[0], time.monotonic()  # a user and all own tokens count as one
+        if wait_s := context.trial_counts.wait_s(client, now_s, TESTS_PER_MINUTE):
+            detail = f"you can run {TESTS_PER_MINUTE} tests a minute; try again in {wait_s} s"
+            raise Problem("too_many_writes", detail, headers={"Retry-After": str(wait_s)})
+        context.trial_counts.add(client, now_s)
+    async with context.trial_slots.acquire(actor) as has_slot:
+        if not has_slot:
+            raise Problem("busy", "too many tests are running", "try again in a few seconds")
+        targets = [endpoint.target for endpoint in trial.service.endpoints]
+        logger.info("service.tested", fqdn=fqdn, actor=actor, port=trial.service.check.port, targets=targets)
+        names = sorted(member.name for member in context.state().whole.members)
+        nodes = await asyncio.gather(*(_run_on(context, name, trial) for name in names))
+    return ServiceTestRow(fqdn, list(nodes))
+
+
+async def _run_on(context: ApiContext, node: str, trial: Trial) -> NodeOutcomes:
+    if node == context.node:
+        return _outcomes(node, await context.prober.run_trial(trial))
+    trial_id = secrets.token_hex(16)
+    context.offered_trials[trial_id] = trial
+    try:
+        path = "/v1/trial-run?" + urlencode({"node": context.node, "id": trial_id})
+        return _read_outcomes(node, await context.peers.ask_node(node, path, trial.duration_s + 2 * DEADLINE_S))
+    finally:
+        context.offered_trials.pop(trial_id, None)
+
+
+def _outcomes(node: str, results: Mapping[str, ProbeResult]) -> NodeOutcomes:
+    probes = []
+    for address, result in results.items():
+        evidence = "; ".join(filter(None, (result.evidence, result.warning)))
+        probe = ProbeOutcome(address, "up" if result.up else "down", result.latency_ms, evidence)
+        if not result.tried:
+            probe.result = "untested"
+        probes.append(probe)
+    return NodeOutcomes(node, probes)
+
+
+def _read_outcomes(node: str, answer: PeerAnswer) -> NodeOutcomes:
+    try:
+        return msgspec.convert({**(answer.row or {}), "name": node}, NodeOutcomes)
+    except msgspec.ValidationError:
+        return NodeOutcomes(node, [], answer.error or "its answer is not a test result")
+
+
+@Route("GET", "/v1/trial-run", "read", query=(Parameter("node", {"type": "string"}, "who asks"), _ID), documented=False)
+async def get_trial_run(context: ApiContext, request: Request) -> Response:
+    """Fetch a trial from a voter, and run it."""
+    origin = request.query.get("node", "")
+    if all(member.name != origin for member in context.state().members):
+        return json_response(NodeOutcomes(context.node, [], "start the test on a voting node"))
+    answer = await context.peers.ask_node(origin, "/v1/trial?" + urlencode({"id": request.query.get("id", "")}))
+    try:
+        trial = msgspec.json.decode((answer.row or {}).get("trial", ""), type=Trial)
+    except (msgspec.DecodeError, TypeError):
+        return json_response(NodeOutcomes(context.node, [], f"it cannot get the test from {origin}: {answer.error}"))
+    return json_response(_outcomes(context.node, await context.prober.run_trial(trial)))
+
+
+@Route("GET", "/v1/trial", "read", query=(_ID,), documented=False)
+async def get_trial(context: ApiContext, request: Request) -> Response:
+    """Hand out a trial, once, to the node that was told its ID."""
+    trial = context.offered_trials.pop(request.query.get("id", ""), None)
+    if trial is None:
+        raise Problem("not_found", "there is no such test")
+    return json_response({"name": context.node, "trial": msgspec.json.encode(trial).decode()})

@@ -1,0 +1,44 @@
+"""Single probes that a client asks for ("Test now"). They count for no vote and no history."""
+
+from msgspec import Struct
+
+from node.health.service import Service
+from node.state.state import ServiceState
+
+TIMEOUT_S_MAX = 10.0
+"""Longest timeout of a probe in a trial: a person waits for it."""
+LOOKUP_S = 2.0
+WAIT_S = 3.0
+"""Seconds that a probe may wait for its turn, as for the share of its zone."""
+
+
+class TrialHost(Struct, frozen=True):
+    """Where the addresses of a host name come from; see ``HostState``."""
+
+    lookup: str
+    addresses: tuple[str, ...]
+
+
+class Trial(Struct, frozen=True):
+    """A service whose endpoints each node probes once."""
+
+    service: Service
+    limited: tuple[str, ...]
+    """As in ``ServiceState``."""
+    hosts: dict[str, TrialHost]
+
+    @classmethod
+    def of(cls, stored: ServiceState) -> "Trial":
+        """Return the trial that probes as the nodes do for this service."""
+        hosts = {name: TrialHost(host.lookup, host.addresses) for name, host in stored.hosts.items()}
+        return cls(stored.service, stored.limited, hosts)
+
+    @property
+    def timeout_s(self) -> float:
+        """The timeout of each probe."""
+        return min(self.service.timeout_ms / 1000, TIMEOUT_S_MAX)
+
+    @property
+    def duration_s(self) -> float:
+        """The longest time that a node needs."""
+        return LOOKUP_S + WAIT_S + self.timeout_s

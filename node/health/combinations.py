@@ -15,7 +15,7 @@ from node.util.fields import keys_of
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
 
-_PROBE_KEYS = ("interval", "timeout", "recheck", "rise", "fall")
+PROBE_KEYS = ("interval", "timeout", "recheck", "rise", "fall")
 
 
 class Conflict(NamedTuple):
@@ -126,7 +126,7 @@ def _standby_conflicts(service: Service) -> Iterator[Conflict]:
 
 
 def _probe_conflicts(service: Service, defaults: HealthSettings) -> Iterator[Conflict]:
-    fields = (keys_of(HealthSettings)[key] for key in _PROBE_KEYS)
+    fields = (keys_of(HealthSettings)[key] for key in PROBE_KEYS)
     given = [
         field.name
         for field in fields

@@ -122,14 +122,14 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
     service = read_service(state, _with_file_keys(read_object(request)), fqdn)
     stored = state.services[fqdn] if is_service(state, fqdn) else None
     is_replacing = query_params.read_flag(request, "replace_records")
-    records = _conflicting_records(state, service) if is_replacing and stored is None else []
+    records = conflicting_records(state, service.zone, service.fqdn) if is_replacing and stored is None else []
     if is_replacing and not service.endpoints:
         if stored is not None:
             service = msgspec.structs.replace(service, endpoints=stored.service.endpoints)
         else:
             endpoints: list[Endpoint] = []
             for rrset in records:
-                endpoints += map(Endpoint, _addresses_of(rrset))
+                endpoints += map(Endpoint, addresses_of(rrset))
             service = combinations.with_priorities_by_order(
                 msgspec.structs.replace(service, endpoints=tuple(endpoints))
             )
@@ -186,16 +186,17 @@ def refuse_conflicts(state: State, service: Service, before: Service | None) -> 
         raise invalid_body(errors)
 
 
-def _conflicting_records(state: State, service: Service) -> list[RRset]:
+def conflicting_records(state: State, apex: Name, fqdn: Name) -> list[RRset]:
     """Return the A, AAAA, CNAME and ALIAS records of a service's name, which conflict with the service."""
-    zone = state.zones.get(service.zone)
+    zone = state.zones.get(apex)
     if zone is None:
         return []
-    rrsets = [find_own_rrset(state, zone, service.fqdn, type_) for type_ in (A, AAAA, CNAME, ALIAS)]
+    rrsets = [find_own_rrset(state, zone, fqdn, type_) for type_ in (A, AAAA, CNAME, ALIAS)]
     return [rrset for rrset in rrsets if rrset is not None]
 
 
-def _addresses_of(rrset: RRset) -> list[str]:
+def addresses_of(rrset: RRset) -> list[str]:
+    """Return the endpoints that stand for such records; none for a CNAME."""
     if rrset.type == CNAME or rrset.disabled:
         return []
     return [target_of(rrset)] if rrset.type == ALIAS else [str(ip_address(rdata)) for rdata in rrset.rdatas]

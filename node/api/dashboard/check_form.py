@@ -1,0 +1,136 @@
+"""The fields of a health check in a form. Each kind of check shows, and reads, only its own."""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from node.api.http.body_data import read_data
+from node.api.http.problem_details import Problem, invalid_body
+from node.health.check import OPTIONS, PORTLESS_KINDS, SCHEMES, Check, TlsRequirements
+from node.util.fields import Field, keys_of, options, to_data
+
+KINDS = {
+    "http": "HTTP",
+    "https": "HTTPS",
+    "tcp": "TCP connection",
+    "tls": "TLS handshake",
+    "icmp": "Ping",
+    "dns": "DNS query",
+    "udp": "UDP",
+    "grpc": "gRPC",
+    "grpcs": "gRPC over TLS",
+    "exec": "Program on the nodes",
+    "push": "Heartbeats from the endpoint",
+    "none": "No check",
+}
+"""The schemes of checks, with their labels. The form can keep a composite check, but not edit it."""
+_HTTP = ("http", "https")
+_KEYS_IN_URL = ("query_name", "query_type", "service")
+
+
+class CheckField(NamedTuple):
+    """A key of a check, and the schemes that have it."""
+
+    key: Field
+    schemes: tuple[str, ...]
+
+
+def _check_fields() -> list[CheckField]:
+    fields = []
+    for key in (*(keys_of(Check)[name] for name in _KEYS_IN_URL), *options(Check)):
+        schemes = [scheme for scheme, kind in SCHEMES.items() if key.attribute in OPTIONS[kind]]
+        if key.name in ("verify", "credentials"):  # without TLS, gRPC has no use for them
+            schemes.remove("grpc")
+        fields.append(CheckField(key, tuple(schemes)))
+    return fields
+
+
+FIELDS = _check_fields()
+
+
+def scheme_of(check: Check) -> str:
+    """Return the key of ``KINDS`` for a check, or ``composite``."""
+    return "grpcs" if check.kind == "grpc" and check.tls else check.kind
+
+
+def shown_values(check: Check) -> dict[str, str]:
+    """Return the text of each field for a check; empty for a default."""
+    values = {
+        "kind": scheme_of(check),
+        "port": "" if (check.kind, check.port) in (("http", 80), ("https", 443), ("dns", 53)) else str(check.port or ""),
+        "path": check.path,
+        "command": check.command,
+        "lease": f"{check.lease_s}s",
+    }
+    for key, _ in FIELDS:
+        written = key.write(getattr(check, key.attribute))
+        values[key.name] = "" if written == key.default and not key.is_flag else key.write_typed(written)
+    return values
+
+
+def read_check_fields(sent: Mapping[str, str], present: Check | None) -> dict[str, Any]:
+    """Return the written form of the form's check. Raises ``Problem`` with the errors at their fields.
+
+    Options without a field, such as headers, stay as in ``present`` if the new kind of check has them.
+    """
+    scheme = sent.get("kind", "")
+    if present is not None and scheme == present.kind == "composite":
+        return to_data(present)
+    if scheme not in KINDS:
+        raise invalid_body([("/kind", "choose a kind of check")])
+    url_field, url = _read_url(sent, scheme)
+    table = {"url": url} | _options_without_field(present, scheme)
+    shown = {} if present is None else shown_values(present)
+    for key, schemes in FIELDS:
+        if scheme not in schemes:
+            continue
+        text = sent.get(key.name, shown.get(key.name, ""))
+        # A field loses line breaks, as in send = "PING\r\n". If it was not edited, the value must keep them.
+        if shown.get(key.name) and text == shown[key.name].replace("\r", "").replace("\n", "").strip():
+            text = shown[key.name]
+        if text:
+            table[key.name] = key.read_typed(text)
+    try:
+        read_data(Check, table)
+    except Problem as problem:
+        raise move_errors(problem, {"url": url_field}) from None
+    return table
+
+
+def _read_url(sent: Mapping[str, str], scheme: str) -> tuple[str, str]:
+    """Return the field at which an error of the URL belongs, and the URL."""
+    if scheme == "none":
+        return "kind", "none"
+    if scheme in ("exec", "push"):
+        field = "command" if scheme == "exec" else "lease"
+        return field, f"{scheme}://{sent.get(field, '')}"
+    if SCHEMES[scheme] in PORTLESS_KINDS:
+        return "kind", f"{scheme}://{{}}"
+    port = sent.get("port", "")
+    is_optional = scheme in (*_HTTP, "dns")
+    if (port or not is_optional) and not (port.isdecimal() and 1 <= int(port[:6]) <= 65_535):
+        raise invalid_body([("/port", "enter a port from 1 to 65535")])
+    url = f"{scheme}://{{}}:{port}" if port else f"{scheme}://{{}}"
+    if scheme not in _HTTP:
+        return "port", url
+    if "://" in sent.get("path", "").partition("?")[0]:
+        raise invalid_body([("/path", "enter only the path, such as /health")])
+    return "path", f"{url}/{sent.get('path', '').removeprefix('/')}"
+
+
+def _options_without_field(present: Check | None, scheme: str) -> dict[str, Any]:
+    if present is None:
+        return {}
+    written = to_data(present)
+    kept = {name: written[name] for name in ("headers", "body") if name in written and scheme in _HTTP}
+    if "tls" in written and scheme in ("https", "tls"):
+        kept["tls"] = written["tls"] | {"verify": TlsRequirements().verify}  # the field ``verify`` decides
+    return kept
+
+
+def move_errors(problem: Problem, fields: Mapping[str, str]) -> Problem:
+    """Return a problem whose errors at these keys are at other fields; the key "" is the whole object."""
+    errors = []
+    for error in problem.errors:
+        key = error["pointer"].removeprefix("/").partition("/")[0]
+        errors.append((f"/{fields[key]}" if key in fields else error["pointer"], error["message"]))
+    return invalid_body(errors) if errors else problem

@@ -1,0 +1,93 @@
+"""What the pages of services say about endpoints, checks and uptime."""
+
+from collections import Counter
+from collections.abc import Sequence
+from math import floor
+from typing import NamedTuple
+
+from node.api.v1.service_rows import EndpointRow
+from node.health.check import describe_check, write_check
+from node.health.service import Service
+from node.probe.history import Bar, uptime_percent
+from node.util.fields import to_data
+from node.util.text import pluralize
+
+_BADGES = {
+    "up": ("Up", "ok"),
+    "undecided": ("Checking", ""),
+    "down": ("Down", "bad"),
+    "standby": ("Standby", "info"),
+    "flapping": ("Flapping", "warn"),
+    "waiting": ("On hold", "warn"),
+    "drained": ("Drained", "info"),
+    "forced up": ("Forced up", "warn"),
+    "forced down": ("Forced down", "warn"),
+    "unresolved": ("Unresolved", "bad"),
+}
+"""Text and tone for the ``Reason`` of an endpoint."""
+
+
+class EndpointSummary(NamedTuple):
+    """The state of an endpoint in a few words."""
+
+    badge: str
+    tone: str
+    cause: str
+    since_at: str | None
+    note: str
+
+
+def summarize_endpoint(endpoint: EndpointRow, *, is_checked: bool) -> EndpointSummary:
+    """Return a summary such as "Down", "HTTP 503", since when, and "kept in DNS"."""
+    badge, tone = _BADGES.get(endpoint.reason) or _BADGES[endpoint.verdict]
+    failures = [vote for vote in endpoint.votes if not vote.up]
+    cause = Counter(vote.evidence for vote in failures).most_common(1)[0][0] if failures else ""
+    if endpoint.override is not None:
+        note = f"down: {cause}" if endpoint.verdict == "down" and cause else ""
+        by_whom = f"by {endpoint.override.author}" if endpoint.override.author else ""
+        return EndpointSummary(badge, tone, by_whom, endpoint.override.since_at, note)
+    if endpoint.reason == "unresolved":
+        return EndpointSummary(badge, tone, "the name has no address", None, "")
+    if not is_checked:
+        return EndpointSummary("Not checked" if endpoint.published else badge, "", "", None, "")
+    if endpoint.verdict == "down":
+        note = "kept in DNS" if endpoint.published else ""
+        return EndpointSummary("Down", "bad", cause, endpoint.since_at, note)
+    if failures:
+        nodes = ", ".join(vote.node for vote in failures)
+        return EndpointSummary(badge, tone, f"{cause} from {nodes} only", None, "")
+    return EndpointSummary(badge, tone, "", endpoint.since_at, "")
+
+
+def describe_policy(service: Service) -> str:
+    """Return which endpoints an answer has."""
+    if service.mode == "active-standby":
+        return "Primary and standby"
+    if service.prefer != "none":
+        return "Nearest site" if service.prefer == "nearest" else "Site of the answering node"
+    if service.selection != "all" or service.answer == "cname":
+        return "One of them, by weight"
+    if service.max_answers:
+        return f"At most {pluralize(service.max_answers, 'healthy endpoint', 'healthy endpoints')}"
+    return "All healthy endpoints"
+
+
+def describe_probes(service: Service, *, with_secrets: bool) -> tuple[str, str]:
+    """Return what the check does, such as ``GET https://…/health``, and how often."""
+    check = service.check
+    if check.kind == "none":
+        return "None", "All endpoints count as up"
+    if check.kind == "push":
+        return "Heartbeats", f"Down after {check.lease_s} s without one"
+    text = write_check(check) if with_secrets else describe_check(check)
+    text = text.replace("http://{}:80/", "http://{}/").replace("https://{}:443/", "https://{}/")
+    if check.kind in ("http", "https"):
+        text = f"{check.method} {text}"
+    failures = pluralize(service.fall, "failure", "failures")
+    return text.replace("{}", "…"), f"Every {to_data(service)['interval']}, down after {failures}"
+
+
+def format_uptime(bars: Sequence[Bar]) -> str:
+    """Return a text such as "99.98 %". It is rounded down, so that only a time without outages has 100 %."""
+    percent = uptime_percent(bars)
+    return "No data" if percent is None else f"{floor(percent * 100) / 100:g} %"

@@ -24,10 +24,10 @@ from node.state.zone_view import update_view
 VIEWS_MAX = 256
 # Each base path has its subpaths, separated by spaces; "." is the base path itself.
 _PATHS = {
-    "/": ". account tokens audit audit/export undo/{index} events query search records new-zone new-service",
+    "/": ". account tokens audit audit/export undo/{index} activity settings query search records new-zone new-service",
     "/zones": ". {zone} {zone}/edit {zone}/file {zone}/check",
-    "/classes": ". {class}",
     "/services": ". {fqdn} {fqdn}/history {fqdn}/settings {fqdn}/endpoints/{address}",
+    "/settings/classes": ". {class}",
     "/v1": "status batch plan apply explain search dnssec overrides probe-history zone-files",
     "/v1/classes": ".",
     "/v1/class-rrsets": ".",

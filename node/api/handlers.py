@@ -16,6 +16,7 @@ import node.api.dashboard.receivers
 import node.api.dashboard.records
 import node.api.dashboard.secondaries
 import node.api.dashboard.service_edit
+import node.api.dashboard.service_pages
 import node.api.dashboard.services
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens

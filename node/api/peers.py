@@ -164,7 +164,9 @@ class Peers:
             future.cancel()  # requests that still wait for a thread must not pile up
         return answers
 
-    async def _ask_in_thread(self, url: str, path: str, token: str, deadline_s: float = DEADLINE_S) -> PeerAnswer:
+    async def _ask_in_thread(
+        self, url: str, path: str, token: str, deadline_s: float = DEADLINE_S
+    ) -> PeerAnswer:
         """Use a daemon thread: the lookup of a host name has no deadline, and an executor's threads delay the exit."""
         loop = asyncio.get_running_loop()
         finished: asyncio.Future[PeerAnswer] = loop.create_future()

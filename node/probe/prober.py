@@ -271,7 +271,11 @@ class Prober:
             async with asyncio.timeout(LOOKUP_S):
                 await self.lookups.run(lookup, LOOKUP_S)
         result = self.lookups.derive_result(
-            lookup, service.fqdn, family=service.family, is_limited=is_limited, is_redirected=host.lookup != name
+            lookup,
+            service.fqdn,
+            family=service.family,
+            is_limited=is_limited,
+            is_redirected=host.lookup != name,
         )
         if is_limited and not result.addresses:
             # An internal name is answered sooner than one that does not exist. The client must not see that.

@@ -53,7 +53,13 @@ COOKIE = "qdns_token"
 LEADER_CONTACT_S_MAX = 0.25
 """A node with more recent contact to the leader is not behind."""
 READ_INDEX_TIMEOUT_S = 4.0
-_NODE_PATHS = ("/v1/replication-history", "/v1/query-history", "/v1/probe-history", "/v1/trial", "/v1/trial-run")
+_NODE_PATHS = (
+    "/v1/replication-history",
+    "/v1/query-history",
+    "/v1/probe-history",
+    "/v1/trial",
+    "/v1/trial-run",
+)
 """What nodes ask each other, besides their status."""
 _CHALLENGE = {"WWW-Authenticate": 'Bearer realm="quorumdns"'}
 _HINT = "send: Authorization: Bearer qdns_..."

@@ -56,7 +56,9 @@ def shown_values(check: Check) -> dict[str, str]:
     """Return the text of each field for a check; empty for a default."""
     values = {
         "kind": scheme_of(check),
-        "port": "" if (check.kind, check.port) in (("http", 80), ("https", 443), ("dns", 53)) else str(check.port or ""),
+        "port": ""
+        if (check.kind, check.port) in (("http", 80), ("https", 443), ("dns", 53))
+        else str(check.port or ""),
         "path": check.path,
         "command": check.command,
         "lease": f"{check.lease_s}s",

@@ -12,7 +12,7 @@ Values = Sequence[float | None]
 _WIDTH, _HEIGHT = 1000, 100
 _TIME_TICKS_MAX = 7
 _TICK_DISTANCES_S = (10, 60, 120, 300, 600, 1800, 3600, 7200, 14_400, 43_200, 86_400, 432_000, 1_296_000)
-_BAR_KINDS = ("up", "some", "down", "maintenance")
+_BAR_KINDS = ("partial", "up", "some", "down", "maintenance")
 
 
 @dataclass(frozen=True, slots=True)

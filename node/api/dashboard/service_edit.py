@@ -10,7 +10,7 @@ from starlette.responses import Response
 from node.api.auth.authentication import require_scope
 from node.api.context import ApiContext
 from node.api.dashboard import check_form
-from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
+from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.dashboard.preview import call_api, read_fields
 from node.api.dashboard.service_pages import propose_override, render_service_page, run_test, service_path
 from node.api.http.body_data import read_data
@@ -65,7 +65,11 @@ def _as_typed(request: Request) -> Request:
 
 
 def _test_first(
-    context: ApiContext, request: Request, fqdn: Name, proposal: Proposal, show: Callable[[ServiceTestRow], Response]
+    context: ApiContext,
+    request: Request,
+    fqdn: Name,
+    proposal: Proposal,
+    show: Callable[[ServiceTestRow], Response],
 ) -> Reply:
     trial = plan_trial(context, request, fqdn, proposal.command)
 
@@ -135,10 +139,16 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
     name = plain(fqdn)
     proposal = call_api(services.put_service, context, request, {"fqdn": name}, body, query)
     if sent.get("from") and sent.get("records_seen") != _digest(_records_at(state, fqdn)):
-        raise Problem("precondition", f"somebody changed the records of {name} meanwhile", "open Add check again")
+        raise Problem(
+            "precondition", f"somebody changed the records of {name} meanwhile", "open Add check again"
+        )
     if sent.get("action") == "test":
-        return _test_first(context, request, fqdn, proposal, lambda test: _new_service_page(context, _as_typed(request), test))
-    return redirect_after(proposal, service_path(name), "Health check added." if sent.get("from") else "Service created.")
+        return _test_first(
+            context, request, fqdn, proposal, lambda test: _new_service_page(context, _as_typed(request), test)
+        )
+    return redirect_after(
+        proposal, service_path(name), "Health check added." if sent.get("from") else "Service created."
+    )
 
 
 def _read_new_name(state: State, sent: Mapping[str, str]) -> Name:
@@ -152,7 +162,9 @@ def _read_new_name(state: State, sent: Mapping[str, str]) -> Name:
     if is_service(state, fqdn):
         raise invalid_body([("/fqdn", f"{plain(fqdn)} is already a service")])
     if not sent.get("from") and "replace_records" not in sent and _records_at(state, fqdn):
-        raise invalid_body([("/fqdn", f'{plain(fqdn)} has records; tick "Replace existing records" to replace them')])
+        raise invalid_body(
+            [("/fqdn", f'{plain(fqdn)} has records; tick "Replace existing records" to replace them')]
+        )
     return fqdn
 
 
@@ -212,7 +224,13 @@ def post_settings(context: ApiContext, request: Request) -> Reply:
         raise Problem("forbidden", f"you may not change {name}")
     proposal = call_api(services.put_service, context, request, {"fqdn": name}, _read_settings(sent, service))
     if sent.get("action") == "test":
-        return _test_first(context, request, service.fqdn, proposal, lambda test: _settings_page(context, _as_typed(request), test))
+        return _test_first(
+            context,
+            request,
+            service.fqdn,
+            proposal,
+            lambda test: _settings_page(context, _as_typed(request), test),
+        )
     return redirect_after(proposal, f"{service_path(name)}/settings", "Settings saved.")
 
 
@@ -236,14 +254,20 @@ def post_overview(context: ApiContext, request: Request) -> Reply:
         raise invalid_body([("/address", str(error))]) from None
     if find_endpoint(stored.service, address) is not None:
         raise invalid_body([("/address", f"{address} is already an endpoint")])
-    request.form = {**sent, "index": str(stored.index)}  # so that it replaces no endpoint that is added meanwhile
+    request.form = {
+        **sent,
+        "index": str(stored.index),
+    }  # so that it replaces no endpoint that is added meanwhile
     return redirect_after(_put_endpoint(context, request, stored, address), path, f"{address} added.")
 
 
 @form("/services/{fqdn}/endpoints/{address}", "endpoints:operate", is_heavy=True)
 def post_endpoint(context: ApiContext, request: Request) -> Reply:
     """Save or remove an endpoint, or do what ``propose_override`` does."""
-    stored, address = services.find_service(context.state(), request.values["fqdn"]), services.read_address(request)
+    stored, address = (
+        services.find_service(context.state(), request.values["fqdn"]),
+        services.read_address(request),
+    )
     action, path = request.form.get("action"), service_path(plain(stored.service.fqdn))
     if action == "save":
         return redirect_after(_put_endpoint(context, request, stored, address), path, f"{address} saved.")

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import islice
 from shlex import quote
 from statistics import mean, median_low
 from typing import Any
@@ -13,6 +14,7 @@ from starlette.responses import RedirectResponse, Response
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, format_duration, page, redirect_after, render_page, url_part
 from node.api.dashboard.preview import call_api, propose_or_preview
+from node.api.dashboard.sentences import activity_lines
 from node.api.dashboard.service_texts import describe_policy, describe_probes, format_uptime, summarize_endpoint
 from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request, compute_if_large
 from node.api.http.problem_details import Problem, invalid_body
@@ -20,7 +22,6 @@ from node.api.http.query_params import read_count, read_duration_s
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer
 from node.api.v1 import overrides
-from node.api.v1.event_rows import newest_event_rows
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import ServiceSummary, service_row
 from node.api.v1.service_tests import ServiceTestRow, plan_trial, run_trial
@@ -29,6 +30,7 @@ from node.health import combinations
 from node.health.service import Endpoint, Service
 from node.health.verdict import quorum
 from node.probe.history import LATENCY_SPANS, Bar
+from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, ServiceState, listed_services, published_addresses
 from node.util.fields import Field, options, to_data
 from node.util.text import split_list
@@ -91,7 +93,9 @@ def _state_of(stored: ServiceState) -> str:
     if stored.is_down:
         return "down"
     overridden = dict(stored.overrides)
-    is_failing = any(health.verdict == "down" and address not in overridden for address, health in stored.endpoints)
+    is_failing = any(
+        health.verdict == "down" and address not in overridden for address, health in stored.endpoints
+    )
     if is_failing or any(host.unresolved_ms for host in stored.hosts.values()):
         return "degraded"
     return "overridden" if overridden or stored.maintenance else "up"
@@ -296,22 +300,31 @@ def get_history(context: ApiContext, request: Request) -> Compute:
 
     def is_wanted(event: Event) -> bool:
         is_own = event.data.get("service") == text or event.subject.partition(" ")[0] == text
-        return is_own and event.kind.partition(".")[0] not in ("vote", "zone", "record")
+        return is_own and not event.kind.startswith(("vote.", "zone."))
 
     def show() -> Response:
         labels = {"": "Whole service"} | {
-            endpoint.address: f"{endpoint.address} {endpoint.name}" for endpoint in stored.service.endpoints[:PAGE_SIZE]
+            endpoint.address: f"{endpoint.address} {endpoint.name}"
+            for endpoint in stored.service.endpoints[:PAGE_SIZE]
         }
         uptimes = [
             (label, _uptime(context.prober.history.availability(fqdn, address, "90d")))
             for address, label in labels.items()
         ]
+        events = list(islice(filter(is_wanted, iter_kept_events(state)), EVENTS_SHOWN))
+        details = {event.index: detail for event in events if (detail := _detail_of(event))}
         return render_service_page(
             "service_history.html.j2", context, request, stored, tab="history", uptimes=uptimes,
-            events=newest_event_rows(state, EVENTS_SHOWN, is_wanted), events_max=EVENTS_SHOWN,
+            lines=list(activity_lines(state, events)), details=details, is_cut=len(events) == EVENTS_SHOWN,
         )  # fmt: skip
 
     return Compute(show)
+
+
+def _detail_of(event: Event) -> str:
+    if event.kind == "verdict.changed":  # its text is "up -> down (2 of 3 nodes: HTTP 503)"
+        return event.text[event.text.find("(") :]
+    return f"({event.text})" if event.kind == "service.changed" and event.text else ""
 
 
 # --- actions --------------------------------------------------------------------------------------
@@ -350,7 +363,11 @@ def _read_action(sent: Mapping[str, str], fqdn: str, address: str) -> tuple[Hand
         "failover": (overrides.put_failover, {"to": address} | limits, f"Failed over to {address}."),
         "failback": (overrides.delete_failover, None, "Overrides cleared. Drained endpoints stay drained."),
         "end-hold": (overrides.post_overrides, held, f"{address} is no longer on hold."),
-        "maintenance": (overrides.put_maintenance, until | start, "Maintenance planned." if start else "Maintenance started."),
+        "maintenance": (
+            overrides.put_maintenance,
+            until | start,
+            "Maintenance planned." if start else "Maintenance started.",
+        ),
         "maintained": (overrides.delete_maintenance, None, "Maintenance ended."),
     }
     action = sent.get("action", "")

@@ -66,7 +66,15 @@ class ServiceTestRow(Struct):
     nodes: list[NodeOutcomes]
 
 
-@Route("POST", "/v1/services/{fqdn}/test", "services:write", Service, returns=ServiceTestRow, is_heavy=True, makes_entry=False)
+@Route(
+    "POST",
+    "/v1/services/{fqdn}/test",
+    "services:write",
+    Service,
+    returns=ServiceTestRow,
+    is_heavy=True,
+    makes_entry=False,
+)
 def post_test(context: ApiContext, request: Request) -> Reply:
     """Probe the endpoints once from all nodes: those of the service, or of a definition in the body."""
     command = put_service(context, request).command if request.body else None
@@ -98,7 +106,9 @@ def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Comma
     if not service.endpoints:
         raise Problem("invalid", "there is nothing to test: add an endpoint first")
     if identity.has_quota and len(service.endpoints) > LIMITED_ENDPOINTS_MAX:
-        raise Problem("forbidden", f"only administrators can test more than {LIMITED_ENDPOINTS_MAX} endpoints at once")
+        raise Problem(
+            "forbidden", f"only administrators can test more than {LIMITED_ENDPOINTS_MAX} endpoints at once"
+        )
     return Trial.of(stored)
 
 
@@ -151,7 +161,13 @@ def _read_outcomes(node: str, answer: PeerAnswer) -> NodeOutcomes:
         return NodeOutcomes(node, [], answer.error or "its answer is not a test result")
 
 
-@Route("GET", "/v1/trial-run", "read", query=(Parameter("node", {"type": "string"}, "who asks"), _ID), documented=False)
+@Route(
+    "GET",
+    "/v1/trial-run",
+    "read",
+    query=(Parameter("node", {"type": "string"}, "who asks"), _ID),
+    documented=False,
+)
 async def get_trial_run(context: ApiContext, request: Request) -> Response:
     """Fetch a trial from a voter, and run it."""
     origin = request.query.get("node", "")
@@ -161,7 +177,9 @@ async def get_trial_run(context: ApiContext, request: Request) -> Response:
     try:
         trial = msgspec.json.decode((answer.row or {}).get("trial", ""), type=Trial)
     except (msgspec.DecodeError, TypeError):
-        return json_response(NodeOutcomes(context.node, [], f"it cannot get the test from {origin}: {answer.error}"))
+        return json_response(
+            NodeOutcomes(context.node, [], f"it cannot get the test from {origin}: {answer.error}")
+        )
     return json_response(_outcomes(context.node, await context.prober.run_trial(trial)))
 
 

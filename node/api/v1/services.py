@@ -367,7 +367,9 @@ class ProbeHistoryRow(Struct):
     span: str
     step_s: int
     endpoints: dict[str, list[Cell | None]]
-    latest_ms: Annotated[dict[str, int | None], doc("latency of the last probe of each endpoint; null if it failed")]
+    latest_ms: Annotated[
+        dict[str, int | None], doc("latency of the last probe of each endpoint; null if it failed")
+    ]
 
 
 @Route(

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from node.api.context import Token
-from node.probe.history import LATENCY_SPANS, Cell
 from node.push.delivery import Replacement
 from node.push.errors import PushError
 from node.state.model.command import PutZone
@@ -21,8 +20,8 @@ from tests.support.api.forms import SERVICE, fields, hidden, send
 from tests.support.api.pages import text
 
 PAGES = (
-    "/", "/services", SERVICE, f"{SERVICE}?span=24h", "/zones", "/zones/example.org", "/activity", "/activity?at=1",
-    "/settings/push", "/settings/notifications", "/settings/tsig", "/settings/classes", "/nodes", "/tokens", "/new-zone", "/zones/example.org/edit", "/new-service", f"{SERVICE}/edit", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
+    "/", "/services", SERVICE, f"{SERVICE}?range=24h", "/zones", "/zones/example.org", "/activity", "/activity?at=1",
+    "/settings/push", "/settings/notifications", "/settings/tsig", "/settings/classes", "/nodes", "/tokens", "/new-zone", "/zones/example.org/edit", "/new-service", f"{SERVICE}/settings", f"{SERVICE}/history", f"{SERVICE}/endpoints/192.0.2.10", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
 )  # fmt: skip
 
 
@@ -46,34 +45,6 @@ def test_pages_are_complete_and_small(api: Api, path: str) -> None:
     assert len(set(ids)) == len(ids)
 
 
-def test_service_page(cluster: FakeCluster) -> None:
-    """Strips by node and verdict, shares of good probes, latencies in words, and uptime as far as it is known."""
-
-    def series(_fqdn: bytes, address: str, span: str) -> list[Cell | None]:
-        count = LATENCY_SPANS[span].slots
-        cells: list[Cell | None] = [None] * (count - 3)
-        return [*cells, Cell(30, 30, 12, 20), Cell(30, 15, 14, 20), Cell(30, 0, 0, 0)]
-
-    cluster.vote("192.0.2.10", True)
-    cluster.now_ms += 3_600_000
-    cluster.vote("192.0.2.10", False, "ns1", "ns2", evidence="HTTP 503")
-    cluster.now_ms += 3_600_000
-    page = Api(cluster, prober__history__cells=series).get(SERVICE)
-    shown = text(page.text)
-    for expected in (
-        "since 1 h 0 min · 24 h 50.00 % (of 2 h 0 min known)",
-        "▼ down HTTP 503",
-        "node does not answer",
-        "Latency ns1 14 ms at last, 12 to 14 ms; ns2 nothing measured; ns3 nothing measured",
-        "up -&gt; down (2 of 3 nodes: HTTP 503)",
-    ):
-        assert expected in shown, expected
-    assert 'aria-label="192.0.2.10 from ns1: up 1, down 2 of the last 60 minutes"' in page.text
-    assert 'aria-label="192.0.2.10 verdict, last hour: up' in page.text
-    assert 404 == Api(cluster).get("/services/no.example.org").status_code
-    assert 400 == Api(cluster).get(f"{SERVICE}?span=9h").status_code
-
-
 def test_override_forms(api: Api) -> None:
     """Drain, force, fail over and back: with reason and end, and what was committed is told on the page."""
     sent = send(api, SERVICE, action="drain", endpoint="192.0.2.10", reason="CHG-1", **{"for": "1h"})
@@ -83,7 +54,7 @@ def test_override_forms(api: Api) -> None:
     override = api.get("/v1/services/www.example.org").json()["endpoints"][0]["override"]
     assert ("drain", "CHG-1", "local") == (override["kind"], override["reason"], override["author"])
     assert "2023-11-14T23:13:20.000Z" == override["until_at"]
-    assert "End drain" in page.text
+    assert "Undrain" in page.text
     for action, kind in (("undrain", None), ("force-up", "up"), ("unforce", None), ("force-down", "down")):
         assert 303 == send(api, SERVICE, action=action, endpoint="192.0.2.10", reason="r").status_code
         override = api.get("/v1/services/www.example.org").json()["endpoints"][0]["override"]
@@ -93,18 +64,17 @@ def test_override_forms(api: Api) -> None:
     assert [None, "down", "down"] == [each and each["kind"] for each in overrides]
     assert 303 == send(api, SERVICE, action="failback", reason="r").status_code
     assert 303 == send(api, SERVICE, action="maintenance", reason="r", **{"for": "15m"}).status_code
-    assert "maintenance active" in text(api.get(SERVICE).text)
+    assert "In maintenance until" in text(api.get(SERVICE).text)
     assert 303 == send(api, SERVICE, action="maintained", reason="r").status_code
 
 
 def test_form_errors(api: Api) -> None:
-    """No reason, an unknown action, or a service left without records: a page says so and nothing changes."""
+    """An unknown action, or a service left without records: a page says so and nothing changes."""
     index = api.cluster.state.index
     for more, sentence in (
-        ({"action": "drain", "endpoint": "192.0.2.10"}, "enter a reason"),
-        ({"action": "explode", "reason": "r"}, "is none of"),
+        ({"action": "explode", "reason": "r"}, "must be one of"),
         ({"action": "drain", "endpoint": "192.0.2.99", "reason": "r"}, "has no endpoint 192.0.2.99"),
-        ({"action": "drain", "endpoint": "192.0.2.10", "reason": "r", "for": "soon"}, "is not a duration"),
+        ({"action": "drain", "endpoint": "192.0.2.10", "reason": "r", "for": "soon"}, "enter a duration"),
         ({"action": "drain", "endpoint": "192.0.2.10", "reason": "r", "for": "0s"}, "greater than 0"),
     ):
         refused = send(api, SERVICE, **more)
@@ -147,7 +117,7 @@ def test_forms_need_scopes(cluster: FakeCluster, scope: str, offered: bool, stat
     assert 401 == api.get(SERVICE).status_code
     headers = {"Cookie": f"qdns_token={secret}"}
     page = api.get(SERVICE, headers=headers)
-    assert offered == ("Force down" in page.text)
+    assert offered == ("Drain 192.0.2.10" in page.text)
     assert scope in text(page.text)
     # A reader's page holds no form of this kind, but what makes its token is known: the log-in and the key.
     more = {"action": "drain", "endpoint": "192.0.2.10", "reason": "r"}
@@ -268,7 +238,7 @@ def test_entry_page(api: Api) -> None:
     api.cluster.vote("192.0.2.10", False, "ns1", "ns2", evidence="HTTP 503")
     index = api.cluster.state.index
     api.cluster.vote("192.0.2.10", True)
-    (link,) = set(re.findall(rf'href="(/activity\?at={index})"', api.get(SERVICE).text))
+    (link,) = set(re.findall(rf'href="(/activity\?at={index})"', api.get(f"{SERVICE}/history").text))
     page = api.get(link)
     seen = text(page.text)
     for words in (
@@ -329,7 +299,7 @@ def test_add_record(api: Api) -> None:
             {"name": "a", "type": "A", "rdatas": "192.0.2.1", "ttl": "long"},
             "long is not a number",
         ),
-        (SERVICE, {"action": "drain", "endpoint": "192.0.2.10", "for": "4h"}, "enter a reason"),
+        (SERVICE, {"form_id": "maintenance-form", "action": "maintenance", "for": "soon"}, "enter a duration"),
         ("/records", {"data": "192.0.2.10", "new_data": "300.1.1.1", "name": "www.*"}, "300.1.1.1 is not"),
         ("/records", {"data": "192.0.2.10", "new_ttl": "long"}, "long is not a number"),
         ("/new-zone", {"name": "example.org", "nameservers": "ns1"}, "example.org exists already"),

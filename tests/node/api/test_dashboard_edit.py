@@ -8,71 +8,15 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
-from node.health.flap_damping import FlapLimit
-from node.health.verdict import Rule
 from node.zone.name import from_text
-from tests.node.api.conftest import WWW, ZONE, Api
+from tests.node.api.conftest import ZONE, Api
 from tests.support.api.forms import SERVICE, fields, hidden, send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit
 from tests.support.api.tokens import bearer
 
 NEW = from_text("new.example.org")
-EDIT, ZONE_EDIT = f"{SERVICE}/edit", "/zones/example.org/edit"
-
-
-def test_new_service(api: Api) -> None:
-    sent = {"fqdn": "new.example.org", "endpoints": "192.0.2.7 192.0.2.8", "healthcheck": "http://{}:80/health"}
-    commit(
-        api,
-        "/new-service",
-        "service new.example.org 2 endpoints",
-        "192.0.2.8",
-        **sent,
-        expect_body="ok",
-        ttl="9",
-    )
-    service = api.cluster.state.services[NEW].service
-    assert ("ok", 9, 2) == (service.check.expect_body, service.ttl, len(service.endpoints))
-
-
-def test_settings_of_a_service_keep_what_the_form_lacks(api: Api) -> None:
-    api.put(
-        "/v1/services/www.example.org",
-        json=definition(api) | {"healthcheck": {"url": "http://{}:80", "headers": {"X": "y"}}, "min_up": 1},
-    )
-    commit(
-        api,
-        EDIT,
-        "check http://{}:80/ -&gt; http://{}:81/",
-        action="settings",
-        healthcheck="http://{}:81/",
-        rise="4",
-    )
-    service = api.cluster.state.services[WWW].service
-    assert (81, (("X", "y"),), 4, 1) == (
-        service.check.port,
-        service.check.headers,
-        service.rise,
-        service.min_up,
-    )
-
-
-def definition(api: Api) -> dict[str, object]:
-    row = api.get("/v1/services/www.example.org").json()
-    return {"endpoints": [each["address"] for each in row["endpoints"]], "zone": row["zone"]}
-
-
-def test_endpoints_and_deletion(api: Api) -> None:
-    commit(
-        api, EDIT, "192.0.2.77", action="endpoint", address="192.0.2.77", site="fra", priority="", name="new"
-    )
-    added = api.cluster.state.services[WWW].service.endpoints[-1]
-    assert ("192.0.2.77", "fra", "new") == (added.address, added.site, added.name)
-    commit(api, EDIT, "Remove 192.0.2.77", action="remove", address="192.0.2.77")
-    assert "192.0.2.77" not in dict(api.cluster.state.services[WWW].endpoints)
-    commit(api, EDIT, "service www.example.org 3 endpoints", action="delete")
-    assert WWW not in api.cluster.state.services
+ZONE_EDIT = "/zones/example.org/edit"
 
 
 def test_settings_of_a_zone(api: Api) -> None:
@@ -130,14 +74,6 @@ def test_token(api: Api) -> None:
 @pytest.mark.parametrize(
     ("path", "given", "sentence"),
     [
-        ("/new-service", {"fqdn": "x.example.org", "healthcheck": "http://192.0.2.1/"}, "{} must be the host"),
-        (
-            "/new-service",
-            {"fqdn": "x.example.org", "healthcheck": "tcp://{}:1", "ttl": "soon"},
-            "is not a duration",
-        ),
-        (EDIT, {"action": "endpoint", "address": "192.0.2.300"}, "192.0.2.300"),
-        (EDIT, {"action": "settings", "healthcheck": "tcp://{}:1", "rise": "0"}, "must be at least 1"),
         (
             ZONE_EDIT,
             {"action": "settings", "nameservers": "", "default_ttl": "777"},
@@ -145,8 +81,6 @@ def test_token(api: Api) -> None:
         ),
         ("/tokens", {"name": "ci", "scopes": "reed"}, "reed"),
         ("/tokens", {"name": "ci", "scopes": "admin", "days": "9999"}, "enter 1 to 3650 days"),
-        (EDIT, {"action": "settings", "healthcheck": "tcp://{}:1", "rule": "most"}, "is no rule"),
-        (EDIT, {"action": "settings", "healthcheck": "tcp://{}:1", "flap_limit": "777"}, "is not a flap limit"),
         ("/services", {"action": "drain", "endpoints": "*/tag:none"}, "no endpoint matches"),
     ],
 )
@@ -176,36 +110,6 @@ def test_undo_of_tokens(api: Api) -> None:
     assert "ci" not in api.cluster.state.tokens
 
 
-def test_rule_and_flap_limit(api: Api) -> None:
-    form = {"action": "settings", "healthcheck": "http://{}:80/"}
-    commit(api, EDIT, "rule majority -&gt; 40%", **form, rule="40%", min_voters="2", flap_limit="4/1m/5m")
-    service = api.cluster.state.services[WWW].service
-    assert (Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (service.rule, service.flap_limit)
-    commit(api, EDIT, **form, flap_limit="off")
-    assert api.cluster.state.services[WWW].service.flap_limit is None
-
-
-def test_drain_by_tag(api: Api) -> None:
-    commit(api, EDIT, action="endpoint", address="192.0.2.10", tags="rack7 old")
-    assert 'value="rack7 old"' in api.get(EDIT).text
-    commit(api, "/services", "www.example.org/192.0.2.10", action="drain", endpoints="*/tag:rack7")
-    assert ["192.0.2.10"] == list(dict(api.cluster.state.services[WWW].overrides))
-
-
-def test_manual_failback(api: Api) -> None:
-    commit(api, EDIT, action="settings", healthcheck="http://{}:80/", failback="manual")
-    for is_up in (True, False, True):
-        api.cluster.vote("192.0.2.10", is_up)
-    assert "Publish again now" in api.get(SERVICE).text
-    send(api, SERVICE, action="end-hold", endpoint="192.0.2.10", reason="repaired")
-    assert "Publish again now" not in api.get(SERVICE).text
-
-
-def test_planned_maintenance(api: Api) -> None:
-    send(api, SERVICE, action="maintenance", from_at="2023-12-01T22:00", reason="move")
-    assert "planned from 2023-12-01T22:00:00Z" in api.get(SERVICE).text
-
-
 def test_keys_of_a_zone(api: Api) -> None:
     path = "/zones/example.org"
     assert "is not signed" in send(api, path, dnssec="roll").text
@@ -229,7 +133,7 @@ def test_check_of_a_zone(api: Api) -> None:
 def test_export_and_verification_of_the_audit_log(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.api.dashboard.audit.ENTRIES_SHOWN", 1)
     for address in ("192.0.2.77", "192.0.2.78"):
-        commit(api, EDIT, action="endpoint", address=address)
+        send(api, SERVICE, action="add", address=address)
     entries = api.get("/v1/audit?actor=local").json()["items"]
     assert entries == [json.loads(line) for line in api.get("/audit/export?actor=local").text.splitlines()]
     assert 400 == api.get("/audit/export?since=then").status_code
@@ -239,7 +143,6 @@ def test_export_and_verification_of_the_audit_log(api: Api, monkeypatch: pytest.
 @pytest.mark.parametrize(
     ("path", "given"),
     [
-        ("/new-service", {"fqdn": "new.example.org", "healthcheck": "tcp://{}:81", "rule": "any"}),
         ("/new-zone", {"name": "new.test", "nameservers": "ns9.test"}),
         ("/zones/example.org", {"name": "new.example.org.", "type": "A", "rdatas": "192.0.2.99"}),
     ],

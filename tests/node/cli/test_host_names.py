@@ -13,7 +13,7 @@ from node.state.zone_view import update_view
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.cli.conftest import RunCommands
-from tests.support.api.forms import hidden, send
+from tests.support.api.forms import send
 from tests.support.api.pages import text
 
 NAME, LB = "api.example.org", "lb.cloud.example"
@@ -60,7 +60,7 @@ def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: Fak
     assert LB in found.out
     assert [True, False, False] == [row["outvoted"] for row in json.loads(as_json.out)["hosts"][0]["lookups"]]
     api = Api(cluster)
-    assert "203.0.113.66 ▲ unlike the majority" in text(api.get(f"/services/{NAME}").text)
+    assert "203.0.113.66 Unlike the majority" in text(api.get(f"/services/{NAME}").text)
     assert 'qdns_host_names_outvoted{node="ns1"} 1' in api.get("/metrics").text
     assert [("resolver_disagrees", "note", "ns1")] == problems(cluster, 2 * SPREAD_MS_MAX)
 
@@ -76,7 +76,7 @@ def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> Non
     assert "its last addresses stay for up to 60 minutes" in shown.out
     api = Api(cluster)
     assert f'qdns_host_unresolved{{host="{LB}",service="{NAME}"}} 1' in api.get("/metrics").text
-    assert "✕ unresolved" in text(api.get("/services").text)
+    assert "the name has no address" in text(api.get("/services").text)
 
 
 @pytest.mark.usefixtures("created")
@@ -152,8 +152,10 @@ def test_alias_is_explained(run_commands: RunCommands, cluster: FakeCluster) -> 
 
 def test_form_creates_a_service_without_a_check(cluster: FakeCluster) -> None:
     api = Api(cluster)
-    preview = send(api, "/new-service", fqdn=NAME, endpoints=f"{LB} 192.0.2.10", healthcheck="none")
-    assert 303 == api.call("POST", "/new-service", data=hidden(preview)).status_code
+    assert (
+        303
+        == send(api, "/new-service", fqdn=NAME, address_0=LB, address_1="192.0.2.10", kind="none").status_code
+    )
     assert [LB] == list(cluster.state.services[FQDN].hosts)
 
 
@@ -196,6 +198,6 @@ def test_hints_without_effect_give_a_warning(run_commands: RunCommands, verb: st
 def test_pages_of_a_name_without_an_address(run_commands: RunCommands, cluster: FakeCluster) -> None:
     run_commands(f"service create {NAME} {LB} --check tcp://{{}}:443")
     report(cluster, ns1="", ns2="")
-    page, form = (text(Api(cluster).get(f"/services/{NAME}{path}").text) for path in ("", "/edit"))
-    assert ("✕ no address" in page, "last verdict" in page) == (True, False)
-    assert ("as a CNAME, not its addresses" in form, "see host names" in form) == (True, False)
+    page, form = (text(Api(cluster).get(f"/services/{NAME}{path}").text) for path in ("", "/settings"))
+    assert ("the name has no address" in page, "not confirmed" in page) == (True, False)
+    assert ("A CNAME" in form, "see host names" in form) == (True, False)

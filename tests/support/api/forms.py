@@ -17,7 +17,7 @@ def fields(page: httpx.Response, **more: str) -> dict[str, str]:
     return {"form_token": found[1]} | more
 
 
-def send(api: Api, path: str, **more: str) -> httpx.Response:
+def send(api: Api, path: str, /, **more: str) -> httpx.Response:
     """Fill in and send a form that stands on a page."""
     return api.call("POST", path, data=fields(api.get(path), **more))
 

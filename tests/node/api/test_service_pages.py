@@ -1,0 +1,255 @@
+"""The pages and forms of services."""
+
+import re
+
+import pytest
+
+from node.health.check import Check
+from node.health.flap_damping import FlapLimit
+from node.health.service import Endpoint, Service
+from node.health.verdict import Rule
+from node.probe.history import History
+from node.state.model.command import PutService
+from node.zone.name import from_text
+from node.zone.rrset import AAAA, A
+from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
+from tests.support.api.forms import SERVICE, fields, send
+from tests.support.api.pages import text
+from tests.support.api.previews import commit
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+
+NEW = from_text("new.example.org")
+SETTINGS, ENDPOINT = f"{SERVICE}/settings", f"{SERVICE}/endpoints/192.0.2.10"
+FORM = {"fqdn": "new.example.org", "address_0": "192.0.2.7", "address_1": "192.0.2.8", "kind": "http"}
+
+
+def stored(api: Api, fqdn: bytes = WWW) -> Service:
+    return api.cluster.state.services[fqdn].service
+
+
+def listed(api: Api, query: str = "") -> list[str]:
+    return re.findall(r'<th scope="row"><a href="/services/([^"]+)"', api.get(f"/services{query}").text)
+
+
+def test_list_has_failed_services_first_and_filters_and_pages(api: Api) -> None:
+    for number in range(60):
+        endpoint = Endpoint(f"198.51.100.{number}", tags=(f"rack{number}x",))
+        api.cluster.do(
+            PutService(Service(from_text(f"a{number:02}.example.org"), ZONE, Check("tcp", 1), (endpoint,)))
+        )
+    api.cluster.vote("192.0.2.11", False, evidence="HTTP 503")
+    assert ["www.example.org", "a00.example.org"] == listed(api)[:2]
+    assert (50, 11, 11) == tuple(len(listed(api, f"?page={number}")) for number in (1, 2, 9))
+    assert ["a07.example.org"] == listed(api, "?q=RACK7x") == listed(api, "?q=a0+100.7")
+    assert ["www.example.org"] == listed(api, "?state=failing")
+    assert ": HTTP 503" in text(api.get("/services").text)
+    assert "No service matches" in api.get("/services?q=nothing").text
+
+
+def test_overview_says_why_an_endpoint_is_down(cluster: FakeCluster) -> None:
+    history = History(lambda: cluster.now_ms / 1000)
+    api = Api(cluster, prober__history=history, prober__latest_latency_ms=lambda *_: 17)
+    assert "No data Not measured yet" in text(api.get(SERVICE).text)
+    for address in ("192.0.2.10", "192.0.2.11"):
+        cluster.vote(address, True)
+    cluster.vote("192.0.2.11", False, "ns3", evidence="timeout")
+    cluster.vote("2001:db8::12", False, evidence="HTTP 503")
+    for _ in range(72):
+        history.observe(cluster.state)
+        cluster.now_ms += 5000
+    shown = text(api.get(SERVICE).text).partition("Last 24 hours")
+    assert "100 % No outage in the 5 min measured" in shown[0]
+    assert re.search(r"^ Actions 2001:db8::12 .*Down HTTP 503 for 6 min ns1 down ns2 down ns3 down", shown[2])
+    assert "Up timeout from ns3 only ns1 up ns2 up ns3 down 17 ms" in shown[2]
+    assert "ns3 Down timeout" in text(api.get(f"{SERVICE}/endpoints/192.0.2.11").text)
+    assert "2001:db8::12 is down (2 of 3 nodes: HTTP 503)" in text(api.get(f"{SERVICE}/history").text)
+    for path, status in (
+        ("/services/no.example.org", 404),
+        (f"{SERVICE}?range=9h", 400),
+        (f"{ENDPOINT}1", 404),
+    ):
+        assert status == api.get(path).status_code
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"),
+    [
+        ("all", ("active-active", "all", "none", Endpoint("192.0.2.8"))),
+        ("standby", ("active-standby", "all", "none", Endpoint("192.0.2.8", priority=2))),
+        ("weighted", ("active-active", "weighted", "none", Endpoint("192.0.2.8", weight=3))),
+        ("nearest", ("active-active", "all", "nearest", Endpoint("192.0.2.8", site="ams"))),
+    ],
+)
+def test_new_service(api: Api, policy: str, expected: tuple[object, ...]) -> None:
+    more = {
+        "weight_1": "3",
+        "site_0": "fra",
+        "site_1": "ams",
+        "path": "health",
+        "expect_body": "ok",
+        "ttl": "9",
+    }
+    assert 303 == send(api, "/new-service", **FORM, policy=policy, **more).status_code
+    service = stored(api, NEW)
+    assert expected == (service.mode, service.selection, service.prefer, service.endpoints[1])
+    assert (Check("http", 80, "/health", expect_body="ok"), 9) == (service.check, service.ttl)
+
+
+@pytest.mark.parametrize(
+    ("given", "check"),
+    [
+        ({"kind": "https", "verify": "off"}, Check("https", 443, verify=False)),
+        ({"kind": "tcp", "port": "25", "expect": "220", "path": "/hidden"}, Check("tcp", 25, expect="220")),
+        (
+            {"kind": "dns", "query_name": "new.example.org", "query_type": "AAAA"},
+            Check("dns", 53, query_name=NEW, query_type=28),
+        ),
+        ({"kind": "grpcs", "port": "50", "service": "shop"}, Check("grpc", 50, tls=True, grpc_service="shop")),
+        ({"kind": "icmp", "port": "80"}, Check("icmp", 0)),
+        ({"kind": "push", "lease": "2m", "fall": "9"}, Check("push", 0, lease_s=120)),
+    ],
+)
+def test_each_kind_of_check_reads_its_own_fields(api: Api, given: dict[str, str], check: Check) -> None:
+    assert 303 == send(api, "/new-service", **FORM | given).status_code
+    assert check == stored(api, NEW).check
+
+
+@pytest.mark.parametrize(
+    ("path", "given", "field"),
+    [
+        ("/new-service", {"fqdn": "www.example.org"}, "fqdn"),
+        ("/new-service", {"address_1": "192.0.2.300"}, "address_1"),
+        ("/new-service", {"policy": "weighted", "weight_1": "heavy"}, "weight_1"),
+        ("/new-service", {"kind": "tcp", "port": "99999"}, "port"),
+        ("/new-service", {"path": "/a b"}, "path"),
+        ("/new-service", {"expect_body": "(open"}, "expect_body"),
+        ("/new-service", {"ttl": "soon"}, "ttl"),
+        (SETTINGS, {"form_id": "settings", "rise": "0"}, "rise"),
+        (SETTINGS, {"form_id": "settings", "rule": "most"}, "rule"),
+        (SERVICE, {"form_id": "add", "action": "add", "address": "192.0.2.10"}, "address"),
+        (ENDPOINT, {"form_id": "settings", "action": "save", "probe_address": "here"}, "probe_address"),
+    ],
+)
+def test_error_is_at_its_field(api: Api, path: str, given: dict[str, str], field: str) -> None:
+    before = api.cluster.state.services
+    page = send(api, path, **FORM | given)
+    assert (422, before) == (page.status_code, api.cluster.state.services)
+    assert re.search(rf'name="{field}" aria-invalid="true"[^>]* value="{re.escape(given[field])}"', page.text)
+
+
+def test_more_rows_keep_the_input(api: Api) -> None:
+    page = send(api, "/new-service", **FORM, action="more")
+    assert ('name="address_2"' in page.text, 'value="192.0.2.8"' in page.text) == (True, True)
+    assert NEW not in api.cluster.state.services
+
+
+def test_add_check_replaces_the_records_in_one_entry_with_undo(api: Api) -> None:
+    def put(type_: str, *rdatas: str) -> None:
+        api.put(
+            f"/v1/zones/example.org/rrsets/new.example.org/{type_}", json={"ttl": 600, "rdatas": rdatas}
+        ).raise_for_status()
+
+    def form() -> dict[str, str]:
+        page = api.get("/new-service?from=new.example.org&type=A").text
+        values = re.findall(r'name="(form_token|from|records_seen|address_\d)"[^>]* value="([^"]*)"', page)
+        return dict(values) | {"kind": "icmp"}
+
+    put("A", "192.0.2.7")
+    outdated = form()
+    put("AAAA", "2001:db8::7")
+    before = api.cluster.state
+    assert 412 == api.call("POST", "/new-service", data=outdated).status_code
+    assert (
+        "Replace existing records" in text(send(api, "/new-service", **FORM).text).partition("has records")[2]
+    )
+    assert 303 == api.call("POST", "/new-service", data=form()).status_code
+    assert ["192.0.2.7", "2001:db8::7"] == [endpoint.address for endpoint in stored(api, NEW).endpoints]
+    assert before.index + 1 == api.cluster.state.index
+    api.call("POST", f"/v1/audit/{before.index + 1}/undo", json={}).raise_for_status()
+    assert NEW not in api.cluster.state.services
+    for type_ in (A, AAAA):
+        assert before.zones[ZONE].get(NEW, type_) == api.cluster.state.zones[ZONE].get(NEW, type_)
+
+
+def test_settings_keep_what_the_form_lacks(api: Api) -> None:
+    check = {"url": "https://{}/", "headers": {"X": "y"}, "tls": {"warn_expiry": "7d", "verify": False}}
+    api.put(
+        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check, "min_up": 1}
+    ).raise_for_status()
+    form = {
+        "kind": "https",
+        "port": "81",
+        "verify": "on",
+        "rule": "40%",
+        "min_voters": "2",
+        "flap_limit": "4/1m/5m",
+    }
+    assert 303 == send(api, SETTINGS, **form).status_code
+    service = stored(api)
+    assert Check("https", 81, headers=(("X", "y"),), warn_expiry_days=7) == service.check
+    assert (1, Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (
+        service.min_up,
+        service.rule,
+        service.flap_limit,
+    )
+
+
+def test_untouched_field_keeps_its_line_breaks(api: Api) -> None:
+    check = {"tcp": "{}:6379", "send": "PING\r\n"}
+    api.put(f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check}).raise_for_status()
+    send(api, SETTINGS, kind="tcp", port="6380", send="PING")
+    assert Check("tcp", 6380, send="PING\r\n") == stored(api).check
+
+
+@pytest.mark.parametrize(
+    ("path", "form"), [(SETTINGS, {"kind": "icmp"}), (ENDPOINT, {"action": "save", "site": "x"})]
+)
+def test_outdated_form_overwrites_nothing(api: Api, path: str, form: dict[str, str]) -> None:
+    index = re.findall(r'name="index" value="(\d+)"', api.get(path).text)[0]
+    send(api, SERVICE, action="add", address="192.0.2.77")
+    before = stored(api)
+    assert (412, before) == (send(api, path, index=index, **form).status_code, stored(api))
+
+
+def test_endpoints_and_deletion(api: Api) -> None:
+    send(api, SERVICE, action="add", address="192.0.2.77", site="fra", priority="", name="new")
+    send(api, f"{SERVICE}/endpoints/192.0.2.77", action="save", tags="rack7 old")
+    assert Endpoint("192.0.2.77", "new", site="fra", tags=("rack7", "old")) == stored(api).endpoints[-1]
+    commit(api, "/services", action="drain", endpoints="*/tag:rack7")
+    assert ["192.0.2.77"] == list(dict(api.cluster.state.services[WWW].overrides))
+    send(api, f"{SERVICE}/endpoints/192.0.2.77", action="remove")
+    assert 3 == len(stored(api).endpoints)
+    send(api, SETTINGS, action="delete", keep_records="on")
+    assert WWW not in api.cluster.state.services
+    assert api.cluster.state.zones[ZONE].get(WWW, A) is not None
+
+
+def test_manual_failback(api: Api) -> None:
+    send(api, SETTINGS, kind="http", failback="manual")
+    for is_up in (True, False, True):
+        api.cluster.vote("192.0.2.10", is_up)
+    assert "Put back into DNS now" in api.get(ENDPOINT).text
+    send(api, ENDPOINT, action="end-hold")
+    assert "192.0.2.10" in api.cluster.state.services[WWW].published
+
+
+def test_planned_maintenance(api: Api) -> None:
+    send(api, SERVICE, action="maintenance", from_at="2023-12-01T22:00", reason="move")
+    assert "Maintenance planned from 2023-12-01 22:00 UTC" in api.get(SERVICE).text
+
+
+def test_operator_sees_no_secret_of_the_check_and_cannot_edit(api: Api) -> None:
+    check = {"url": "http://{}/s3cret", "expect_body": "s3cret"}
+    api.put(f"/v1{SERVICE}", json={"endpoints": ["192.0.2.10"], "healthcheck": check}).raise_for_status()
+    api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN)).raise_for_status()
+    api.put(
+        "/v1/tokens/ci", json=body("endpoints:operate zone=example.org"), headers=bearer(ADMIN)
+    ).raise_for_status()
+    for path in (SERVICE, SETTINGS, ENDPOINT, f"{SERVICE}/history", "/services"):
+        page = api.get(path, headers=bearer(SECRET))
+        assert (200, False) == (page.status_code, "s3cret" in page.text)
+    assert "s3cret" in api.get(SETTINGS, headers=bearer(ADMIN)).text
+    form, before = fields(api.get(SERVICE, headers=bearer(SECRET)), address="192.0.2.9"), stored(api)
+    for path, action in ((SERVICE, "add"), (SERVICE, "test"), (ENDPOINT, "save"), (ENDPOINT, "remove")):
+        assert 403 == api.call("POST", path, data=form | {"action": action}, headers=bearer(SECRET)).status_code
+    assert before == stored(api)

@@ -1,0 +1,142 @@
+"""Tests of a health check from all nodes, with real probers and a real web server."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from ipaddress import ip_network
+from typing import Any
+
+import httpx
+
+from node.api.context import Token
+from node.api.server import ApiServer
+from node.api.v1.service_tests import LIMITED_ENDPOINTS_MAX, TESTS_PER_MINUTE
+from node.config.schema import ChecksTable
+from node.probe.prober import Prober
+from node.probe.result import ProbeResult
+from node.state.state import State
+from node.util.egress import EgressPolicy
+from tests.node.api.conftest import Api, FakeCluster
+from tests.node.probe.faulty_servers import listening
+from tests.support.api.forms import SERVICE, fields, send
+from tests.support.api.pages import text
+from tests.support.api.server import SETTINGS, stop_without_pauses
+from tests.support.api.tokens import ADMIN, SECRET, bearer, digest_of
+from tests.support.api_context import returning
+from tests.support.ports import free_ports
+from tests.support.probe.http_servers import OK, recording
+
+PATH = "/v1/services/new.example.org/test"
+TOKENS = (
+    Token("admin", digest_of(ADMIN), ("admin",)),
+    Token("ci", digest_of(SECRET), ("services:write zone=example.org",)),
+)
+NODE_TOKEN = "the token of the nodes"
+
+
+@contextlib.asynccontextmanager
+async def two_nodes(cluster: FakeCluster, first_allows: str = "") -> AsyncIterator[httpx.AsyncClient]:
+    """Serve ns1 and ns2 with probers that have no services, and yield a client of ns1."""
+    urls = {name: f"http://127.0.0.1:{port}" for name, port in zip(("ns1", "ns2"), free_ports(2), strict=True)}
+    async with contextlib.AsyncExitStack() as stack:
+        for name, url in urls.items():
+            egress = EgressPolicy([ip_network(first_allows)] if first_allows and name == "ns1" else [])
+            prober = Prober(name, State, cluster.propose, ChecksTable(), egress=egress)
+            await prober.start()
+            stack.push_async_callback(prober.stop)
+            others = {other: urls[other] for other in urls if other != name}
+            context = cluster.context(
+                node=name, prober=prober, peer_urls=others, tokens=TOKENS, node_token=NODE_TOKEN, shared_token=NODE_TOKEN
+            )
+            server = ApiServer(replace(SETTINGS, listen=(url.removeprefix("http://"),)), context)
+            await server.start()
+            stack.push_async_callback(stop_without_pauses, server)
+        yield await stack.enter_async_context(httpx.AsyncClient(base_url=urls["ns1"], verify=False, timeout=60))
+
+
+def run_test(cluster: FakeCluster, secret: str, first_allows: str = "") -> tuple[httpx.Response, list[bytes]]:
+    requests: list[bytes] = []
+
+    async def main() -> httpx.Response:
+        async with listening(recording(requests, OK)) as web, two_nodes(cluster, first_allows) as client:
+            draft = {"healthcheck": f"http://{{}}:{web.port}/up", "endpoints": ["127.0.0.1"], "timeout": "10s"}
+            return await client.post(PATH, json=draft, headers=bearer(secret))
+
+    return asyncio.run(main()), requests
+
+
+def results(response: httpx.Response) -> dict[str, Any]:
+    return {node["name"]: [probe["result"] for probe in node["probes"]] for node in response.json()["nodes"]}
+
+
+def test_each_node_probes_once_and_nothing_is_saved(cluster: FakeCluster) -> None:
+    before = cluster.state
+    response, requests = run_test(cluster, ADMIN)
+    assert {"ns1": ["up"], "ns2": ["up"], "ns3": []} == results(response)
+    assert response.json()["nodes"][2]["error"]
+    assert ([b"/up"] * 2, before) == ([request.split()[1] for request in requests], cluster.state)
+
+
+def test_each_node_applies_its_own_egress_policy_to_a_limited_client(cluster: FakeCluster) -> None:
+    response, requests = run_test(cluster, SECRET)
+    assert (403, []) == (response.status_code, requests)
+    response, requests = run_test(cluster, SECRET, "127.0.0.0/8")
+    assert ({"ns1": ["up"], "ns2": ["untested"], "ns3": []}, 1) == (results(response), len(requests))
+
+
+def test_host_name_does_not_lead_a_limited_client_to_a_forbidden_address(cluster: FakeCluster) -> None:
+    requests: list[bytes] = []
+
+    async def main() -> list[httpx.Response]:
+        async with listening(recording(requests, OK)) as web, two_nodes(cluster) as client:
+            record = {"ttl": 5, "rdatas": ["127.0.0.1"]}
+            await client.put("/v1/zones/example.org/rrsets/in.example.org/A", json=record, headers=bearer(ADMIN))
+            draft = {
+                "healthcheck": f"http://{{}}:{web.port}/",
+                "endpoints": ["in.example.org"],
+                "timeout": "10s",
+            }
+            return [await client.post(PATH, json=draft, headers=bearer(secret)) for secret in (SECRET, ADMIN)]
+
+    limited, admin = asyncio.run(main())
+    assert (["up"], 2) == (results(admin)["ns2"], len(requests))
+    assert ["up"] not in results(limited).values()
+
+
+def test_token_of_the_nodes_cannot_define_a_probe(cluster: FakeCluster) -> None:
+    api, headers = Api(cluster, tokens=TOKENS, node_token=NODE_TOKEN), bearer(NODE_TOKEN)
+    assert 403 == api.call("POST", PATH, json={}, headers=headers).status_code
+    assert 404 == api.get("/v1/trial?id=guess", headers=headers).status_code
+    assert "voting node" in api.get("/v1/trial-run?node=evil&id=1", headers=headers).json()["error"]
+
+
+def test_limits_of_a_limited_client(cluster: FakeCluster) -> None:
+    api = Api(cluster, tokens=TOKENS)
+
+    def status(count: int, secret: str = SECRET, path: str = PATH, **more: str) -> int:
+        draft = {"healthcheck": "tcp://{}:22", "endpoints": [f"192.0.2.{number}" for number in range(count)]}
+        return api.call("POST", path, json=draft | more, headers=bearer(secret)).status_code
+
+    assert 403 == status(1, path="/v1/services/www.other.test/test", zone="other.test")
+    assert (403, 200) == (status(LIMITED_ENDPOINTS_MAX + 1), status(LIMITED_ENDPOINTS_MAX + 1, ADMIN))
+    assert [200] * TESTS_PER_MINUTE + [429] == [status(1) for _ in range(TESTS_PER_MINUTE + 1)]
+
+
+def test_session_confirms_a_test_that_sends_credentials(cluster: FakeCluster) -> None:
+    api = Api(cluster, tokens=TOKENS)
+    login = api.call("POST", "/login", data={"token": ADMIN})
+    headers = {"Cookie": f"qdns_token={login.cookies['qdns_token']}"}
+    form = fields(api.get("/new-service", headers=headers), action="test", fqdn="new.example.org", kind="https")
+    form |= {"address_0": "192.0.2.7", "credentials": "shop"}
+    asked = api.call("POST", "/new-service", data=form, headers=headers)
+    assert ('name="confirmation"' in asked.text, "Test results" in asked.text) == (True, False)
+    tested = api.call("POST", "/new-service", data=form | {"confirmation": ADMIN}, headers=headers)
+    assert ("Test results" in tested.text, 'value="192.0.2.7"' in tested.text) == (True, True)
+
+
+def test_overview_shows_the_results(cluster: FakeCluster) -> None:
+    refused = returning({"192.0.2.10": ProbeResult(False, 0, "connection refused")})
+    shown = text(send(Api(cluster, prober__run_trial=refused), SERVICE, action="test").text)
+    assert "192.0.2.10 ns1 Failed connection refused" in shown
+    assert "ns3 Not tested" in shown

@@ -251,7 +251,8 @@ class Prober:
         probe.limited_zone = service.zone if is_limited else None
         if probe.needs_addresses:
             probe.addresses = await self._look_up_for_trial(trial, endpoint.target, is_limited=is_limited)
-        result = probe.trial_result = asyncio.get_running_loop().create_future()
+        result: asyncio.Future[ProbeResult] = asyncio.get_running_loop().create_future()
+        probe.trial_result = result
         self._schedule.put(probe, self._clock_s())
         self._wake.set()
         try:

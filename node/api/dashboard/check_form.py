@@ -123,7 +123,9 @@ def _options_without_field(present: Check | None, scheme: str) -> dict[str, Any]
     if present is None:
         return {}
     written = to_data(present)
-    kept = {name: written[name] for name in ("headers", "body") if name in written and scheme in _HTTP}
+    kept: dict[str, Any] = {
+        name: written[name] for name in ("headers", "body") if name in written and scheme in _HTTP
+    }
     if "tls" in written and scheme in ("https", "tls"):
         kept["tls"] = written["tls"] | {"verify": TlsRequirements().verify}  # the field ``verify`` decides
     return kept

@@ -122,7 +122,7 @@ def _first_cause(stored: ServiceState) -> str:
         summary = summarize_endpoint(endpoint, is_checked=stored.service.check.kind != "none")
         if summary.tone == "bad":
             return f"{endpoint.name or endpoint.address}: {summary.cause or 'down'}"
-    return ""
+    return next((f"{name} does not resolve" for name, host in stored.hosts.items() if host.unresolved_ms), "")
 
 
 def _uptime(bars: Sequence[Bar]) -> Row:

@@ -1,6 +1,5 @@
 """The overview."""
 
-
 import msgspec
 from starlette.responses import RedirectResponse, Response
 

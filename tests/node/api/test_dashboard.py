@@ -34,7 +34,7 @@ def test_pages_are_complete_and_small(api: Api, path: str) -> None:
     assert "<code>qdns " in page.text
     assert page.headers["content-security-policy"].startswith("default-src 'none'; script-src 'self'")
     assert not re.search(
-        r"\sstyle=|<style|\son[a-z]+=|javascript:|https?://(?!127|www\.w3|dns\.example\.net\b|\{)", page.text
+        r"\sstyle=|<style|\son[a-z]+=|javascript:|https?://(?!127|www\.w3|dns\.example\.net\b|\{|…)", page.text
     )
     files = set(re.findall(r'(?:href|src)="(/static/[^"]+)"', page.text))
     weight = sum(len(gzip.compress(each.content)) for each in [page, *map(api.get, sorted(files))])

@@ -81,7 +81,7 @@ def test_token(api: Api) -> None:
         ),
         ("/tokens", {"name": "ci", "scopes": "reed"}, "reed"),
         ("/tokens", {"name": "ci", "scopes": "admin", "days": "9999"}, "enter 1 to 3650 days"),
-        ("/services", {"action": "drain", "endpoints": "*/tag:none"}, "no endpoint matches"),
+        ("/services", {"action": "drain", "endpoints": "*/tag:none"}, "No endpoint matches"),
     ],
 )
 def test_refused_form_keeps_its_input(api: Api, path: str, given: dict[str, str], sentence: str) -> None:

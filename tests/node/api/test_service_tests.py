@@ -10,6 +10,7 @@ from typing import Any
 import httpx
 
 from node.api.context import Token
+from node.api.peers import Peers
 from node.api.server import ApiServer
 from node.api.v1.service_tests import LIMITED_ENDPOINTS_MAX, TESTS_PER_MINUTE
 from node.config.schema import ChecksTable
@@ -46,8 +47,9 @@ async def two_nodes(cluster: FakeCluster, first_allows: str = "") -> AsyncIterat
             await prober.start()
             stack.push_async_callback(prober.stop)
             others = {other: urls[other] for other in urls if other != name}
+            peers = Peers(lambda _, others=others: others, lambda: dict.fromkeys(urls, NODE_TOKEN))
             context = cluster.context(
-                node=name, prober=prober, peer_urls=others, tokens=TOKENS, node_token=NODE_TOKEN, shared_token=NODE_TOKEN
+                node=name, prober=prober, peers=peers, tokens=TOKENS, node_token=NODE_TOKEN
             )
             server = ApiServer(replace(SETTINGS, listen=(url.removeprefix("http://"),)), context)
             await server.start()
@@ -91,7 +93,9 @@ def test_host_name_does_not_lead_a_limited_client_to_a_forbidden_address(cluster
     async def main() -> list[httpx.Response]:
         async with listening(recording(requests, OK)) as web, two_nodes(cluster) as client:
             record = {"ttl": 5, "rdatas": ["127.0.0.1"]}
-            await client.put("/v1/zones/example.org/rrsets/in.example.org/A", json=record, headers=bearer(ADMIN))
+            await client.put(
+                "/v1/zones/example.org/rrsets/in.example.org/A", json=record, headers=bearer(ADMIN)
+            )
             draft = {
                 "healthcheck": f"http://{{}}:{web.port}/",
                 "endpoints": ["in.example.org"],

@@ -76,7 +76,7 @@ def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> Non
     assert "its last addresses stay for up to 60 minutes" in shown.out
     api = Api(cluster)
     assert f'qdns_host_unresolved{{host="{LB}",service="{NAME}"}} 1' in api.get("/metrics").text
-    assert "the name has no address" in text(api.get("/services").text)
+    assert f"{LB} does not resolve" in text(api.get("/services").text)
 
 
 @pytest.mark.usefixtures("created")

@@ -1,0 +1,181 @@
+"""The pages of services in Chromium: the tasks of operators within their clicks, with mouse and keyboard."""
+
+from typing import Any
+
+import pytest
+
+from node.api.server import ApiServer
+from node.health.check import Check
+from node.probe.result import ProbeResult
+from node.zone.name import from_text
+from tests.node.api.conftest import SEED, WWW, Api, FakeCluster
+from tests.support.api.forms import SERVICE
+from tests.support.api_context import returning
+from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
+
+pytestmark = BROWSER_MARKS
+PHONE, DESKTOP = {"width": 390, "height": 750}, {"width": 1440, "height": 900}
+SHOP = from_text("shop.example.org")
+FAILED = "192.0.2.11"
+
+
+@pytest.fixture(name="cluster")
+def _cluster() -> FakeCluster:
+    cluster = FakeCluster()
+    cluster.do(SEED)
+    for address in ("192.0.2.10", "2001:db8::12"):
+        cluster.vote(address, True)
+    cluster.vote(FAILED, False, evidence="HTTP 503")
+    return cluster
+
+
+def activate(page: Any, target: Any, device: str) -> None:
+    if device == "mouse":
+        target.click()
+    else:
+        tab_to(page, target)
+        page.keyboard.press("Enter")
+
+
+def is_on_first_screen(page: Any, target: Any) -> bool:
+    target.wait_for()
+    return bool(target.evaluate("element => element.getBoundingClientRect().bottom + scrollY <= innerHeight"))
+
+
+@pytest.mark.parametrize(("device", "viewport"), [("mouse", DESKTOP), ("mouse", PHONE), ("keyboard", DESKTOP)])
+def test_see_why_an_endpoint_is_down_and_drain_it(cluster: FakeCluster, device: str, viewport: Any) -> None:
+    """It takes two clicks from Home."""
+    errors: list[str] = []
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, errors, viewport=viewport) as page:
+            page.goto("/")
+            link = page.locator(f'main a[href="{SERVICE}"]').first
+            assert is_on_first_screen(page, link)
+            activate(page, link, device)
+            drain = page.get_by_role("button", name=f"Drain {FAILED}")
+            assert is_on_first_screen(page, drain)
+            assert is_on_first_screen(page, page.get_by_role("cell", name="Down HTTP 503"))
+            activate(page, drain, device)
+            page.get_by_text(f"{FAILED} drained.").wait_for()
+            assert "drain" == dict(cluster.state.services[WWW].overrides)[FAILED].kind
+            activate(page, page.get_by_role("button", name="Undo"), device)
+            drain.wait_for()
+
+    run_in_thread(cluster, work)
+    assert ((), []) == (cluster.state.services[WWW].overrides, errors)
+
+
+@pytest.mark.parametrize("device", ["mouse", "keyboard"])
+def test_give_an_a_record_a_health_check(cluster: FakeCluster, device: str) -> None:
+    """It takes four clicks from Home."""
+    record = {"ttl": 600, "rdatas": ["192.0.2.7"]}
+    Api(cluster).put("/v1/zones/example.org/rrsets/shop.example.org/A", json=record).raise_for_status()
+    index, errors = cluster.state.index, list[str]()
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, errors, viewport=DESKTOP) as page:
+            page.goto("/")
+            for target in (
+                page.get_by_role("navigation").get_by_role("link", name="Zones"),
+                page.get_by_role("link", name="example.org", exact=True),
+                page.get_by_role("link", name="Add check to shop"),
+                page.get_by_role("button", name="Add check"),
+            ):
+                activate(page, target, device)
+            page.get_by_text("Health check added.").wait_for()
+
+    run_in_thread(cluster, work)
+    assert (index + 1, ("192.0.2.7",), []) == (
+        cluster.state.index,
+        cluster.state.services[SHOP].published,
+        errors,
+    )
+
+
+def test_new_service_shows_the_fields_of_its_check_and_tests_it(cluster: FakeCluster) -> None:
+    errors: list[str] = []
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, errors, viewport=DESKTOP) as page:
+            page.goto("/new-service")
+            page.get_by_label("Name", exact=True).fill("shop.example.org")
+            page.get_by_label("IP address or host name 1").fill("192.0.2.7")
+            fields = [page.get_by_label(label, exact=True).first for label in ("Path", "Send", "Weight")]
+            assert [True, False, False] == [field.is_visible() for field in fields]
+            page.get_by_label("Kind of check").select_option("tcp")
+            page.get_by_role("radio", name="Weighted").check()
+            assert [False, True, True] == [field.is_visible() for field in fields]
+            page.get_by_label("Port", exact=True).fill("25")
+            page.get_by_role("button", name="Test now").click()
+            page.get_by_text("connection refused").wait_for()
+            assert ([], False) == (page_defects(page), SHOP in cluster.state.services)
+            page.get_by_label("Port", exact=True).press("Enter")
+            page.get_by_text("Service created.").wait_for()
+
+    run_in_thread(
+        cluster, work, prober__run_trial=returning({"192.0.2.7": ProbeResult(False, 0, "connection refused")})
+    )
+    service = cluster.state.services[SHOP].service
+    assert (Check("tcp", 25), "weighted", []) == (service.check, service.selection, errors)
+
+
+def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
+    service = {
+        "healthcheck": {
+            "url": "https://{}:81/a?b",
+            "expect_status": [200, "300-302"],
+            "tls": {"verify": False},
+        },
+        "endpoints": [{"address": "192.0.2.1", "site": "fra", "tags": ["a", "b"]}],
+    }
+    rules = {
+        "rule": "40%",
+        "flap_limit": {"hold": "9s"},
+        "failback": "manual",
+        "fallback": ["192.0.2.9"],
+        "fall": 7,
+    }
+    Api(cluster).put(f"/v1{SERVICE}", json=service | rules).raise_for_status()
+    before = cluster.state.services[WWW].service
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, []) as page:
+            for path in ("settings", "endpoints/192.0.2.1"):
+                page.goto(f"{SERVICE}/{path}")
+                page.get_by_role("button", name="Save").click()
+                page.get_by_text("saved.").wait_for()
+
+    run_in_thread(cluster, work)
+    assert before == cluster.state.services[WWW].service
+
+
+def test_drain_without_javascript(cluster: FakeCluster) -> None:
+    def work(server: ApiServer) -> None:
+        with page_of(server, [], java_script_enabled=False) as page:
+            page.goto(SERVICE)
+            page.get_by_role("link", name=f"More about {FAILED}").click()
+            page.get_by_label("Reason").fill("CHG-78")
+            page.get_by_role("button", name="Apply").click()
+            page.get_by_text(f"{FAILED} drained.").wait_for()
+
+    run_in_thread(cluster, work)
+    assert "CHG-78" == dict(cluster.state.services[WWW].overrides)[FAILED].reason
+
+
+def test_accessibility(cluster: FakeCluster) -> None:
+    def work(server: ApiServer) -> None:
+        with page_of(server, [], viewport=PHONE) as page:
+            for path in (
+                "/services",
+                f"{SERVICE}/history",
+                f"{SERVICE}/settings",
+                f"{SERVICE}/endpoints/{FAILED}",
+                SERVICE,
+            ):
+                page.goto(path)
+                assert [] == page_defects(page), path
+            page.get_by_role("button", name="Add endpoint").click()
+            assert [] == page_defects(page)
+
+    run_in_thread(cluster, work)

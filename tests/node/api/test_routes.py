@@ -226,6 +226,7 @@ ALONE = {
     ("post", "/v1/services/{fqdn}/endpoints/{address}/heartbeat"),
     ("post", "/v1/services/{fqdn}/refresh"),
     ("post", "/v1/services/{fqdn}/simulate"),
+    ("post", "/v1/services/{fqdn}/test"),
 }
 """What happens on one node alone, or in more than one entry."""
 

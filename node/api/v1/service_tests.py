@@ -7,7 +7,7 @@ only tells the others an ID, and they fetch the trial from the API URL that they
 import asyncio
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from typing import Annotated, Literal
 from urllib.parse import urlencode
 
@@ -21,7 +21,7 @@ from node.api.auth.check_permissions import require_permitted_checks, with_autho
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
 from node.api.http.field_types import doc
-from node.api.http.http_types import Parameter, Reply, Request, json_response
+from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
@@ -75,7 +75,7 @@ class ServiceTestRow(Struct):
     is_heavy=True,
     makes_entry=False,
 )
-def post_test(context: ApiContext, request: Request) -> Reply:
+def post_test(context: ApiContext, request: Request) -> Awaitable[Response]:
     """Probe the endpoints once from all nodes: those of the service, or of a definition in the body."""
     command = put_service(context, request).command if request.body else None
     trial = plan_trial(context, request, read_name(request.values["fqdn"]), command)

@@ -8,6 +8,7 @@ from starlette.responses import RedirectResponse, Response
 import node.api.dashboard.account
 import node.api.dashboard.audit
 import node.api.dashboard.classes
+import node.api.dashboard.home
 import node.api.dashboard.login
 import node.api.dashboard.new_zone
 import node.api.dashboard.oidc
@@ -17,7 +18,6 @@ import node.api.dashboard.records
 import node.api.dashboard.secondaries
 import node.api.dashboard.service_edit
 import node.api.dashboard.service_pages
-import node.api.dashboard.services
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens
 import node.api.dashboard.zone_edit

@@ -67,7 +67,7 @@ WhenDown = Literal["auto", "nodata", "all", "last_good", "fallback"]
 # Headings in the form of a service.
 _ANSWERS = "Answers"
 _PROBES = "Probes"
-_VERDICTS = "Verdicts"
+_VERDICTS = "Failure and recovery"
 _OUTAGES = "Outages"
 
 
@@ -301,7 +301,7 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
         Key(
             "votes needed to withdraw an endpoint: `majority`, `any`, `all`, `regions`, a number, or a share such as `40%`",
             label="Nodes that must see a failure",
-            hint="majority, any, all, regions, a number, or a share such as 40%",
+            hint="Enter majority, any, all, regions, a number, or a share such as 40%",
             group=_VERDICTS,
             public=True,
         ),

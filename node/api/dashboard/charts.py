@@ -1,13 +1,8 @@
-"""Uptime, timelines and SVG charts."""
+"""SVG charts."""
 
-from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-
-from node.api.v1.rows import DAY_MS
-from node.state.state import EndpointState, Event, State, events_since_ms, newest_events
-from node.zone.name import Name, to_text
 
 WIDTH, HEIGHT = 640, 160
 LEFT, RIGHT, TOP, BOTTOM = 64, 8, 8, 24
@@ -111,92 +106,3 @@ def _x(position: int, count: int) -> float:
 
 def _y(value: int, top: int) -> float:
     return round(HEIGHT - BOTTOM - (HEIGHT - TOP - BOTTOM) * value / top, 1)
-
-
-SPANS_MS = {"24 h": DAY_MS, "7 d": 7 * DAY_MS, "30 d": 30 * DAY_MS}
-
-
-@dataclass(frozen=True, slots=True)
-class Uptime:
-    """Share of time in which an endpoint was up."""
-
-    percent: float | None
-    """None without a verdict in that time."""
-    known_ms: int
-    """Part of the span with a known verdict."""
-
-
-def uptime(
-    state: State, fqdn: Name, addressed_endpoint: tuple[str, EndpointState], now_ms: int, span_ms: int
-) -> Uptime:
-    """Return the uptime of an endpoint in the span before now, from the events in the State."""
-    address, endpoint = addressed_endpoint
-    oldest_ms = events_since_ms(state)
-    begins_ms = max(now_ms - span_ms, now_ms if oldest_ms is None else oldest_ms)
-    # Go back from now: each event ends a period with ``verdict``, and tells the verdict before it.
-    up_ms, decided_ms, until_ms, verdict = 0, 0, now_ms, str(endpoint.verdict)
-    for event in _changes(state, to_text(fqdn), address):
-        # The clocks of nodes differ, so a time is clamped to keep the periods in order.
-        at_ms = min(max(event.at_ms, begins_ms), until_ms)
-        up_ms += (until_ms - at_ms) * (verdict == "up")
-        decided_ms += (until_ms - at_ms) * (verdict != "undecided")
-        until_ms, verdict = at_ms, event.data["before"]
-        if event.at_ms <= begins_ms:
-            break
-    up_ms += (until_ms - begins_ms) * (verdict == "up")
-    decided_ms += (until_ms - begins_ms) * (verdict != "undecided")
-    return Uptime(100 * up_ms / decided_ms if decided_ms > 0 else None, max(0, decided_ms))
-
-
-def _changes(state: State, service: str, address: str) -> Iterable[Event]:
-    """Yield an endpoint's changes of verdict, newest first."""
-    for event in newest_events(state):
-        if (
-            event.kind == "verdict.changed"
-            and event.data["service"] == service
-            and event.data["endpoint"] == address
-        ):
-            yield event
-
-
-TIMELINE_MINUTES = 60
-MINUTE_MS = 60_000
-_WORST = {"down": 2, "up": 1, "undecided": 0}
-
-
-def verdict_timelines(state: State, now_ms: int, fqdns: Iterable[Name]) -> dict[tuple[Name, str], list[str]]:
-    """Return the worst verdict of each minute of the last hour, oldest first, for each endpoint of some services."""
-    changes = _recent_changes(state, now_ms - TIMELINE_MINUTES * MINUTE_MS)
-    timelines = {}
-    for fqdn in fqdns:
-        if fqdn not in state.services:
-            continue
-        for address, endpoint in state.services[fqdn].endpoints:
-            timelines[fqdn, address] = _timeline(changes.get((to_text(fqdn), address), []), endpoint, now_ms)
-    return timelines
-
-
-def _recent_changes(state: State, since_ms: int) -> dict[tuple[str, str], list[Event]]:
-    """Return the changes of verdicts since a time, newest first, by service and endpoint."""
-    changes: dict[tuple[str, str], list[Event]] = defaultdict(list)
-    for event in newest_events(state):
-        if event.at_ms < since_ms:
-            break
-        if event.kind == "verdict.changed":
-            changes[event.data["service"], event.data["endpoint"]].append(event)
-    return changes
-
-
-def _timeline(changes: list[Event], endpoint: EndpointState, now_ms: int) -> list[str]:
-    """Go back from now, from one change of the verdict to the one before."""
-    cells: list[str] = []
-    verdict: str = endpoint.verdict
-    remaining = list(reversed(changes))
-    for cell in range(TIMELINE_MINUTES):
-        begins_ms = now_ms - (cell + 1) * MINUTE_MS
-        worst = verdict
-        while remaining and remaining[-1].at_ms >= begins_ms:
-            verdict = remaining.pop().data["before"]
-            worst = max(worst, verdict, key=lambda word: _WORST.get(word, 0))
-        cells.append(worst)
-    return cells[::-1]

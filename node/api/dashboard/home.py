@@ -81,7 +81,7 @@ def _service_rows(context: ApiContext, state: State) -> list[Row]:
         :SERVICES_SHOWN
     ]:
         bars = context.prober.history.availability(fqdn)
-        cells = [{"partial": "up", "degraded": "some"}.get(bar.state, bar.state) for bar in bars]
+        cells = [{"degraded": "some"}.get(bar.state, bar.state) for bar in bars]
         rows.append(
             {"fqdn": plain(fqdn), "badge": badges[fqdn], "cells": cells, "percent": uptime_percent(bars)}
         )

@@ -291,20 +291,6 @@ def format_number(number: int | None) -> str:
     return "-" if number is None else f"{number:,}"
 
 
-_SPANS = {"1h": ("hour", "minutes"), "24h": ("day", "quarters of an hour")}
-
-
-def describe_timeline(cells: list[str], span: str = "1h") -> str:
-    """Describe a timeline in words."""
-    whole, parts = _SPANS[span]
-    up, down = cells.count("up"), cells.count("down") + cells.count("some")
-    if not down and up == len(cells):
-        return f"up during the whole last {whole}"
-    if not down and not up:
-        return f"nothing known of the last {whole}"
-    return f"up {up}, down {down} of the last {len(cells)} {parts}"
-
-
 def _load_static() -> dict[str, tuple[bytes, str]]:
     """Return the content and media type of the static files, by name."""
     static = {}
@@ -344,7 +330,6 @@ def _environment() -> "jinja2.Environment":
     }
     environment.filters |= {
         "grouped": format_number,
-        "strip_text": describe_timeline,
         "urlencode": url_part,
         "sentence": as_sentence,
         "plain": lambda name: name.removesuffix(".") or ".",

@@ -9,7 +9,6 @@ from node.api.v1.service_rows import EndpointRow
 from node.health.check import describe_check, write_check
 from node.health.service import Service
 from node.probe.history import Bar, uptime_percent
-from node.util.fields import to_data
 from node.util.text import pluralize
 
 _BADGES = {
@@ -84,7 +83,7 @@ def describe_probes(service: Service, *, with_secrets: bool) -> tuple[str, str]:
     if check.kind in ("http", "https"):
         text = f"{check.method} {text}"
     failures = pluralize(service.fall, "failure", "failures")
-    return text.replace("{}", "…"), f"Every {to_data(service)['interval']}, down after {failures}"
+    return text.replace("{}", "…"), f"Every {service.interval_ms / 1000:g} s, down after {failures}"
 
 
 def format_uptime(bars: Sequence[Bar]) -> str:

@@ -9,8 +9,7 @@ import httpx
 import pytest
 
 from node.api.context import Token
-from node.api.dashboard.charts import MINUTE_MS, TIMELINE_MINUTES, verdict_timelines
-from node.api.dashboard.layout import describe_timeline, redirect_with_message, time_since
+from node.api.dashboard.layout import redirect_with_message, time_since
 from node.api.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
 from node.state.model.command import PutEndpoint
@@ -165,22 +164,6 @@ def test_wrong_tokens_in_form(cluster: FakeCluster) -> None:
         return [(await client.post("/login", data={"token": each})).status_code for each in tokens]
 
     assert [401] * 10 + [429, 303] == api.run(guess)
-
-
-def test_cells(cluster: FakeCluster) -> None:
-    """A strip shows the worst verdict of each minute, as committed events tell it."""
-    cluster.vote("192.0.2.10", True)
-    cluster.now_ms += 90 * MINUTE_MS
-    cluster.vote("192.0.2.10", False)
-    cluster.now_ms += 3 * MINUTE_MS
-    cluster.vote("192.0.2.10", True)
-    now_ms = cluster.now_ms + 10 * MINUTE_MS + 1
-    cells = verdict_timelines(cluster.state, now_ms, [WWW])[WWW, "192.0.2.10"]
-    assert ["up"] * 46 + ["down"] * 4 + ["up"] * 10 == cells
-    assert "up 56, down 4 of the last 60 minutes" == describe_timeline(cells)
-    assert ["undecided"] * TIMELINE_MINUTES == verdict_timelines(cluster.state, now_ms, [WWW])[
-        WWW, "192.0.2.11"
-    ]
 
 
 def test_ago() -> None:

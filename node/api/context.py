@@ -20,7 +20,6 @@ from node.api.cluster_tables import ClusterTables, TsigKey
 from node.api.http.watchers import Watchers
 from node.api.monitoring.liveness import LivenessChecks
 from node.api.monitoring.problem_rows import StatusProblem
-from node.api.monitoring.query_history import QueryHistory
 from node.api.monitoring.replication_history import ReplicationHistory
 from node.api.monitoring.status_page import StatusPage
 from node.api.monitoring.zone_problems import ZoneChecks
@@ -226,7 +225,6 @@ class ApiContext:
     zone_checks: ZoneChecks = field(default_factory=ZoneChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)
     replication_history: ReplicationHistory = field(default_factory=ReplicationHistory)
-    query_history: QueryHistory = field(default_factory=QueryHistory)
     status_page: StatusPage = field(default_factory=StatusPage)
     form_key: bytes = field(default_factory=lambda: secrets.token_bytes(32))
     """Key for the CSRF tokens of the dashboard."""

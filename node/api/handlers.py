@@ -20,6 +20,7 @@ import node.api.dashboard.service_edit
 import node.api.dashboard.service_pages
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens
+import node.api.dashboard.traffic
 import node.api.dashboard.zone_edit
 import node.api.dashboard.zones
 import node.api.etcd.reads

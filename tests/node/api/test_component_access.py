@@ -36,6 +36,7 @@ ALLOWED = {
     "prober.record_heartbeat",
     "pusher.refresh",
     "dns.monitor.survey",
+    "dns.monitor.has_secondaries",
 }
 """What any module may use. Add a member only if it cannot show a zone that the handler has not named."""
 ALLOWED_IN = {
@@ -44,7 +45,7 @@ ALLOWED_IN = {
     "prober.lookups.derive_result": {"first_addresses.py"},
     "prober.run_trial": {"v1/service_tests.py"},
     "cluster.change_nodes": {"v1/nodes.py"},
-    "dns.names": {"v1/nodes.py"},
+    "dns.stats_directory": {"monitoring/traffic.py"},
     "dns.monitor.warnings": {"monitoring/cluster_status.py"},
     "pusher.diff": {"v1/push.py"},
     "notifier.test": {"v1/notify.py"},

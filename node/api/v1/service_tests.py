@@ -158,7 +158,7 @@ def _read_outcomes(node: str, answer: PeerAnswer) -> NodeOutcomes:
     try:
         return msgspec.convert({**(answer.row or {}), "name": node}, NodeOutcomes)
     except msgspec.ValidationError:
-        return NodeOutcomes(node, [], answer.error or "its answer is not a test result")
+        return NodeOutcomes(node, [], f"cannot ask the node: {answer.error or 'unexpected answer'}")
 
 
 @Route(

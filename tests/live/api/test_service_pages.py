@@ -108,7 +108,7 @@ def test_new_service_shows_the_fields_of_its_check_and_tests_it(cluster: FakeClu
             assert [False, True, True] == [field.is_visible() for field in fields]
             page.get_by_label("Port", exact=True).fill("25")
             page.get_by_role("button", name="Test now").click()
-            page.get_by_text("connection refused").wait_for()
+            page.get_by_role("cell", name="Failed connection refused").wait_for()
             assert ([], False) == (page_defects(page), SHOP in cluster.state.services)
             page.get_by_label("Port", exact=True).press("Enter")
             page.get_by_text("Service created.").wait_for()

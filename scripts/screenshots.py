@@ -1,6 +1,6 @@
 """Photographs the dashboard of a running cluster with realistic data.
 
-    python -m scripts.screenshots                      the pictures of the README, from three nodes
+    python -m scripts.screenshots --wait 3600          the pictures of the README, from three nodes
     python -m scripts.screenshots --out DIR --nodes 1 --width 1440 --width 390 --theme dark / /zones/example.com
     python -m scripts.screenshots --nodes 1 --serve    print the address, and run until Ctrl-C
 
@@ -32,7 +32,7 @@ from playwright.sync_api import sync_playwright
 
 IMAGES = Path(__file__).parent.parent / "docs" / "images"
 README_PICTURES = (
-    ("overview.png", "/", "light"),
+    ("overview.png", "/?range=1h", "light"),
     ("zone.png", "/zones/example.com", "light"),
     ("service-dark.png", "/services/www.example.com", "dark"),
 )
@@ -202,6 +202,7 @@ def photograph(url: str, pictures: list[tuple[Path, str, int, Any]], *, is_full_
 @click.option("--theme", "themes", type=click.Choice(["light", "dark"]), multiple=True, default=["light"])
 @click.option("--full-page", is_flag=True, help="Also what is below the first screen.")
 @click.option("--empty", is_flag=True, help="A cluster without zones and services.")
+@click.option("--wait", default=0, help="Seconds to let the charts fill first.")
 @click.option("--serve", is_flag=True, help="Only run the cluster.")
 @click.option("--url", help="Address of a cluster that is already running.")
 def main(paths: tuple[str, ...], out: Path, nodes: int, **options: Any) -> None:
@@ -216,6 +217,7 @@ def main(paths: tuple[str, ...], out: Path, nodes: int, **options: Any) -> None:
         if options["serve"]:
             click.echo(url)
             threading.Event().wait()
+        time.sleep(options["wait"])
         photograph(url, pictures, is_full_page=options["full_page"])
 
 

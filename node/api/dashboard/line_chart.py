@@ -5,11 +5,12 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from itertools import groupby
+from itertools import groupby, zip_longest
 
 Values = Sequence[float | None]
 
 _WIDTH, _HEIGHT = 1000, 100
+_STEPS_MIN = 4
 _TIME_TICKS_MAX = 7
 _TICK_DISTANCES_S = (10, 60, 120, 300, 600, 1800, 3600, 7200, 14_400, 43_200, 86_400, 432_000, 1_296_000)
 _BAR_KINDS = ("partial", "up", "some", "down", "maintenance")
@@ -41,6 +42,7 @@ def line_chart(series: Mapping[str, Values], step_s: float, end_ms: int, unit: s
     highest = max((value for values in series.values() for value in values if value is not None), default=None)
     if highest is None:
         return None
+    series = _without_empty_start(series)
     top = 2 * _round_up(highest / 2)
     span_s = step_s * max(1, max(map(len, series.values())) - 1)
     texts = {
@@ -53,6 +55,14 @@ def line_chart(series: Mapping[str, Values], step_s: float, end_ms: int, unit: s
         time_ticks=_time_ticks(end_ms / 1000 - span_s, span_s),
         readings=json.dumps({"start_ms": end_ms - span_s * 1000, "step_ms": step_s * 1000, "series": texts}),
     )
+
+
+def _without_empty_start(series: Mapping[str, Values]) -> Mapping[str, Values]:
+    """Drop the time before the first value. The ten minutes of a new cluster would be a dot in a chart of a day."""
+    columns = list(zip_longest(*series.values()))
+    first = next(step for step, column in enumerate(columns) if any(value is not None for value in column))
+    start = max(0, min(first, len(columns) - _STEPS_MIN))
+    return {name: values[start:] for name, values in series.items()}
 
 
 def format_value(value: float) -> str:

@@ -86,8 +86,8 @@ def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
     assert ["192.0.2.2"] == api.get(record).json()["rdatas"]
 
 
-def test_line_chart_leaves_gaps() -> None:
-    chart = line_chart({"ns1": [0, 230, None, 115]}, 1200, 3_600_000, "ms")
+def test_line_chart_starts_with_the_data_and_leaves_gaps() -> None:
+    chart = line_chart({"ns1": [None, None, 0, 230, None, 115]}, 1200, 3_600_000, "ms")
     assert chart is not None
     assert ["0", "150", "300"] == [label for _, label in chart.value_ticks]
     assert (50, "00:30") in chart.time_ticks

@@ -35,6 +35,7 @@ PATH_VALUES = {
     "zone": "example.org",
     "fqdn": "www.example.org",
     "index": "1",
+    "address": "192.0.2.10",
     "name": "knot",
     "class": "office",
 }

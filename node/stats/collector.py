@@ -1,7 +1,7 @@
 """The collector: a process that reads what the others have recorded, feeds the statistics, and sends dnstap.
 
 Its standard input is a connection with the main process, and it ends with that. The first message has the memory of
-``memory.py``. Each message has the settings, and the reply says what does not work.
+``memory.py``. Each message has the settings, and the reply says what does not work. The last one is ``STOP``.
 """
 
 import fcntl
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from node.stats.dnstap import DnstapSender
-from node.stats.memory import RECORD, WORD_DAY, WORD_NEW_BITS, CaptureMemory
+from node.stats.memory import RECORD, STOP, WORD_DAY, WORD_NEW_BITS, CaptureMemory
 from node.stats.samples import DAY_S, NAME_FIELD_BYTES, NO_ZONE, PROTOCOLS, RCODES, Counts, Sample
 from node.stats.store import Store, StoreError
 from node.zone.name import Name, is_canonical, is_within, plain
@@ -176,7 +176,7 @@ class Collector:
         memory.words[WORD_NEW_BITS] = 1  # a killed collector may not have saved the bits that it took
 
     def run(self) -> None:
-        """Work until the main process closes the connection."""
+        """Work until the main process stops, and then save all."""
         while self._read_messages():
             now_s = time.monotonic()
             if now_s - self._collected_at_s >= _COLLECT_INTERVAL_S:
@@ -213,9 +213,11 @@ class Collector:
         self._flusher.has_news |= bool(samples or counts or fields)
 
     def _read_messages(self) -> bool:
-        """Apply the settings and reply; return False when the main process has ended."""
+        """Apply the settings and reply; return False after ``STOP``."""
         try:
             while message := self._link.recv(MESSAGE_BYTES_MAX):
+                if message == STOP:
+                    return False
                 self._apply(json.loads(message))
                 errors = {"dnstap": self._dnstap.error if self._dnstap else "", "store": self._flusher.error}
                 self._link.send(json.dumps(errors).encode())
@@ -223,7 +225,8 @@ class Collector:
             return True
         except ConnectionError:
             pass
-        return False
+        # The main process was killed. Write nothing more: the operator may be replacing the data directory already.
+        os._exit(0)
 
     def _apply(self, settings: dict[str, Any]) -> None:
         self._classes = {number: name for name, number in settings["classes"].items()}
@@ -254,7 +257,7 @@ def main(arguments: list[str]) -> int:
     link.setblocking(False)
     try:
         directory.mkdir(mode=0o700, exist_ok=True)
-        # The collector of a killed main process may still be saving.
+        # The collector of a killed main process may not have ended yet.
         fcntl.flock(os.open(directory, os.O_RDONLY), fcntl.LOCK_EX)
     except OSError as error:
         print(f"cannot use {directory}: {error.strerror}", file=sys.stderr)  # noqa: T201 - the main process logs it

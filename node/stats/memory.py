@@ -21,6 +21,9 @@ from node.stats.samples import NAME_FIELD_BYTES, RCODES
 MAIN_LINE, TCP_LINE, FIRST_UDP_LINE = 0, 1, 2
 LINES_MAX = FIRST_UDP_LINE + 64
 
+STOP = b"stop"
+"""The message that tells the collector to empty the memory, save and end."""
+
 WORD_PAUSED = 0
 """Workers record nothing while it is set. The benchmark measures their cost that way."""
 WORD_DNSTAP_INTERVAL = 1

@@ -41,10 +41,10 @@ def child_pids(pid: int) -> list[int]:
 
 
 def worker_pid(node_pid: int, module: str) -> int:
-    """Return the process ID of a node's ``udp_worker`` or ``tcp_worker``."""
+    """Return the process ID of a node's ``udp_worker``, ``tcp_worker`` or ``collector``."""
     for child in child_pids(node_pid):
         with contextlib.suppress(OSError):  # a script of a check or receiver may have ended
-            if module in Path(f"/proc/{child}/cmdline").read_text():
+            if f"{module} import" in Path(f"/proc/{child}/cmdline").read_text():
                 return child
     raise AssertionError(f"the node has no {module}")
 

@@ -17,7 +17,7 @@ from node.dns.lookup import zone_for
 from node.dns.query import QUERY, parse
 from node.dns.query_types import Client, Send, View
 from node.dns.worker.process import describe_exit, read_stderr, start_module
-from node.stats.memory import MAIN_LINE, WORD_DNSTAP_INTERVAL, CaptureMemory
+from node.stats.memory import MAIN_LINE, STOP, WORD_DNSTAP_INTERVAL, CaptureMemory
 from node.stats.recorder import AnsweredQuery, Recorder
 from node.util.addresses import parse_endpoint, read_plain
 from node.util.faults import Fault, faults
@@ -110,7 +110,8 @@ class Capture:
             try:
                 await self._ping(link, process)
             except asyncio.CancelledError:
-                link.close()
+                with contextlib.suppress(OSError):
+                    link.send(STOP)
                 await _until_ended(process, _STOP_S)
                 raise
             finally:

@@ -15,6 +15,7 @@ import dns.query
 import pytest
 import requests
 
+from node.dns.worker.process import start_ticks
 from node.zone.name import from_text
 from tests.live.processes import worker_pid
 from tests.node.dns.tables import packet
@@ -151,3 +152,15 @@ def test_failures_of_the_collector_delay_no_answer(tmp_path: Path) -> None:
         assert 0 < status(node)["answers"]["dnstap_dropped"] < 20_000
         last = collector_pid(node)
     assert not Path(f"/proc/{last}").exists()
+
+
+def test_collector_saves_at_a_stop_and_ends_after_a_crash(tmp_path: Path) -> None:
+    with Process(tmp_path, CONFIG.format(workers=0, dnstap="")) as node:
+        wait_until(lambda: any((tmp_path / "data/stats").glob("*")), "the collector has started")
+        ask(node, "at-the-end")
+    assert any(b"at-the-end" in path.read_bytes() for path in (tmp_path / "data/stats").iterdir())
+    with node:
+        assert node.process is not None
+        collector = collector_pid(node)
+        node.process.kill()
+        wait_until(lambda: not start_ticks(collector), "the collector has ended")

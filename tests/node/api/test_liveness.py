@@ -206,7 +206,9 @@ def test_hanging_udp_worker_fails_health_endpoints(tmp_path: Path) -> None:
 def udp_workers(node: Process) -> list[int]:
     assert node.process is not None
     children = Path(f"/proc/{node.process.pid}/task/{node.process.pid}/children").read_text().split()
-    return [int(each) for each in children if b"udp_worker" in Path(f"/proc/{each}/cmdline").read_bytes()]
+    return [
+        int(each) for each in children if b"worker.udp_worker" in Path(f"/proc/{each}/cmdline").read_bytes()
+    ]
 
 
 def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:

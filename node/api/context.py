@@ -20,7 +20,6 @@ from node.api.cluster_tables import ClusterTables, TsigKey
 from node.api.http.watchers import Watchers
 from node.api.monitoring.liveness import LivenessChecks
 from node.api.monitoring.problem_rows import StatusProblem
-from node.api.monitoring.query_history import QueryHistory
 from node.api.monitoring.replication_history import ReplicationHistory
 from node.api.monitoring.status_page import StatusPage
 from node.api.monitoring.zone_problems import ZoneChecks
@@ -35,6 +34,7 @@ from node.metrics.counters import NodeCounters, ProbeSummary
 from node.notify.alarms import Alarms
 from node.notify.notifier import Notifier
 from node.probe.prober import Prober
+from node.probe.trials import Trial
 from node.push.pusher import Pusher
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import PushProgress
@@ -214,6 +214,12 @@ class ApiContext:
     """Concurrent zone file imports."""
     downloads: RequestSlots = field(default_factory=lambda: RequestSlots(4))
     """Concurrent downloads of backups and zone files."""
+    trial_slots: RequestSlots = field(default_factory=lambda: RequestSlots(4))
+    """Concurrent tests of health checks."""
+    trial_counts: LoginAttempts = field(default_factory=LoginAttempts)
+    """Such tests in the last minute, by client."""
+    offered_trials: dict[str, Trial] = field(default_factory=dict)
+    """Running tests that other nodes have yet to fetch, by secret ID. Change it in the event loop only."""
     login_attempts: LoginAttempts = field(default_factory=LoginAttempts)
     local_sessions: LocalSessions = field(default_factory=LocalSessions)
     order: NameOrder = field(default_factory=NameOrder)
@@ -221,7 +227,6 @@ class ApiContext:
     zone_checks: ZoneChecks = field(default_factory=ZoneChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)
     replication_history: ReplicationHistory = field(default_factory=ReplicationHistory)
-    query_history: QueryHistory = field(default_factory=QueryHistory)
     status_page: StatusPage = field(default_factory=StatusPage)
     form_key: bytes = field(default_factory=lambda: secrets.token_bytes(32))
     """Key for the CSRF tokens of the dashboard."""

@@ -74,7 +74,6 @@ class ApiComponent:
         context = self._context
         while True:
             context.replication_history.record(context.cluster.status(), context.cluster.now_ms())
-            context.query_history.record(context.answers, context.cluster.now_ms())
             await next_period(RECORD_INTERVAL_S)
 
     def reload(self, config: Config, secrets: Secrets) -> None:

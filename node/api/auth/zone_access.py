@@ -24,11 +24,13 @@ from node.state.zone_view import update_view
 VIEWS_MAX = 256
 # Each base path has its subpaths, separated by spaces; "." is the base path itself.
 _PATHS = {
-    "/": ". account tokens audit audit/export undo/{index} events query search records new-zone new-service",
-    "/zones": ". {zone} {zone}/dnssec {zone}/history {zone}/settings {zone}/file {zone}/check",
-    "/classes": ". {class}",
-    "/services": ". {fqdn} {fqdn}/edit",
+    "/": ". account tokens audit audit/export undo/{index} activity settings query search records new-zone new-service",
+    "/zones": ". {zone} {zone}/dnssec {zone}/history {zone}/settings {zone}/file {zone}/check {zone}/traffic",
+    "/settings/classes": ". {class}",
+    "/services": ". {fqdn} {fqdn}/traffic {fqdn}/history {fqdn}/settings {fqdn}/endpoints/{address}",
     "/v1": "status batch plan apply explain search dnssec overrides probe-history zone-files",
+    "/v1/stats": ". recent last-queried",
+    "/traffic": ".",
     "/v1/classes": ".",
     "/v1/class-rrsets": ".",
     "/v1/zones/{zone}/rrsets/{name}/{type}": "for/{class}",
@@ -36,7 +38,7 @@ _PATHS = {
     "/v1/audit": ". {index}/undo",
     "/v1/events": ". {index}",
     "/v1/records": "plan apply",
-    "/v1/services": ". {fqdn} {fqdn}/endpoints {fqdn}/simulate {fqdn}/failover {fqdn}/maintenance",
+    "/v1/services": ". {fqdn} {fqdn}/endpoints {fqdn}/simulate {fqdn}/test {fqdn}/failover {fqdn}/maintenance",
     "/v1/services/{fqdn}/endpoints/{address}": ". heartbeat drain force",
     "/v1/zones": ". {zone} {zone}/file {zone}/check {zone}/rrsets {zone}/rrsets/{name}/{type}",
     "/v1/zones/{zone}/dnssec": ". roll ds-seen",

@@ -1,7 +1,5 @@
 """Cluster, events, push and query pages."""
 
-from collections import Counter
-from collections.abc import Iterable
 from itertools import islice
 from shlex import quote
 from typing import Literal
@@ -10,29 +8,25 @@ from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.charts import chart
-from node.api.dashboard.layout import form, page, redirect_after, render_page
+from node.api.dashboard.layout import form, page, redirect_after, render_page, settings_tabs
 from node.api.dashboard.receivers import edit_target, settings_of_type
 from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Download, Reply, Request, compute_if_large
-from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit
 from node.api.monitoring.cluster_status import ClusterStatus, compute_with_status
 from node.api.monitoring.node_status import NodeStatus
-from node.api.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
+from node.api.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
 from node.api.peers import PeerAnswer
 from node.api.v1 import push
 from node.api.v1.bulk import get_backup
 from node.api.v1.event_rows import event_row
 from node.api.v1.events import compute_explanation, entry_row, explanation_row, read_patterns
 from node.api.v1.nodes import (
-    QUERY_HISTORY_PATH,
     REPLICATION_HISTORY_PATH,
     change_nodes,
     leader_row,
     merge_histories,
-    query_history_row,
-    read_steps,
 )
 from node.api.v1.search import SearchMatch, find_rows
 from node.state.changes.older_events import iter_kept_events
@@ -53,14 +47,21 @@ ACTIONS: tuple[Literal["pause", "resume", "refresh", "release"], ...] = (
 TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")
 
 
-@page("/cluster")
+@page("/settings")
+def get_settings(context: ApiContext, request: Request) -> Response:
+    """Go to the first settings page that the client may open."""
+    _, _, path = settings_tabs(context, request)[0]
+    return RedirectResponse(path, 303)
+
+
+@page("/nodes")
 async def get_cluster(context: ApiContext, request: Request) -> Reply:
     """Show the status and the recent replication lag of all nodes."""
 
     def show(context: ApiContext, status: ClusterStatus, histories: dict[str, PeerAnswer]) -> Response:
         lags, leader_terms = merge_histories(context, histories)
         return render_page(
-            "cluster.html.j2", context, request, part="cluster", command="qdns node list",
+            "cluster.html.j2", context, request, part="nodes", command="qdns node list",
             status=status, span_min=STEP_S * STEPS // 60,
             lag=chart(_lag_series(status.nodes, lags), STEP_S, "entries"),
             leader_terms=[leader_row(term) for term in leader_terms[:LEADER_TERMS_SHOWN]],
@@ -82,55 +83,16 @@ def _lag_series(nodes: list[NodeStatus], lags: Lags) -> Lags:
     return series | merge_lags(replica_lags)
 
 
-@page("/queries")
-async def get_queries(context: ApiContext, request: Request) -> Response:
-    """Show the DNS responses of the nodes: their rate, response codes and types. ``scope=all`` asks the replicas, too."""
-    replicas = context.cluster.status().replica_names - {context.node}
-    asks_all = request.query.get("scope") == "all"
-    answers = await context.peers.ask(QUERY_HISTORY_PATH, replicas if asks_all else ())
-    rows = [
-        as_dict(query_history_row(context)),
-        *(answer.row for answer in answers.values() if answer.row is not None),
-    ]
-    series: dict[str, list[int | None]] = {name: [None] * STEPS for name in sorted({context.node, *answers})}
-    for row in rows:
-        series |= read_steps(row, "responses", step_number(context.cluster.now_ms()))
-    rates = {
-        name: [None if count is None else round(count / STEP_S) for count in steps]
-        for name, steps in series.items()
-    }
-    titles = {"rcodes": "Response codes", "types": "Types", "names": "Names in a sample"}
-    tables = [(title, _sum_counts(row.get(key) for row in rows)) for key, title in titles.items()]
-    return render_page(
-        "queries.html.j2", context, request, part="queries", command="qdns status",
-        span_min=STEP_S * STEPS // 60, rates=chart(rates, STEP_S, "/s"),
-        asks_all=asks_all, missing_replicas=len(replicas - {row["name"] for row in rows}),
-        tables=tables,
-    )  # fmt: skip
-
-
-def _sum_counts(reports: Iterable[object]) -> list[tuple[str, int, float]]:
-    """Return names with their count and percentage over all nodes, the greatest first."""
-    counts = Counter[str]()
-    for report in reports:
-        if not isinstance(report, dict):
-            continue  # a node of another version may send something else
-        for name, count in report.items():
-            counts[str(name)] += count if isinstance(count, int) else 0
-    total = counts.total()
-    return [(name, count, 100 * count / total) for name, count in counts.most_common() if count > 0]
-
-
-@form("/cluster", "cluster:admin")
+@form("/nodes", "cluster:admin")
 async def post_cluster(context: ApiContext, request: Request) -> Response | Download:
     """Transfer leadership to the node in the form, or download a backup: a link could not carry a confirmation."""
     if request.form.get("action") == "backup":
         return get_backup(context, request)
     request.values = {"name": request.form.get("node", "")}
-    return RedirectResponse(f"/cluster?done={await change_nodes(context, request, 'lead')}", 303)
+    return RedirectResponse(f"/nodes?done={await change_nodes(context, request, 'lead')}", 303)
 
 
-@page("/events")
+@page("/activity")
 def list_events(context: ApiContext, request: Request) -> Reply:
     """Show events by kind and subject, newest first; with ``at`` what a log entry changed."""
     index = read_count(request, "at", 0)
@@ -152,7 +114,7 @@ def _events_page(context: ApiContext, state: State, request: Request, patterns: 
 
     events = list(islice(filter(is_wanted, until_cancelled(iter_kept_events(state))), EVENTS_SHOWN + 1))
     return render_page(
-        "events.html.j2", context, request, part="events",
+        "events.html.j2", context, request, part="activity",
         command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",
         events=[event_row(event) for event in events[:EVENTS_SHOWN]], kind=kind, of=subject, before=before,
         older=events[EVENTS_SHOWN].index + 1 if len(events) > EVENTS_SHOWN else None,
@@ -164,24 +126,24 @@ def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
     state = context.state()
     audited = find_readable_entry(state, index)
     return render_page(
-        "event.html.j2", context, request, part="events", command=f"qdns event show {index}",
+        "event.html.j2", context, request, part="activity", command=f"qdns event show {index}",
         entry=entry_row(context, state, index), can_undo=audited is not None and bool(audited.changes),
     )  # fmt: skip
 
 
-@page("/push")
+@page("/settings/push")
 def list_push(context: ApiContext, request: Request) -> Response:
     """Show the push targets with the last attempt of each node."""
     targets = push.TARGETS.show_all(context, context.state())
     return render_page(
-        "push.html.j2", context, request, part="push", command="qdns push list", targets=targets,
+        "push.html.j2", context, request, part="settings", command="qdns push list", targets=targets,
         types=TARGET_TYPES,
         server_keys=settings_of_type(Target, "rfc2136", TARGET_KEYS),
         provider_keys=settings_of_type(Target, "desec", TARGET_KEYS),  # all providers have the same keys
     )  # fmt: skip
 
 
-@page("/push/{name}/diff")
+@page("/settings/push/{name}/diff")
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
     target = push.find_target(context, request)
@@ -191,12 +153,12 @@ async def get_diff(context: ApiContext, request: Request) -> Response:
     except Problem as problem:
         error = problem.detail
     return render_page(
-        "push_diff.html.j2", context, request, part="push", command=f"qdns push diff {quote(name)}",
+        "push_diff.html.j2", context, request, part="settings", command=f"qdns push diff {quote(name)}",
         target=name, changes=changes, error=error, note=push.diff_note(target),
     )  # fmt: skip
 
 
-@form("/push", "services:write")
+@form("/settings/push", "services:write")
 def post_action(context: ApiContext, request: Request) -> Reply:
     """Pause, resume, refresh or release a push target. Administrators can also add, change and delete them."""
     if request.form.get("action") in ("add", "change", "delete"):
@@ -205,7 +167,7 @@ def post_action(context: ApiContext, request: Request) -> Reply:
     if action is None:
         raise Problem("bad_request", f"{request.form.get('action')!r} is none of {', '.join(ACTIONS)}")
     request.values = {"name": request.form.get("name", "")}
-    return redirect_after(push.control_push(context, request, action), "/push")
+    return redirect_after(push.control_push(context, request, action), "/settings/push")
 
 
 @page("/query")

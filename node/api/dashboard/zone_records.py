@@ -13,12 +13,13 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard import record_fields
+from node.api.dashboard.badges import Badge, health_badge
 from node.api.dashboard.layout import form, page, redirect_after
 from node.api.dashboard.paging import read_page
 from node.api.dashboard.preview import propose_or_preview
 from node.api.dashboard.record_edits import RecordLookup, ZoneEdit, record_key
 from node.api.dashboard.record_fields import field_values, read_data, read_owner, read_seconds, write_seconds
-from node.api.dashboard.zones import Badge, render_zone_page, zone_path
+from node.api.dashboard.zones import render_zone_page, zone_path
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.names import default_ttl, named_zone, read_type
 from node.api.http.problem_details import Problem, invalid_body
@@ -75,7 +76,7 @@ def _records_page(context: ApiContext, request: Request) -> Response:
     )
     return render_zone_page(
         "zone.html.j2", context, request, state, zone, tab="records", command=f"qdns record list {quote(plain(apex))}",
-        rows=rows, paging=paging, view=view, types=types, editor=_editor(state, zone, request),
+        rows=rows, paging=paging, view=view, types={text: text for text in types}, editor=_editor(state, zone, request),
         address=lambda **more: _address(zone, {name: text for name, text in (view | more).items() if text}),
         read_only=why_read_only(state, apex) if is_read_only(state, zone) else "",
         default_ttl=write_seconds(default_ttl(state, apex)), record_fields=record_fields,
@@ -114,18 +115,13 @@ def _row_id(record: Record) -> str:
 def _record_badges(state: State, zone: Zone, record: Record) -> list[Badge]:
     name, type_ = record.rrset.name, record.rrset.type
     if record.rdata is None:
-        verdicts = [endpoint.verdict for _, endpoint in state.services[name].endpoints]
-        up, down = verdicts.count("up"), verdicts.count("down")
-        if not up and not down:
-            return [Badge("Not checked yet" if verdicts else "No endpoints")]
-        tone = "ok" if up == len(verdicts) else "warn" if up else "bad"
-        return [Badge(f"{up} of {len(verdicts)} up", tone)]
+        return [health_badge(state.services[name])]
     if record.is_disabled:
-        return [Badge("Disabled")]
+        return [("Disabled", "")]
     if type_ == ALIAS and not alias_addresses(state, zone, name):
-        return [Badge("No addresses", "warn")]
+        return [("No addresses", "warn")]
     leases = (LeaseKey(zone.name, name, type_), LeaseKey(zone.name, name, type_, record.rdata))
-    return [Badge("Expires unless renewed")] if any(key in state.leases for key in leases) else []
+    return [("Expires unless renewed", "")] if any(key in state.leases for key in leases) else []
 
 
 def _editor(state: State, zone: Zone, request: Request) -> Row | None:

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, TypeVar
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.dashboard.badges import signing_badges, source_badges
 from node.api.dashboard.layout import page, render_page, url_part
 from node.api.dashboard.paging import read_page
 from node.api.http.cancellation import until_cancelled
@@ -26,13 +27,6 @@ from node.zone.zone import Zone, sort_names
 AUDIT_ENTRIES_READ = 20_000
 """A page looks through at most this many entries of the audit log."""
 T = TypeVar("T")
-
-
-class Badge(NamedTuple):
-    """A fact about a zone. ``tone`` is ok, warn, bad or empty."""
-
-    text: str
-    tone: str = ""
 
 
 @page("/zones")
@@ -63,8 +57,8 @@ def _list_row(state: State, zone: Zone, change: AuditEntry | None) -> Row:
         "name": plain(zone.name),
         "records": zone.record_count,
         "serial": zone.serial,
-        "source": _source_badges(state, zone),
-        "signing": _signing_badges(state, zone),
+        "source": source_badges(state, zone),
+        "signing": signing_badges(state, zone),
         "changed_at": change and format_time(change.at_ms),
         "changed_by": change and change.actor,
     }
@@ -93,48 +87,6 @@ def may_read_entry(state: State, entry: AuditEntry) -> bool:
     return state.whole is state or find_readable_entry(state, entry.index) is entry
 
 
-def _source_badges(state: State, zone: Zone) -> list[Badge]:
-    badges = [Badge("Catalog")] if is_catalog(state, zone.name) else []
-    secondary = state.secondary_zones.get(zone.name)
-    if secondary is None:
-        return badges
-    badges.append(Badge("Secondary"))
-    if secondary.status == "expired":
-        badges.append(Badge("Expired", "bad"))
-    elif secondary.status == "empty":
-        badges.append(Badge("Not transferred yet", "bad" if secondary.failures else "warn"))
-    elif secondary.failures:
-        badges.append(Badge("Refresh failed", "warn"))
-    return badges
-
-
-def _signing_badges(state: State, zone: Zone) -> list[Badge]:
-    signing = state.signing.get(zone.name)
-    if signing is None:
-        return [Badge("Signed elsewhere")] if zone.is_signed else []
-    if signing.step == "signing":
-        return [Badge("Signing in progress", "warn")]
-    if signing.step in ("withdraw-ds", "unsign"):
-        return [Badge("Turning DNSSEC off", "warn")]
-    badges = [Badge("Signed", "ok")]
-    if signing.step != "signed":
-        badges.append(Badge("Key rollover"))
-    if signing.ds_s and not signing.ds_tags:
-        badges.append(Badge("No DS at the parent", "warn"))
-    return badges
-
-
-def _delegation_badges(state: State, zone: Zone) -> list[Badge]:
-    """Compare the NS records with those of the parent. They are known only if that is a zone of this cluster."""
-    parent, own = parent_zone(state, zone.name), zone.get(zone.name, NS)
-    delegation = None if parent is None else parent.get(zone.name, NS)
-    if own is None or delegation is None or delegation.disabled:
-        return []
-    if comparable_rdatas(NS, own.rdatas) == comparable_rdatas(NS, delegation.rdatas):
-        return [Badge("Delegation matches", "ok")]
-    return [Badge("Parent has other name servers", "warn")]
-
-
 def zone_path(name: Name) -> str:
     """Return the path of the records of a zone."""
     return f"/zones/{url_part(plain(name))}"
@@ -145,9 +97,9 @@ def render_zone_page(
 ) -> Response:
     """Render a template that extends ``zone_frame.html.j2``."""
     scopes = request.identity.scopes
-    badges = _source_badges(state, zone) + _signing_badges(state, zone) + _delegation_badges(state, zone)
     return render_page(
-        template, context, request, part="zones", command=command, zone=zone_row(state, zone), zone_badges=badges,
+        template, context, request, part="zones", command=command, zone=zone_row(state, zone), 
+        zone_name=plain(zone.name), zone_path=zone_path(zone.name),
         may_add=includes_in_zone(scopes, "records:write", zone.name) and not is_read_only(state, zone),
         may_manage=allows(scopes, Need("records:write", zone.name)), **values,
     )  # fmt: skip

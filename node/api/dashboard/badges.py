@@ -1,0 +1,91 @@
+"""The badges of zones and services: pairs of a text and a tone of ``components.html.j2``."""
+
+from node.api.http.names import read_name
+from node.state.state import ServiceState, State, is_catalog, is_service, parent_zone
+from node.zone.rrset import NS, comparable_rdatas
+from node.zone.zone import Zone
+
+Badge = tuple[str, str]
+
+
+def zone_badges(state: State, zone_name: str) -> list[Badge]:
+    """Return the badges in the header of a zone's pages."""
+    zone = state.zones.get(read_name(zone_name))
+    if zone is None:
+        return []
+    return source_badges(state, zone) + signing_badges(state, zone) + _delegation_badges(state, zone)
+
+
+def source_badges(state: State, zone: Zone) -> list[Badge]:
+    """Return where the records of a zone come from, unless they are edited here."""
+    badges = [("Catalog", "")] if is_catalog(state, zone.name) else []
+    secondary = state.secondary_zones.get(zone.name)
+    if secondary is None:
+        return badges
+    badges.append(("Secondary", ""))
+    if secondary.status == "expired":
+        badges.append(("Expired", "bad"))
+    elif secondary.status == "empty":
+        badges.append(("Not transferred yet", "bad" if secondary.failures else "warn"))
+    elif secondary.failures:
+        badges.append(("Refresh failed", "warn"))
+    return badges
+
+
+def signing_badges(state: State, zone: Zone) -> list[Badge]:
+    """Return the DNSSEC state of a zone; nothing if it is not signed."""
+    signing = state.signing.get(zone.name)
+    if signing is None:
+        return [("Signed elsewhere", "")] if zone.is_signed else []
+    if signing.step == "signing":
+        return [("Signing in progress", "warn")]
+    if signing.step in ("withdraw-ds", "unsign"):
+        return [("Turning DNSSEC off", "warn")]
+    badges = [("Signed", "ok")]
+    if signing.step != "signed":
+        badges.append(("Key rollover", ""))
+    if signing.ds_s and not signing.ds_tags:
+        badges.append(("No DS at the parent", "warn"))
+    return badges
+
+
+def _delegation_badges(state: State, zone: Zone) -> list[Badge]:
+    """Compare the NS records with those of the parent. They are known only if that is a zone of this cluster."""
+    parent, own = parent_zone(state, zone.name), zone.get(zone.name, NS)
+    delegation = None if parent is None else parent.get(zone.name, NS)
+    if own is None or delegation is None or delegation.disabled:
+        return []
+    if comparable_rdatas(NS, own.rdatas) == comparable_rdatas(NS, delegation.rdatas):
+        return [("Delegation matches", "ok")]
+    return [("Parent has other name servers", "warn")]
+
+
+def service_badges(state: State, fqdn: str) -> list[Badge]:
+    """Return the badges in the header of a service's pages."""
+    stored = state.services.get(read_name(fqdn))
+    if stored is None:
+        return []
+    is_frozen = stored.maintenance is not None and stored.maintenance.active
+    return [health_badge(stored), ("Maintenance", "info")] if is_frozen else [health_badge(stored)]
+
+
+def health_badge(stored: ServiceState) -> Badge:
+    """Return how many endpoints of a service are up, such as "2 of 3 up"."""
+    verdicts = [endpoint.verdict for _, endpoint in stored.endpoints]
+    if not verdicts:
+        return "No endpoints", ""
+    text = f"{verdicts.count('up')} of {len(verdicts)} up"
+    if stored.is_down:
+        return text, "bad"
+    if "down" in verdicts:
+        return text, "warn"
+    return (text, "ok") if "up" in verdicts else ("Not checked yet", "")
+
+
+def count_failing_services(state: State) -> int:
+    """Return the number of services that are down or have an endpoint that is."""
+    return sum(
+        is_service(state, fqdn)
+        for fqdn, stored in state.services.items()
+        if stored.is_down or any(endpoint.verdict == "down" for _, endpoint in stored.endpoints)
+    )

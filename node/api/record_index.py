@@ -75,7 +75,9 @@ def data_text(type_: int, rdata: bytes) -> str:
 
 def _unquoted_text(rdata: bytes) -> str:
     """Return the joined strings of a TXT record, if typing that gives the same record; else an empty text."""
-    strings = [rdata[start : start + 1 + STRING_BYTES_MAX] for start in range(0, len(rdata), 1 + STRING_BYTES_MAX)]
+    strings = [
+        rdata[start : start + 1 + STRING_BYTES_MAX] for start in range(0, len(rdata), 1 + STRING_BYTES_MAX)
+    ]
     if not all(0 < string[0] == len(string) - 1 for string in strings):
         return ""
     try:

@@ -48,7 +48,9 @@ class Browser:
     def request(self, label: str, path: str, form: dict[str, str] | None = None) -> httpx.Response:
         before_s = processor_s(self.pid, with_children=False)
         response = self.client.get(path) if form is None else self.client.post(path, data=form)
-        self.times_ms.setdefault(label, []).append(1000 * (processor_s(self.pid, with_children=False) - before_s))
+        self.times_ms.setdefault(label, []).append(
+            1000 * (processor_s(self.pid, with_children=False) - before_s)
+        )
         if response.status_code >= 400:
             raise SystemExit(f"{path}: status {response.status_code}")
         return response
@@ -77,15 +79,16 @@ def write_files(folder: Path, arguments: argparse.Namespace) -> str:
     """Write the large zone; return the configuration of the node."""
     head = "$TTL 1h\n@ SOA ns1.example.org. hostmaster 1 1h 10m 2w 5m\n@ NS ns1.example.org.\n"
     (folder / "zone").write_text(head + "".join(map(record_line, range(arguments.records))))
-    tables = ['[dns]\nlisten = "127.0.0.1:{port}"\nudp_workers = 0', f'[[zones]]\nname = "{ZONE}"\nfile = "zone"']
-    for number in range(arguments.zones):
-        tables.append(f'[[zones]]\nname = "zone{number}.example"\nnameservers = ["ns1.example.org"]')
-    for number in range(arguments.services):
-        # The API of the node is the endpoint. Probes are rare, so that they add little to the times.
-        tables.append(
-            f'[[services]]\nfqdn = "web{number}.{ZONE}"\nhealthcheck = "tcp://{{}}:{{api}}"\n'
-            'endpoints = ["127.0.0.1", "127.0.0.2"]\ninterval = "60s"'
-        )
+    tables = [
+        '[dns]\nlisten = "127.0.0.1:{port}"\nudp_workers = 0',
+        f'[[zones]]\nname = "{ZONE}"\nfile = "zone"',
+    ]
+    zone = '[[zones]]\nname = "zone%d.example"\nnameservers = ["ns1.example.org"]'
+    # The API of the node is the endpoint. Probes are rare, so that they add little to the times.
+    service = f'[[services]]\nfqdn = "web%d.{ZONE}"\nhealthcheck = "tcp://{{}}:{{api}}"\n'
+    service += 'endpoints = ["127.0.0.1", "127.0.0.2"]\ninterval = "60s"'
+    tables += [zone % number for number in range(arguments.zones)]
+    tables += [service % number for number in range(arguments.services)]
     return "\n".join(tables)
 
 
@@ -102,7 +105,9 @@ def measure_first_view(browser: Browser) -> None:
     before_mb = memory_mb(browser.pid)
     browser.request("first", RECORDS_PATH)
     (time_ms,) = browser.times_ms.pop("first")
-    print(f"first view of {ZONE}, which builds its index: {time_ms:.0f} ms, {memory_mb(browser.pid) - before_mb:.0f} MB")
+    print(
+        f"first view of {ZONE}, which builds its index: {time_ms:.0f} ms, {memory_mb(browser.pid) - before_mb:.0f} MB"
+    )
 
 
 def iter_pages() -> Iterator[tuple[str, str]]:
@@ -111,7 +116,10 @@ def iter_pages() -> Iterator[tuple[str, str]]:
     for route in ROUTES:
         is_page = route.method == "GET" and route.render_problem is render_problem_page
         if is_page and not route.pattern.endswith(WHOLE_READS):
-            yield route.pattern, re.sub(r"\{(\w+)\}", lambda match: values.get(match[1], match[0]), route.pattern)
+            yield (
+                route.pattern,
+                re.sub(r"\{(\w+)\}", lambda match: values.get(match[1], match[0]), route.pattern),
+            )
     yield "/zones/{zone}, last page", f"{RECORDS_PATH}?page=1000000"
     yield "/zones/{zone}, one type", f"{RECORDS_PATH}?type=A"
     yield "/search?q=app4711", "/search?q=app4711"

@@ -114,7 +114,9 @@ class ZoneEdit:
         """Remove a record."""
         name, type_ = record.rrset.name, record.rrset.type
         if rrset := self.rrset(name, type_):
-            enabled, disabled = ([rdata for rdata in part if rdata != record.rdata] for part in split_records(rrset))
+            enabled, disabled = (
+                [rdata for rdata in part if rdata != record.rdata] for part in split_records(rrset)
+            )
             self._rrsets[name, type_] = with_records(without_deletion(rrset), enabled, disabled)
 
     def add(self, new: RRset) -> None:

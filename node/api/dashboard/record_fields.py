@@ -111,7 +111,9 @@ def read_data(sent: Mapping[str, str], apex: Name) -> tuple[int, bytes]:
 def _read_part(field: DataField, text: str, apex: Name) -> str:
     """Return a field in zone file syntax. Raises ``Problem``."""
     if not text:
-        raise Problem("invalid", "enter the data" if field is PLAIN_FIELD else f"enter a value, such as {field.example}")
+        raise Problem(
+            "invalid", "enter the data" if field is PLAIN_FIELD else f"enter a value, such as {field.example}"
+        )
     if field.kind == "number":
         limit = 255 if field.name == "caa_flags" else _NUMBER_MAX
         if not (text.isascii() and text.isdigit() and len(text) <= 5 and int(text) <= limit):
@@ -127,9 +129,9 @@ def _read_part(field: DataField, text: str, apex: Name) -> str:
 
 def read_owner(text: str, apex: Name) -> Name:
     """Read the name of a record, with or without the zone's. Empty is the zone itself. Raises ``Problem``."""
+    if len(text.split()) > 1:
+        raise invalid_body([("/name", "a name cannot contain spaces")])
     try:
-        if len(text.split()) > 1:
-            raise BadName("a name cannot contain spaces")
         name = apex if text in ("", "@") else from_text(text)
         if not is_within(name, apex):
             name = from_text(text, apex)

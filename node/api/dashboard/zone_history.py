@@ -56,7 +56,9 @@ def _entry_row(entry: AuditEntry, apex: Name, *, can_undo: bool) -> Row:
     differences = find_differences(entry, raise_if_cancelled) if len(entry.changes) <= CHANGES_BYTES_MAX else ()
     lines = [line for difference in differences for line in _difference_lines(difference, apex)]
     if not lines:
-        lines = [("changed", f"{subject.removesuffix('.')}: {text}") for _, subject, text in entry.events if text]
+        lines = [
+            ("changed", f"{subject.removesuffix('.')}: {text}") for _, subject, text in entry.events if text
+        ]
     return {
         "index": entry.index,
         "at": format_time(entry.at_ms),

@@ -145,7 +145,11 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
             "is_gone": bool(key) and not is_refused,
         }
     rrset = record.rrset
-    fields = {"name": relative_text(rrset.name, zone.name), "ttl": write_seconds(rrset.ttl), "comment": rrset.comment}
+    fields = {
+        "name": relative_text(rrset.name, zone.name),
+        "ttl": write_seconds(rrset.ttl),
+        "comment": rrset.comment,
+    }
     return {
         "key": key if keeps_key else record_key(record),
         "row_id": _row_id(record),
@@ -194,7 +198,9 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
         ttl = default_ttl(state, zone.name)
     new = RRset(name, type_, ttl, (rdata,), comment, disabled="disabled" in sent)
     edit.add(new)
-    message = f"{type_to_text(type_)} record {'added' if old is None else 'saved'}.{_describe_sharing(others, new)}"
+    message = (
+        f"{type_to_text(type_)} record {'added' if old is None else 'saved'}.{_describe_sharing(others, new)}"
+    )
     next_path = _address(zone, _read_view(request) | {"focus": _row_id(Record(new, rdata))})
     return redirect_after(_proposal(edit), next_path, message)
 

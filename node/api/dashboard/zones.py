@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection
 from itertools import islice
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from starlette.responses import Response
 
@@ -18,10 +18,9 @@ from node.api.v1.rows import Row, format_time
 from node.api.v1.zone_rows import zone_row
 from node.state.changes.audit_log import iter_newest
 from node.state.model.token_scopes import Need, allows, includes_in_zone
-from node.state.state import AuditEntry, State, is_catalog, is_read_only, parent_zone
+from node.state.state import AuditEntry, State, is_read_only
 from node.state.zone_view import find_readable_entry
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import NS, comparable_rdatas
 from node.zone.zone import Zone, sort_names
 
 AUDIT_ENTRIES_READ = 20_000
@@ -79,7 +78,9 @@ def _last_changes(state: State, names: Collection[Name]) -> dict[Name, AuditEntr
 
 def zones_of_entry(entry: AuditEntry) -> Collection[str]:
     """Return the zones that an entry changed, with final dots."""
-    return entry.zones or [subject for kind, subject, _ in entry.events if kind.startswith(("zone.", "dnssec."))]
+    return entry.zones or [
+        subject for kind, subject, _ in entry.events if kind.startswith(("zone.", "dnssec."))
+    ]
 
 
 def may_read_entry(state: State, entry: AuditEntry) -> bool:
@@ -93,12 +94,20 @@ def zone_path(name: Name) -> str:
 
 
 def render_zone_page(
-    template: str, context: ApiContext, request: Request, state: State, zone: Zone, /, *, command: str, **values: Any
+    template: str,
+    context: ApiContext,
+    request: Request,
+    state: State,
+    zone: Zone,
+    /,
+    *,
+    command: str,
+    **values: Any,
 ) -> Response:
     """Render a template that extends ``zone_frame.html.j2``."""
     scopes = request.identity.scopes
     return render_page(
-        template, context, request, part="zones", command=command, zone=zone_row(state, zone), 
+        template, context, request, part="zones", command=command, zone=zone_row(state, zone),
         zone_name=plain(zone.name), zone_path=zone_path(zone.name),
         may_add=includes_in_zone(scopes, "records:write", zone.name) and not is_read_only(state, zone),
         may_manage=allows(scopes, Need("records:write", zone.name)), **values,

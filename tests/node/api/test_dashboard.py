@@ -16,7 +16,7 @@ from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_text
 from raft.proposal import NotCommitted
 from tests.node.api.conftest import SETTINGS, WWW, ZONE, Api, FakeCluster
-from tests.support.api.forms import SERVICE, fields, hidden, send
+from tests.support.api.forms import SERVICE, fields, send
 from tests.support.api.pages import text
 
 PAGES = (
@@ -227,20 +227,6 @@ def test_query_page(api: Api) -> None:
     """The answer with its reasons; what is wrong with a question is said beside the form."""
     assert "192.0.2.10: in DNS" in text(api.get("/query?name=www.example.org").text)
     assert (200, True) == ((bad := api.get("/query?name=a..b")).status_code, "is not a name" in bad.text)
-
-
-def test_add_record(api: Api) -> None:
-    """A record that is added stands beside the others; an edit replaces them all."""
-    zone, apex = "/zones/example.org", "/v1/zones/example.org/rrsets/example.org/TXT"
-    api.put(apex, json={"rdatas": ['"v=spf1 -all"'], "ttl": 77})
-    preview = send(api, zone, step="preview", adds="on", name="@", type="TXT", rdatas='"token=1"')
-    assert 'added: 77 "token=1"' in text(preview.text).replace("&#34;", '"')
-    assert 303 == api.call("POST", zone, data=hidden(preview)).status_code
-    row = api.get(apex).json()
-    assert (['"token=1"', '"v=spf1 -all"'], 77) == (sorted(row["rdatas"]), row["ttl"])
-    edit = send(api, zone, step="preview", name="@", type="TXT", rdatas='"token=2"')
-    assert 303 == api.call("POST", zone, data=hidden(edit)).status_code
-    assert ['"token=2"'] == api.get(apex).json()["rdatas"]
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,6 @@ from node.util.text import Glob
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster
-from tests.support.api.forms import send
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
 PATIENCE_S = 20

@@ -109,8 +109,12 @@ def test_an_error_stands_at_its_field(api: Api, sent: dict[str, str], field: str
     before = api.cluster.state
     page = post(api, **{"name": "a", "type": "A", "ipv4": "192.0.2.1"} | sent)
     assert (422, before) == (page.status_code, api.cluster.state)
-    (control,) = re.findall(r'<input[^>]*aria-invalid[^>]*>\s*<p[^>]*>[^<]*', page.text)
-    assert (True, True, True) == (f'name="{field}"' in control, f'"{sent[field]}"' in control, reason in control)
+    (control,) = re.findall(r"<input[^>]*aria-invalid[^>]*>\s*<p[^>]*>[^<]*", page.text)
+    assert (True, True, True) == (
+        f'name="{field}"' in control,
+        f'"{sent[field]}"' in control,
+        reason in control,
+    )
 
 
 def test_adding_keeps_the_other_records_with_their_ttl_and_comment(api: Api) -> None:
@@ -126,8 +130,14 @@ def test_adding_keeps_the_other_records_with_their_ttl_and_comment(api: Api) -> 
 def test_a_new_name_moves_the_record_in_one_entry_and_undo_moves_it_back(api: Api) -> None:
     put(api, "a", "A", "192.0.2.1", "192.0.2.2")
     index = api.cluster.state.index
-    saved = post(api, record=keys(api, "192.0.2.2")[0], name="b", type="A", ipv4="192.0.2.2", view="q=192&page=1")
-    assert (["192.0.2.1"], ["192.0.2.2"], index + 1) == (rdatas(api, "a"), rdatas(api, "b"), api.cluster.state.index)
+    saved = post(
+        api, record=keys(api, "192.0.2.2")[0], name="b", type="A", ipv4="192.0.2.2", view="q=192&page=1"
+    )
+    assert (["192.0.2.1"], ["192.0.2.2"], index + 1) == (
+        rdatas(api, "a"),
+        rdatas(api, "b"),
+        api.cluster.state.index,
+    )
     assert saved.headers["location"].startswith(f"{PATH}?q=192&page=1&")
     api.call("POST", f"/undo/{index + 1}", data=fields(api.get(PATH)))
     assert (["192.0.2.1", "192.0.2.2"], []) == (rdatas(api, "a"), rdatas(api, "b"))
@@ -142,7 +152,9 @@ def test_an_address_becomes_a_cname(api: Api) -> None:
 def test_disable_and_delete_one_record(api: Api) -> None:
     put(api, "a", "A", "192.0.2.1", "192.0.2.2")
     post(api, record=keys(api, "192.0.2.2")[0], name="a", type="A", ipv4="192.0.2.2", disabled="on")
-    assert {"rdatas": ["192.0.2.1"], "disabled_rdatas": ["192.0.2.2"]}.items() <= (stored(api, "a") or {}).items()
+    assert {"rdatas": ["192.0.2.1"], "disabled_rdatas": ["192.0.2.2"]}.items() <= (
+        stored(api, "a") or {}
+    ).items()
     assert "192.0.2.2 Disabled" in text(api.get(PATH).text)
     post(api, action="delete", record=keys(api, "a.example.org")[0])
     assert {"rdatas": ["192.0.2.2"], "disabled": True}.items() <= (stored(api, "a") or {}).items()

@@ -97,7 +97,9 @@ def test_changes_give_the_same_as_a_new_index(cluster: FakeCluster, monkeypatch:
         deletion = DeleteRRset(change.rrset.name, TXT)
         assert isinstance(cluster.do(ChangeZone(ZONE, (chance.choice((change, deletion)),))), Accepted)
         if step == 70:
-            assert isinstance(cluster.do(PutService(service("192.0.2.7", fqdn=from_text("h3", ZONE)))), Accepted)
+            assert isinstance(
+                cluster.do(PutService(service("192.0.2.7", fqdn=from_text("h3", ZONE)))), Accepted
+            )
         if step % 3:
             expected = [search(RecordIndexes(), cluster, text) for text in ("", "c1")]
             with monkeypatch.context() as patch:

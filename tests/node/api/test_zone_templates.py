@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.node.api.conftest import Api
-from tests.support.api.forms import hidden, send
+from tests.support.api.forms import send
 from tests.support.api.pages import text
 
 NAME, TEMPLATE = "/v1/zones/new.example", "/v1/zones/customer.template"

@@ -33,7 +33,6 @@ from playwright.sync_api import sync_playwright
 IMAGES = Path(__file__).parent.parent / "docs" / "images"
 README_PICTURES = (
     ("overview.png", "/?range=1h", "light"),
-    ("zone.png", "/zones/example.com", "light"),
     ("service-dark.png", "/services/www.example.com", "dark"),
 )
 SITES = ("fra", "ams", "lhr")
@@ -188,6 +187,7 @@ def photograph(url: str, pictures: list[tuple[Path, str, int, Any]], *, is_full_
             page.goto(path)
             if file.parent == IMAGES and page.locator("#checklist").is_visible():
                 page.get_by_role("button", name="Hide").click()
+                page.mouse.move(0, 0)
             page.evaluate("document.fonts.ready")
             page.screenshot(path=file, full_page=is_full_page)
             click.echo(file)

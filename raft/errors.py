@@ -32,7 +32,7 @@ def recovery_advice(node: str = "NODE") -> str:
     return (
         f"Stop this node, move the contents of its data directory away, run `qdns node replace {node}` on another node, "
         "and start it again. If the other voters are no majority, use `qdns node force-new-cluster` on one of them instead. "
-        "If there is no other voter, start it with `qdns run --restore FILE`. Do not put back an older copy of the "
+        "If there is no other voter, start it with `qdns restore FILE`. Do not put back an older copy of the "
         "directory or a VM snapshot: the cluster could lose acknowledged writes."
     )
 
@@ -101,8 +101,8 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "role": "has another role than the configuration gives it",
     "certificate": "says another name, role or cluster than its certificate",
     "unknown-ca": "has a certificate that this cluster's authority did not make, or only a shared secret; "
-    "issue it one by qdns init --issue",
-    "expired": "has a certificate that has expired; renew it by qdns init --renew, or correct the clock",
+    "issue it one by qdns cert issue",
+    "expired": "has a certificate that has expired; renew it by qdns cert renew, or correct the clock",
     "not-yet-valid": "has a certificate that is not valid yet; set the clocks of both machines by NTP",
     "revoked": "has a revoked certificate; issue it a new one if it may join again",
     "secret": "has another shared secret, none, or certificates instead; give every node the same [cluster] settings",

@@ -59,7 +59,7 @@ def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
     if settings.data_dir is None or not (settings.data_dir / "journal").exists():
         raise RaftError(
             f"There is no journal in {settings.data_dir}: nothing to recover. Start the node as usual, or "
-            "with `qdns run --restore FILE`.",
+            "with `qdns restore FILE`.",
             exit_code=EXIT_WRONG_SETUP,
         )
     journal = WalJournal(settings.data_dir / "journal", settings.cluster, settings.node)

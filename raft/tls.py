@@ -199,7 +199,7 @@ def _check_time(files: TlsFiles, certificate: x509.Certificate) -> None:
         return
     if now > ends:
         what = (
-            "it has expired: renew it, on the machine that keeps the authority's key, by qdns init --renew NODE"
+            "it has expired: renew it, on the machine that keeps the authority's key, by qdns cert renew NODE"
         )
     else:
         what = "it is not valid yet: set the clock of this machine, by NTP"
@@ -326,7 +326,7 @@ class TlsReloader:
             return
         self._warned_event, self._warned_at = event, now
         log = logger.error if now > ends else logger.warning
-        hint = f"qdns init --renew {self._own.node}, where the authority's key is"
+        hint = f"qdns cert renew {self._own.node}, where the authority's key is"
         log(event, ends=f"{ends:%Y-%m-%d %H:%M}", hint=hint)
 
     def _described(self, problem: str = "") -> CertificateStatus:

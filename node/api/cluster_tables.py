@@ -213,6 +213,27 @@ class ClusterTables:
             raise invalid_body([_SECRET_FAULTS[data.get("type", kind)]]) from None
         return self._encrypt(kind, table.name, purpose(kind, table.name), msgspec.json.encode(data), about)
 
+    def change(self, sealed: SealedTable, changes: Mapping[str, Any]) -> SealedTable:
+        """Return a receiver or TSIG key with other values for some keys; None removes a key. Raises ``Problem``."""
+        try:
+            plaintext = self._cluster.keyring.decrypt(purpose(sealed.kind, sealed.name), sealed.sealed)
+        except CannotDecrypt as error:
+            raise Problem("conflict", f"this node cannot decrypt it: {error}", "create it again") from None
+        present = msgspec.json.decode(plaintext)
+        changed_keys = {key for key, value in changes.items() if value != present.get(key)}
+        # A client cannot read the secrets. So it must not be able to send them elsewhere, or make a secret URL a visible one.
+        for key in sorted(changed_keys & {"name", "type"}):
+            raise invalid_body([(f"/{key}", "cannot be changed")])
+        if "password" in present and "password" not in changes and changed_keys & {"server", "tls", "user"}:
+            raise invalid_body(
+                [("/password", "give the password again for another server, user or encryption")]
+            )
+        if not changed_keys:
+            return sealed  # encrypting it again would give other bytes, and so look like a change
+        return self.seal(
+            sealed.kind, {key: value for key, value in (present | changes).items() if value is not None}
+        )
+
     def push_target(self, data: Mapping[str, Any]) -> tuple[Target, SealedTable | None]:
         """Validate a table as in [[push]]; return the target, and its token encrypted if there is one.
 

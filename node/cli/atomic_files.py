@@ -92,7 +92,7 @@ def write_new(files: Mapping[Path, NewFile]) -> None:
             "these files exist already and are not overwritten",
             ExitCode.CONFLICT,
             facts=existing,
-            hint="use another directory: --out DIR; for an additional node: qdns init --issue NODE",
+            hint="use another directory: --out DIR; for an additional node: qdns cert issue NODE",
         )
     written: list[Path] = []
     try:

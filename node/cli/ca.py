@@ -91,7 +91,7 @@ class ApiCertificates:
         from raft.certificates import hosts_in
 
         hosts = list(more)
-        if present is not None:  # a renewal keeps the names that --host added earlier
+        if present is not None:  # a renewal keeps the names that --api-host added earlier
             hosts += hosts_in(present)
         member = next((member for member in self._config.nodes if member.name == node), None)
         if member is not None:
@@ -114,14 +114,19 @@ def check_host(text: str) -> str:
     """Check a host name or address for a certificate. Raises ``Failure``."""
     is_plain = text.isascii() and text.isprintable() and not set(text) & set(" /@*?#\\\"'")
     if not text or not is_plain or len(text) > 253:
-        raise usage(f"--host: {text!r} is not a host name or IP address")
+        raise usage(f"--api-host: {text!r} is not a host name or IP address")
     return text
 
 
 CA_KEY = Path("offline/ca.key")
 REVOKED_HEAD = b"""# Revoked certificates of this cluster: SHA-256 fingerprints, one per line.
-# qdns init --revoke NODE adds them. Copy this file to all nodes; they reload it automatically.
+# qdns cert revoke NODE adds them. Copy this file to all nodes; they reload it automatically.
 """
+
+
+def _normalize_fingerprints(text: bytes) -> bytes:
+    # A fingerprint that was added by hand can be in the form of openssl, AB:CD:...
+    return text.lower().replace(b":", b"")
 
 
 class CaDirectory:
@@ -152,7 +157,7 @@ class CaDirectory:
             raise Failure(
                 f"{node} has no certificate ({files.certificate} is missing)",
                 ExitCode.NOT_FOUND,
-                hint=f"create it: qdns init --issue {node}",
+                hint=f"create it: qdns cert issue {node}",
             )
         present = _read(files.certificate)[0]
         pair = self._make(node, self._certificate_role(files.certificate, present))
@@ -187,14 +192,22 @@ class CaDirectory:
                 hint=f"add its fingerprint to {self.revoked}: openssl x509 -noout -fingerprint -sha256 -in FILE",
             )
         text = self.revoked.read_bytes() if self.revoked.exists() else REVOKED_HEAD
-        # A fingerprint that was added by hand can be in the form of openssl, AB:CD:...
-        normalized = text.lower().replace(b":", b"")
+        normalized = _normalize_fingerprints(text)
         added = [digest for digest in fingerprints if digest.encode() not in normalized]
         lines = "".join(f"{digest}  # {node}\n" for digest in added)
         if text and not text.endswith(b"\n"):
             text += b"\n"
         replace(self.revoked, NewFile(text + lines.encode()))
         return added
+
+    def is_revoked(self, node: str) -> bool:
+        """Return whether the present certificate of a node is revoked."""
+        from raft.tls import fingerprint
+
+        if self.revoked is None or not self.revoked.exists():
+            return False
+        digest = fingerprint(_read(self.files(node).certificate)[0])
+        return digest.encode() in _normalize_fingerprints(self.revoked.read_bytes())
 
     def start_ca_replacement(self) -> None:
         """Create a new CA; nodes trust the old one as well."""
@@ -222,7 +235,7 @@ class CaDirectory:
             raise Failure(
                 f"certificates issued by the old CA are still in use: {', '.join(outdated)}",
                 ExitCode.CONFLICT,
-                hint=f"qdns init --renew {outdated[0]}",
+                hint=f"qdns cert renew {outdated[0]}",
             )
         replace(self.ca, NewFile(pair.certificate))
 

@@ -58,7 +58,7 @@ def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[D
         message = (
             f"the certificate of {node.name} expires in {pluralize(days, 'day')}, on {expires_at:%Y-%m-%d}"
         )
-        yield _fault(config, message, "warning", "certificate-ends", f"qdns init --renew {node.name}")
+        yield _fault(config, message, "warning", "certificate-ends", f"qdns cert renew {node.name}")
 
 
 def _check_apis(config: "Config") -> Iterator[Diagnostic]:
@@ -79,7 +79,7 @@ def _check_apis(config: "Config") -> Iterator[Diagnostic]:
             message = f"the API certificate of {node.name} expires in {pluralize(days, 'day')}, on {expires_at:%Y-%m-%d}"
             if days < 0:
                 message = f"the API certificate of {node.name} expired on {expires_at:%Y-%m-%d}"
-            suggestion = f"if qdns init created it: qdns init --renew {node.name}"
+            suggestion = f"if qdns init created it: qdns cert renew {node.name}"
             yield Diagnostic(
                 message,
                 "certificate-ends",
@@ -92,7 +92,7 @@ def _check_apis(config: "Config") -> Iterator[Diagnostic]:
 
 def _missing(config: "Config", node: str, path: Path) -> Diagnostic:
     message = f"{path} is missing; {node} cannot start without it"
-    suggestion = f"copy it from the directory where qdns init ran, or create it: qdns init --issue {node}"
+    suggestion = f"copy it from the directory where qdns init ran, or create it: qdns cert issue {node}"
     return _fault(config, message, "warning", "certificate-missing", suggestion)
 
 

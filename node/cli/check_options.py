@@ -14,7 +14,7 @@ _FLAGS = {"headers": "--header", "body": "--body-file"}
 """Options whose form differs from that of their key."""
 
 
-def check_options() -> list[click.Option]:
+def check_options(*, is_change: bool = False) -> list[click.Option]:
     """Return the options of a check."""
     header = click.Option(
         ["--header", "headers"],
@@ -28,7 +28,7 @@ def check_options() -> list[click.Option]:
         metavar="FILE",
         help="File with the body of the HTTP request; - for standard input.",
     )
-    return [*make_options(options(Check)), header, body]
+    return [*make_options(options(Check), is_change=is_change), header, body]
 
 
 def pop_check(url: str, values: dict[str, Any]) -> str | Json:
@@ -51,6 +51,13 @@ def pop_check(url: str, values: dict[str, Any]) -> str | Json:
             flag = _FLAGS.get(name, field.flag)
             raise usage(f"{flag} has no meaning in a check of kind {check.kind}", f"remove {flag}")
     return {"url": write_check(check)} | given
+
+
+def pop_changed_check(present: str | Json, values: dict[str, Any]) -> Json | None:
+    """Like ``pop_check``, but change the written form of an existing check; None if no option concerns it."""
+    table = {"url": present} if isinstance(present, str) else present
+    given = pop_check(table["url"], values)
+    return None if isinstance(given, str) else table | given
 
 
 def _read_headers(lines: tuple[str, ...]) -> dict[str, str]:

@@ -97,7 +97,7 @@ class _Grouping:
         for group in groups:
             name, _, texts = group.partition("=")
             if not name or not split_list(texts):
-                raise ValueError(f"{group} is not a group; write it like --group near={_FORMS[by][1]}")
+                raise ValueError(f"{group} is not a group; write it like --assign near={_FORMS[by][1]}")
             for text in split_list(texts):
                 value = self._read_member(text)
                 if self.members.setdefault(value, name) != name:
@@ -139,7 +139,7 @@ class _Grouping:
                 self.classes.append(name)
             if len(self.classes) > CLASSES_MAX:
                 raise ValueError(
-                    f"there are more than {CLASSES_MAX} classes; join or choose values with --group"
+                    f"there are more than {CLASSES_MAX} classes; join or choose values with --assign"
                 )
             self._numbers[values] = self.classes.index(name) + 1 if name else 0
         return self._numbers[values]

@@ -7,7 +7,7 @@ The ``Kind`` gives the words, the path in the API and the options. Add further c
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 import click
 
@@ -17,12 +17,12 @@ from node.cli.main import Group
 from node.cli.options import client_options, make_completer
 from node.cli.output import Column, Json, Printer, or_dash, report
 from node.cli.session import Session
-from node.cli.spec_options import given_keys, make_options
+from node.cli.spec_options import given_keys, make_options, require_changes
 from node.cli.writes import write_options
 from node.state.kinds import Kind
 from node.util import fields
 
-Verb = Literal["list", "show", "create", "set", "delete", "revoke"]
+Verb = Literal["list", "show", "create", "set", "delete"]
 Writer = Callable[[Json, Printer], None]
 
 
@@ -36,11 +36,11 @@ def command_group(
     *,
     about: str,
     example: str,
-    verbs: Sequence[Verb] = ("list", "show", "create", "set", "delete"),
+    verbs: Sequence[Verb] = get_args(Verb),
     notes: Mapping[Verb, str] | None = None,
     write: Writer = _write_fields,
 ) -> Group:
-    """Return the group with the commands in ``verbs``; ``revoke`` is another word for ``delete``.
+    """Return the group with the commands in ``verbs``.
 
     The title of the first column stands for the name in usage lines. ``about`` is the help of the group, and ``notes`` has
     a second paragraph for the help of some commands. ``example`` is a name, followed by options for ``create`` and ``set``.
@@ -59,8 +59,8 @@ def command_group(
                 builder.add_create()
             case "set":
                 builder.add_set()
-            case "delete" | "revoke":
-                builder.add_delete(verb)
+            case "delete":
+                builder.add_delete()
     return group
 
 
@@ -99,25 +99,25 @@ class _GroupBuilder:
 
     def add_set(self) -> None:
         kind = self.kind
-        options = make_options(fields.options(kind.spec), show_defaults=False) + _force_option(kind.force_put)
+        options = make_options(fields.options(kind.spec), is_change=True) + _force_option(kind.force_put)
 
         @self._command("set", f"Change a {kind.noun}.", self.example, [self._name_argument(), *options])
         @write_options
         def set_object(session: Session, name: str, **given: Any) -> None:
-            path = object_path(kind, name)
+            path, keys = object_path(kind, name), require_changes(given_keys(given))
             row = session.client.get(path)
-            body = changed_spec(kind, row, given_keys(given))
+            body = changed_spec(kind, row, keys)
             reply = session.client.write("PUT", path, body, unchanged_since=row["index"])
             report(session.out, "changed", f"{kind.noun} {name}", reply)
 
-    def add_delete(self, verb: Verb) -> None:
+    def add_delete(self) -> None:
         kind = self.kind
         params = [self._name_argument(), *_force_option(kind.force_delete)]
 
-        @self._command(verb, f"{verb.capitalize()} a {kind.noun}.", f"{self._example_name()} --yes", params)
+        @self._command("delete", f"Delete a {kind.noun}.", f"{self._example_name()} --yes", params)
         @write_options
         def delete_object(session: Session, name: str, force: bool = False) -> None:
-            session.confirm(f"{verb} {kind.noun}", name)
+            session.confirm(f"delete {kind.noun}", name)
             path = object_path(kind, name) + ("?force=true" if force else "")
             reply = session.client.write("DELETE", path)
             report(session.out, kind.deletion_verb, f"{kind.noun} {name}", reply)
@@ -141,6 +141,12 @@ class _GroupBuilder:
 def create(session: Session, kind: Kind[Any], name: str, body: Json, *, hint: str) -> Json:
     """Create an object and return the response. Raises ``Failure``, with ``hint`` if it exists already."""
     return session.client.create(f"{kind.noun} {name}", object_path(kind, name), body, hint=hint)
+
+
+def patch(session: Session, kind: Kind[Any], name: str, keys: Json) -> None:
+    """Change some keys of an object with secrets, which only the node can merge, and print the result. Raises ``Failure``."""
+    reply = session.client.write("PATCH", object_path(kind, name), require_changes(keys))
+    report(session.out, "changed", f"{kind.noun} {name}", reply)
 
 
 def _force_option(meaning: str) -> list[click.Option]:

@@ -76,6 +76,17 @@ class Duration(click.ParamType[float]):
             self.fail(str(error), param, ctx)
 
 
+class Seconds(Duration):
+    """A duration that must be a whole number of seconds, such as a TTL."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Read the text."""
+        seconds = super().convert(value, param, ctx)
+        if not seconds.is_integer():
+            self.fail(f'"{value}" is not a whole number of seconds', param, ctx)
+        return int(seconds)
+
+
 class LogIndex(click.ParamType[int]):
     """A log index: ``48190``, or ``48190.1`` for one of its events."""
 
@@ -167,7 +178,7 @@ _OUTPUT = (
 )
 
 
-def _all(options: tuple[Callable[[Any], Any], ...]) -> Callable[[Decorated], Decorated]:
+def combine_options(*options: Callable[[Any], Any]) -> Callable[[Decorated], Decorated]:
     """Return a decorator that adds several options; the help lists them in this order."""
 
     def decorate(function: Decorated) -> Decorated:
@@ -180,17 +191,17 @@ def _all(options: tuple[Callable[[Any], Any], ...]) -> Callable[[Decorated], Dec
 
 def client_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options of commands that connect to a node, and pass the session."""
-    return _all((*_CLIENT, *_OUTPUT))(click.pass_obj(function))
+    return combine_options(*_CLIENT, *_OUTPUT)(click.pass_obj(function))
 
 
 def output_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options of commands that print a table, and pass the session."""
-    return _all(_OUTPUT)(click.pass_obj(function))
+    return combine_options(*_OUTPUT)(click.pass_obj(function))
 
 
 def daemon_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options of commands that run nodes, and pass the session."""
-    return _all((CONFIG, NO_COLOR, VERBOSE))(click.pass_obj(function))
+    return combine_options(CONFIG, NO_COLOR, VERBOSE)(click.pass_obj(function))
 
 
 def watch_option(function: Decorated) -> Decorated:

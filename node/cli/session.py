@@ -93,8 +93,9 @@ class Session:
         """Return how long to wait for a node. Raises ``Failure`` when QDNS_TIMEOUT is no duration."""
         if self.settings.timeout is not None:
             return self.settings.timeout
+        text = self.environ.get("QDNS_TIMEOUT")
         try:
-            return times.duration_s(self.environ.get("QDNS_TIMEOUT") or f"{TIMEOUT_S}s")
+            return times.duration_s(text) if text else TIMEOUT_S
         except ValueError as error:
             raise usage(f"QDNS_TIMEOUT: {error}") from None
 

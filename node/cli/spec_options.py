@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from node.cli.errors import usage
 from node.cli.main import Command
 from node.cli.output import Json
 
@@ -50,8 +51,11 @@ class _Written(click.ParamType[Any]):
         return written
 
 
-def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> list[click.Option]:
-    """Return an option for each key. The command gets its value under the name of the key; see ``given_keys``."""
+def make_options(fields: Iterable["Field"], *, is_change: bool = False) -> list[click.Option]:
+    """Return an option for each key. The command gets its value under the name of the key; see ``given_keys``.
+
+    With ``is_change``, the command keeps what is not given. So the help shows no defaults, and a flag has its opposite.
+    """
     from node.util.fields import write_typed
 
     options = []
@@ -59,7 +63,11 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
         is_repeatable = field.is_list or (dict in field.readers and field.nested is None)
         text = field.help + ("; repeatable" if is_repeatable else "")
         attributes: dict[str, Any]
-        if field.is_flag:
+        flag = field.flag
+        if field.is_flag and is_change:
+            word = flag.removeprefix("--no-").removeprefix("--")
+            flag, attributes = f"--{word}/--no-{word}", {"default": None}
+        elif field.is_flag:
             # The default None tells a flag that is not given from one that sets its key to False.
             attributes = {"is_flag": True, "flag_value": not field.default, "default": None}
             if field.default:  # the flag turns the setting off
@@ -69,20 +77,22 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
         else:
             attributes = {"type": _Written(field), "metavar": field.metavar, "multiple": is_repeatable}
         default = write_typed(field.default)
-        if show_defaults and default and not field.is_flag:
+        if not is_change and default and not field.is_flag:
             text += f" ({default})"
-        options.append(click.Option([field.flag, field.name], help=f"{text}.", **attributes))
+        options.append(click.Option([flag, field.name], help=f"{text}.", **attributes))
     return options
 
 
-def public_options(spec: "type[Spec]", *, without: tuple[str, ...] = ()) -> list[click.Option]:
-    """Return the options of a command that writes a whole object. A secret has none: others could see it in ``ps``."""
+def public_options(
+    spec: "type[Spec]", *, without: tuple[str, ...] = (), is_change: bool = False
+) -> list[click.Option]:
+    """Return the options of a command that creates or changes an object. A secret has none: others could see it in ``ps``."""
     from node.util.fields import options
 
     fields = [field for field in options(spec) if field.key.public and field.name not in without]
-    made_options = make_options(fields)
+    made_options = make_options(fields, is_change=is_change)
     for field, option in zip(fields, made_options, strict=True):
-        option.required = field.is_required
+        option.required = field.is_required and not is_change
     return made_options
 
 
@@ -99,3 +109,10 @@ def given_keys(values: dict[str, Any]) -> Json:
         elif value is not None:
             written[name] = value
     return written
+
+
+def require_changes(keys: Json) -> Json:
+    """Return the keys that a ``set`` command was given. Raises ``Failure`` if there are none."""
+    if not keys:
+        raise usage("nothing to change", f"{click.get_current_context().command_path} --help")
+    return keys

@@ -1,12 +1,8 @@
 """Parse and format times."""
 
-import re
 from datetime import UTC, datetime, timedelta
 from math import ceil
 from time import time
-
-_UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400}
-_DURATION = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|s|m|h|d)?")
 
 
 def now_s() -> float:
@@ -39,10 +35,10 @@ def age_s(text: str | None) -> float | None:
 
 
 def span(seconds: float) -> str:
-    """Format a duration with two units: ``3d 4h``, ``2m 10s``, ``41 s``."""
+    """Format a duration with two units: ``3d 4h``, ``2m 10s``, ``41s``."""
     whole = int(seconds)
     if whole < 60:
-        return f"{whole} s"
+        return f"{whole}s"
     for unit_s, unit, small_unit_s, small_unit in (
         (86_400, "d", 3600, "h"),
         (3600, "h", 60, "m"),
@@ -99,10 +95,9 @@ def utc_minute(text: str) -> str:
 
 def duration_s(text: str) -> float:
     """Read ``250ms``, ``5s``, ``2m``, ``1h``, ``7d`` or a number of seconds. Raises ``ValueError``."""
-    match = _DURATION.fullmatch(text.strip())
-    if match is None:
-        raise ValueError(f'"{text}" is not a duration such as 250ms, 5s, 2m, 1h or 7d')
-    return float(match[1]) * _UNITS_S[match[2] or "s"]
+    from node.util.field_types import parse_any_duration_ms, typed_duration
+
+    return parse_any_duration_ms(typed_duration(text.strip())) / 1000
 
 
 def since(text: str) -> datetime:

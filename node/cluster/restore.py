@@ -90,7 +90,7 @@ def _require_cluster(path: Path, origin: str, cluster: str, of: str | None) -> N
         raise CannotRestore(f"the backup {path} is from the cluster {origin}, not {of}.")
     if of is None and origin != cluster:
         raise CannotRestore(
-            f"the backup {path} is from the cluster {origin}, but this is {cluster}. To restore it anyway, add --restore-cluster {origin}"
+            f"the backup {path} is from the cluster {origin}, but this is {cluster}. To restore it anyway, add --cluster {origin}"
         )
 
 
@@ -108,7 +108,7 @@ def claim_data_dir(data_dir: Path, backup: BackupFile) -> None:
         elif MARK not in present or mark.read_text("ascii").strip() != backup.checksum:
             raise CannotRestore(
                 f"the data directory {data_dir} contains {present[0]}, but a backup can only be restored into an empty cluster. Start "
-                "without --restore to keep this data, or empty the data directories of all nodes."
+                "with qdns run to keep this data, or empty the data directories of all nodes."
             )
     except (OSError, UnicodeDecodeError) as error:
         raise CannotRestore(f"the data directory {data_dir} cannot be used: {error}.") from None
@@ -163,7 +163,7 @@ class Restorer:
         if self._cluster.state.restored != self._backup.checksum:
             raise CannotRestore(
                 "the cluster has been seeded already, so the backup was not restored. Stop all nodes, empty their data "
-                "directories, and start this one with --restore first, or all of them."
+                "directories, and start this one with qdns restore first, or all of them."
             )
         logger.info("restore.finished", source=self._backup.source)
 

@@ -45,7 +45,7 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
             return f"the backup {state.restoring.source} is being restored, {progress}"
         return (
             f"the restore of the backup {state.restoring.source} has stopped, {progress}: no connected node has the file; "
-            "start the node that had it with --restore again"
+            "start the node that had it with qdns restore again"
         )
     deciding = others if replica.node in replica.replica_names else {replica.node: own} | others
     too_old = [name for name, tags in deciding.items() if tags.reads_format < needed]

@@ -154,7 +154,7 @@ class NotifyTable(Spec, frozen=True):
     ] = None
     tls: Annotated[
         Literal["starttls", "implicit", "none"],
-        Key("encryption of the connection to the mail server", public=True),
+        Key("encryption of the connection to the mail server", option="--encryption", public=True),
     ] = "starttls"
     user: Annotated[str | None, Typed("NAME"), Key("user name at the mail server", public=True)] = None
     password: Annotated[
@@ -172,7 +172,14 @@ class NotifyTable(Spec, frozen=True):
         tuple[Mailbox, ...],
         Listed,
         Typed("ADDRESS"),
-        Key("recipient addresses", min_length=1, max_length=32, public=True, example=["ops@example.net"]),
+        Key(
+            "recipient addresses",
+            min_length=1,
+            max_length=32,
+            option="--recipient",
+            public=True,
+            example=["ops@example.net"],
+        ),
     ] = ()
 
     def problems(self) -> Iterator[tuple[str, str]]:

@@ -92,7 +92,7 @@ def find_idle_settings(service: Service, voters: int) -> Iterator[Conflict]:
         return
     if not any(endpoint.site for endpoint in service.endpoints):
         message = f"prefer {service.prefer} has no effect: no endpoint has a site"
-        yield Conflict("prefer", f"{message}; set one with qdns endpoint add --site")
+        yield Conflict("prefer", f"{message}; set one with qdns endpoint set --site")
 
 
 def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflict]:

@@ -36,7 +36,7 @@ def create_client(target: Target, settings: PusherSettings) -> PushClient:
         raise PushError("permanent", "url", "a powerdns target needs the url of the server's API")
     if not isinstance(secret, str) or not secret:
         raise _missing(
-            "no-token", f'token "{target.token}" for this type and URL; run qdns push add, or add it'
+            "no-token", f'token "{target.token}" for this type and URL; run qdns push create, or add it'
         )
     module = import_module(f"node.push.providers.{target.kind}")
     client: PushClient = getattr(module, _PROVIDERS[target.kind])(target.url, secret)

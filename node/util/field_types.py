@@ -14,11 +14,17 @@ _NUMBER_AND_UNIT = re.compile(r"([0-9]{1,12})(?:\.([0-9]{1,6}))? ?([A-Za-z%]*)")
 DURATION_MS_MAX = 366 * 86_400_000
 
 
-def parse_duration_ms(text: str) -> int:
+def parse_any_duration_ms(text: str) -> int:
     """Parse ``250ms``, ``1.5s``, ``2m``, ``1h`` or ``7d``. Raises ``ValueError``."""
     amount = _scaled(text, _DURATION_MS)
     if amount is None:
         raise ValueError(f'{text!r} is not a duration; write "250ms", "5s", "2m", "1h" or "7d"')
+    return amount
+
+
+def parse_duration_ms(text: str) -> int:
+    """Parse the duration of a setting, which is at most a year. Raises ``ValueError``."""
+    amount = parse_any_duration_ms(text)
     if amount > DURATION_MS_MAX:
         raise ValueError(f"{text!r} is longer than a year")
     return amount

@@ -140,7 +140,7 @@ def ours(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server
             "load",
             "regions",
             str(database),
-            *(f"--group={group}={GROUPS[group]}" for group in GROUPS),
+            *(f"--assign={group}={GROUPS[group]}" for group in GROUPS),
         ]
         began_s, before_s, before_mib = time.monotonic(), used_s(), server.memory_mib()
         subprocess.run([sys.executable, "-m", "node", *words, "--api", api], check=True)

@@ -57,7 +57,7 @@ class CatalogSecondary(Daemon):
         options = f"--key {folder}/key --listen {self.address}:{self.port} --directory {folder} {self.options}"
         if self.kind == "nsd" and not nsd_has_catalogs():
             options += " --static"
-        text = qdns(self.nodes, f"catalog config {CATALOG} --for {self.kind} {options}")
+        text = qdns(self.nodes, f"catalog config {CATALOG} --software {self.kind} {options}")
         if self.kind == "bind":
             text = text.replace("options {", "controls { };\noptions { pid-file none; session-keyfile none;")
         elif self.kind == "knot":

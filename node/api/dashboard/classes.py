@@ -86,5 +86,5 @@ def change_records(context: ApiContext, request: Request) -> Reply:
     words = " ".join(map(quote, ("set" if rdatas else "remove", values["name"], values["type"], *rdatas)))
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Change records for {name}",
-        command=f"qdns record {words} --for {name}", next_path=f"/classes/{name}",
+        command=f"qdns record {words} --class {name}", next_path=f"/classes/{name}",
     )  # fmt: skip

@@ -76,10 +76,10 @@ def post_service_edit(context: ApiContext, request: Request) -> Reply:
         title, command = f"Settings of {fqdn}", f"qdns service edit {fqdn}"
         proposal = call_api(services.put_service, context, request, values, _read_settings(sent, row))
     elif action == "endpoint":
-        title, command = f"Endpoint {address} of {fqdn}", f"qdns endpoint add {fqdn} {quote(address)}"
+        title, command = f"Endpoint {address} of {fqdn}", f"qdns endpoint add {fqdn}/{quote(address)}"
         proposal = call_api(services.put_endpoint, context, request, values, _read_endpoint(sent, row))
     elif action == "remove":
-        title, command = f"Remove {address} from {fqdn}", f"qdns endpoint remove {fqdn} {quote(address)}"
+        title, command = f"Remove {address} from {fqdn}", f"qdns endpoint remove {fqdn}/{quote(address)}"
         proposal = call_api(services.delete_endpoint, context, request, values)
     elif action == "delete":
         title, command, next_path = f"Delete service {fqdn}", f"qdns service delete {fqdn}", "/services"

@@ -229,7 +229,7 @@ def _preview(
     before = find_own_rrset(context.state(), zone, name, type_)
     return render_page(
         "record.html.j2", context, request, part="zones",
-        command=f"qdns record get {quote(plain(name))} {type_to_text(type_)}",
+        command=f"qdns record show {quote(plain(name))} {type_to_text(type_)}",
         zone=plain(zone.name), name=to_text(name), type=type_to_text(type_),
         present=0 if before is None else zone.nodes[name].index, before=_lines(before), after=_lines(after),
         change=rrset_row(context.state(), after, 0) if after is not None else None,

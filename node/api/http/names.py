@@ -100,7 +100,7 @@ def named_zone(state: State, text: str, name: Name | None = None) -> Zone:
     if zone is None:
         above = closest_zone(state, apex)
         if above:
-            hint = f"it is in the zone {plain(above.name)}: qdns record get {plain(apex)}"
+            hint = f"it is in the zone {plain(above.name)}: qdns record show {plain(apex)}"
         else:
             hint = _zones_hint(state)
         raise Problem("not_found", f"there is no zone {plain(apex)}", hint)

@@ -36,10 +36,10 @@ def _certificate_problems(name: str, certificate: CertificateRow | None) -> Iter
     days, day = certificate.days_left, str(certificate.ends_at)[:10]
     if days < 0:
         text = f"the certificate of {name} expired on {day}; other nodes refuse new connections"
-        yield problem_row("certificate_expired", "critical", text, "qdns init --renew", name)
+        yield problem_row("certificate_expired", "critical", text, "qdns cert renew", name)
     elif days < EXPIRY_DAYS:
         text = f"the certificate of {name} expires in {pluralize(days, 'day')}, on {day}"
-        yield problem_row("certificate_ends_soon", "warning", text, "qdns init --renew", name)
+        yield problem_row("certificate_ends_soon", "warning", text, "qdns cert renew", name)
     if certificate.problem:
         text = f"{name} still uses its old certificate: {certificate.problem}"
         yield problem_row("certificate_unusable", "warning", text, "qdns config check --node", name)

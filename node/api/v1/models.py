@@ -127,6 +127,12 @@ class ReplaceBody(Body):
     api: ApiUrl | None = None
 
 
+class NodeChange(ReplaceBody):
+    """A change of a node. An omitted key keeps its value."""
+
+    site: Annotated[str, Meta(max_length=63)] | None = None
+
+
 class RRsetBody(Body):
     """All records of one name and type, in zone file text.
 

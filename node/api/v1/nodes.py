@@ -25,7 +25,7 @@ from node.api.monitoring.cluster_status import node_rows
 from node.api.monitoring.node_status import NodeStatus
 from node.api.monitoring.replication_history import Lags, LeaderTerm
 from node.api.peers import PeerAnswer
-from node.api.v1.models import LogBody, NodeBody, ReplaceBody
+from node.api.v1.models import LogBody, NodeBody, NodeChange, ReplaceBody
 from node.api.v1.rows import format_time, parse_time
 from node.state.model.command import Member
 from node.state.state import State
@@ -252,6 +252,28 @@ async def put_node(context: ApiContext, request: Request) -> Response:
     return _response(NodeAdded(index, changed=True, is_new=is_new))
 
 
+@Route("PATCH", "/v1/nodes/{name}", "cluster:admin", NodeChange, returns=NodesChanged, query=(DRY_RUN,))
+async def patch_node(context: ApiContext, request: Request) -> Response:
+    """Change the addresses or site of a node."""
+    body, present = read_model(NodeChange, request), _existing_member(context.state(), request)
+    member = Member(
+        present.name,
+        api=body.api if body.api is not None else present.api,
+        site=body.site if body.site is not None else present.site,
+    )
+    raft = _raft_address(body.raft or present.raft)
+    if request.is_dry_run:
+        text = (
+            f"would have the Raft address {raft}, the API {member.api or '-'} and the site {member.site or '-'}"
+        )
+        return _preview(context, request, text)
+    is_replica = present.name in context.cluster.status().replica_names
+    index = await change_nodes(
+        context, request, "add", raft=raft, role="replica" if is_replica else "learner", member=member
+    )
+    return _response(NodesChanged(index, changed=True))
+
+
 @Route("DELETE", "/v1/nodes/{name}", "cluster:admin", returns=NodesChanged, query=(DRY_RUN,))
 async def delete_node(context: ApiContext, request: Request) -> Response:
     """Remove a node from the cluster."""
@@ -284,9 +306,7 @@ async def transfer_leader(context: ApiContext, request: Request) -> Response:
 
 def _preview(context: ApiContext, request: Request, text: str, *, must_exist: bool = True) -> Response:
     """Answer a dry run. Only the leader can tell whether the change is safe, when it makes it. Raises ``Problem``."""
-    member = _named_member(context.state(), request)
-    if must_exist and member not in _members(context.state()):
-        raise Problem("not_found", f"{member.name} is not a node of this cluster", "qdns node list")
+    member = (_existing_member if must_exist else _named_member)(context.state(), request)
     event = ExpectedEvent("node.changed", member.name, f"{text}, unless the leader refuses")
     return json_response(DryRun(changed=True, events=[event]))
 
@@ -324,6 +344,14 @@ def _named_member(state: State, request: Request) -> Member:
         detail = f"{name!r} is not a node's name: letters, digits, '-' and '_', {NAME_CHARACTERS_MAX} at most"
         raise Problem("invalid", detail)
     return next((member for member in _members(state) if member.name == name), Member(name))
+
+
+def _existing_member(state: State, request: Request) -> Member:
+    """Return the member that the path names. Raises ``Problem`` if there is none."""
+    member = _named_member(state, request)
+    if member not in _members(state):
+        raise Problem("not_found", f"{member.name} is not a node of this cluster", "qdns node list")
+    return member
 
 
 def _members(state: State) -> tuple[Member, ...]:

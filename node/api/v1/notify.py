@@ -13,7 +13,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.rows import format_time
-from node.api.v1.sealed_tables import Source, delete_table, list_tables, put_table, source_of
+from node.api.v1.sealed_tables import Source, delete_table, list_tables, patch_table, put_table, source_of
 from node.config.schema import NotifyTable
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.sealed_tables import RECEIVER
@@ -79,13 +79,19 @@ def _list_receivers(context: ApiContext, state: State) -> dict[str, int]:
     return list_tables(context, state, "receiver", (receiver.name for receiver in context.receivers()))
 
 
-RECEIVERS = add_routes(RECEIVER, status=NotifyStatus, verbs=("list",), indexes=_list_receivers)
+RECEIVERS = add_routes(RECEIVER, status=NotifyStatus, verbs=("list", "get"), indexes=_list_receivers)
 
 
 @Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, NotifyTable, has_secrets=True, is_heavy=True)
 def put_notify(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a notification receiver."""
     return put_table(context, request, "receiver")
+
+
+@Route("PATCH", "/v1/notify/{name}", RECEIVER.write_scope, has_secrets=True, is_heavy=True)
+def patch_notify(context: ApiContext, request: Request) -> Proposal:
+    """Change a notification receiver; the body has some of the keys of PUT."""
+    return patch_table(context, request, "receiver", request.values["name"])
 
 
 @Route("DELETE", "/v1/notify/{name}", RECEIVER.write_scope)

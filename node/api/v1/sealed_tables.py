@@ -5,15 +5,17 @@ node cannot be changed through the API.
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import partial
 from typing import Annotated, Literal
 
+import msgspec
 from msgspec import Meta
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
-from node.api.http.request_body import read_named
+from node.api.http.request_body import read_named, read_object
 from node.api.v1.responses import propose_write
 from node.api.v1.rows import Row
 from node.state.apply.sealed_tables import SEALED_KINDS
@@ -48,6 +50,23 @@ def put_table(context: ApiContext, request: Request, kind: SealedKind) -> Propos
     require_not_in_file(context, kind, table.name)
     return propose_write(
         context, request, SEALED_KINDS[kind].put(table), partial(_show_table, kind, table.name)
+    )
+
+
+def patch_table(context: ApiContext, request: Request, kind: SealedKind, name: str) -> Proposal:
+    """Change some keys of a receiver or TSIG key; null removes a key. Raises ``Problem``."""
+    require_not_in_file(context, kind, name)
+    row = SEALED_KINDS[kind].rows(context.state()).get(name)
+    if row is None:
+        detail = f"there is no {SEALED_KINDS[kind].noun} {name[:100]}"
+        raise Problem("not_found", detail, SEALED_KINDS[kind].list_command)
+    table = context.tables.change(row.spec, read_object(request))
+    proposal = propose_write(context, request, SEALED_KINDS[kind].put(table), partial(_show_table, kind, name))
+    if "if-match" in request.headers or "if-none-match" in request.headers:
+        return proposal
+    # The kept keys are those of this version, so another client's change in between must not be overwritten.
+    return replace(
+        proposal, command=msgspec.structs.replace(proposal.command, if_index=row.index), can_replan=True
     )
 
 

@@ -279,7 +279,7 @@ def find_service(state: State, text: str) -> ServiceState:
     fqdn = read_name(text)
     if is_alias(state, fqdn):
         detail = f"{plain(fqdn)} is an ALIAS record, not a service"
-        raise Problem("not_found", detail, f"qdns record get {plain(fqdn)} ALIAS")
+        raise Problem("not_found", detail, f"qdns record show {plain(fqdn)} ALIAS")
     stored = state.services.get(fqdn)
     if stored is None:
         raise Problem("not_found", f"there is no service {plain(fqdn)}", "qdns service list")

@@ -6,7 +6,7 @@ The list has the tokens of the cluster, those of users as ``USER/NAME``, and tho
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Annotated, Literal, Self
 
-from msgspec import Meta
+from msgspec import Meta, structs
 
 from node.api.context import ApiContext
 from node.api.context import Token as FileToken
@@ -45,6 +45,16 @@ class TokenBody(Body):
     expires_in_s: Annotated[
         Annotated[int, Meta(ge=1, le=EXPIRES_S_MAX)] | None,
         Meta(description="seconds until it expires; omitted: never"),
+    ] = None
+
+
+class TokenChange(Body):
+    """A change of an API token. An omitted key keeps its value."""
+
+    scopes: Scopes | None = None
+    expires_in_s: Annotated[
+        Annotated[int, Meta(ge=1, le=EXPIRES_S_MAX)] | None,
+        Meta(description="seconds from now until it expires"),
     ] = None
 
 
@@ -123,6 +133,28 @@ def put_token(context: ApiContext, request: Request) -> Proposal:
         expires_ms = context.cluster.now_ms() + body.expires_in_s * 1000
     token = ApiToken(name, bytes.fromhex(body.sha256), normalize_scopes(body.scopes), expires_ms)
     command = TOKEN.put(token, force=not has_no_other_way(context, request))
+    return TOKENS.propose(context, request, name, command)
+
+
+@Route("PATCH", "/v1/tokens/{name}", TOKEN.write_scope, TokenChange)
+def patch_token(context: ApiContext, request: Request) -> Proposal:
+    """Change the scopes or expiry of a token, and keep its secret."""
+    name, body = request.values["name"], read_model(TokenChange, request)
+    require_not_file_token(context, name)
+    if "/" in name:
+        raise Problem("conflict", f"{name} is the token of a user, and cannot be changed", "create a new one")
+    row = context.state().tokens.get(name)
+    if row is None:
+        raise Problem("not_found", f"there is no token {name}", TOKEN.list_command)
+    token = row.spec
+    if body.scopes is not None:
+        token = structs.replace(token, scopes=normalize_scopes(body.scopes))
+    if body.expires_in_s is not None:
+        token = structs.replace(token, expires_ms=context.cluster.now_ms() + body.expires_in_s * 1000)
+    # Without the condition, this could bring back a token that was revoked in the meantime.
+    command = structs.replace(
+        TOKEN.put(token, force=not has_no_other_way(context, request)), if_index=row.index
+    )
     return TOKENS.propose(context, request, name, command)
 
 

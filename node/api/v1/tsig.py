@@ -12,7 +12,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.api.v1.sealed_tables import Source, delete_table, list_tables, put_table, source_of
+from node.api.v1.sealed_tables import Source, delete_table, list_tables, patch_table, put_table, source_of
 from node.config.schema import TsigTable
 from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.state import State
@@ -55,13 +55,19 @@ def _list_keys(context: ApiContext, state: State) -> dict[str, int]:
     return list_tables(context, state, "tsig", (key.name for key in context.tsig_keys()))
 
 
-TSIG_KEYS = add_routes(TSIG_KEY, status=TsigKeyStatus, verbs=("list",), indexes=_list_keys)
+TSIG_KEYS = add_routes(TSIG_KEY, status=TsigKeyStatus, verbs=("list", "get"), indexes=_list_keys)
 
 
 @Route("PUT", "/v1/tsig/{name}", TSIG_KEY.write_scope, TsigTable, has_secrets=True)
 def put_tsig(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a TSIG key."""
     return put_table(context, request, "tsig")
+
+
+@Route("PATCH", "/v1/tsig/{name}", TSIG_KEY.write_scope, has_secrets=True)
+def patch_tsig(context: ApiContext, request: Request) -> Proposal:
+    """Change a TSIG key; the body has some of the keys of PUT."""
+    return patch_table(context, request, "tsig", request.values["name"].lower().rstrip("."))
 
 
 @Route("DELETE", "/v1/tsig/{name}", TSIG_KEY.write_scope)

@@ -1,4 +1,4 @@
-"""The commands ``qdns backup`` and ``qdns restore``.
+"""The command ``qdns backup``.
 
 A backup is written to a temporary file with mode 0600, which replaces FILE after it was verified.
 """
@@ -19,8 +19,8 @@ import click
 from node.cli import terminal
 from node.cli.atomic_files import PRIVATE, is_special, is_standard_output, replacing
 from node.cli.errors import ExitCode, Failure, os_reason, usage
-from node.cli.main import Command
-from node.cli.options import client_options
+from node.cli.main import Group
+from node.cli.options import client_options, output_options
 from node.cli.output import Printer, Progress, size
 from node.cli.session import Session
 from node.cli.times import grouped
@@ -38,7 +38,7 @@ Fetch = Callable[[Callable[[bytes], object]], object]
 def save(path: Path, fetch: Fetch) -> "tuple[BackupHeader, SnapshotSummary, int]":
     """Save a verified backup; return its header, survey and size. Raises ``Failure`` and then leaves ``path`` unchanged."""
     if path.is_dir():
-        raise usage(f"{path} is a directory", "qdns backup FILE")
+        raise usage(f"{path} is a directory", "qdns backup create FILE")
     if is_special(path):
         with _write_errors(path), path.open("wb") as device:
             return send(fetch, device)
@@ -49,7 +49,9 @@ def save(path: Path, fetch: Fetch) -> "tuple[BackupHeader, SnapshotSummary, int]
 def send(fetch: Fetch, to: BinaryIO) -> "tuple[BackupHeader, SnapshotSummary, int]":
     """Write a verified backup to a pipe or device. Raises ``Failure``."""
     if to.isatty():
-        raise usage("a backup is binary data and cannot be written to a terminal", "qdns backup - > FILE")
+        raise usage(
+            "a backup is binary data and cannot be written to a terminal", "qdns backup create - > FILE"
+        )
     with _write_errors(Path(tempfile.gettempdir())), tempfile.TemporaryFile() as file:
         # What a pipe has received cannot be taken back, so the backup is verified in a file first.
         verified = _fetch_verified(file, fetch)
@@ -108,30 +110,35 @@ def _write_errors(path: Path) -> Iterator[None]:
         raise
     except OSError as error:
         message = f"cannot write {path}: {os_reason(error)}"
-        raise Failure(message, ExitCode.USAGE, hint="use another path: qdns backup FILE") from None
+        raise Failure(message, ExitCode.USAGE, hint="use another path: qdns backup create FILE") from None
 
 
-_EXAMPLE = """\
-qdns backup /var/backups/quorumdns/today.qdns
-qdns backup - | ssh vault 'cat > prod.qdns'
-qdns backup --check /var/backups/quorumdns/today.qdns"""
+_CREATE = """\
+qdns backup create /var/backups/quorumdns/today.qdns
+qdns backup create - | ssh vault 'cat > prod.qdns'"""
+_node_option = click.option("--node", metavar="NAME", help="Node to ask (the first that answers).")
+_stale_option = click.option("--stale", is_flag=True, help="Use the node's own copy without asking the leader.")
 
 
-@click.command(cls=Command, example=_EXAMPLE)
+@click.group(cls=Group, example=_CREATE)
+def backup() -> None:
+    """Create, verify and compare backups.
+
+    qdns restore starts an empty cluster from a backup.
+    """
+
+
+@backup.command("create", example=_CREATE)
 @click.argument("file", type=click.Path(path_type=Path, allow_dash=True))
-@click.option("--node", metavar="NAME", help="Node to ask (the first that answers).")
-@click.option("--stale", is_flag=True, help="Copy of the node without asking the leader.")
-@click.option("--check", is_flag=True, help="Verify FILE without asking a node.")
+@_node_option
+@_stale_option
 @client_options
-def backup(session: Session, file: Path, node: str | None, stale: bool, check: bool) -> None:
+def create_backup(session: Session, file: Path, node: str | None, stale: bool) -> None:
     """Back up the cluster to a file.
 
     FILE has mode 0600 and is replaced only after the new backup was verified; use - for standard output. The token needs
-    the scope admin. To restore a backup into an empty cluster: qdns run --restore FILE
+    the scope admin.
     """
-    if check:
-        _check(session, file, has_options=bool(node or stale))
-        return
     to_pipe = is_standard_output(file)
     fetch = backup_fetch(session, node, stale=stale)
     header, survey, size_bytes = send(fetch, sys.stdout.buffer) if to_pipe else save(file, fetch)
@@ -139,9 +146,14 @@ def backup(session: Session, file: Path, node: str | None, stale: bool, check: b
     show(out, str(file), header, survey, size_bytes)
 
 
-def _check(session: Session, file: Path, *, has_options: bool) -> None:
-    if has_options or is_standard_output(file):
-        raise usage("--check needs a file and no other options", "qdns backup --check FILE")
+@backup.command("verify", example="qdns backup verify /var/backups/quorumdns/today.qdns")
+@click.argument("file", type=click.Path(path_type=Path))
+@output_options
+def verify_backup(session: Session, file: Path) -> None:
+    """Verify a backup and show its contents.
+
+    This needs no running node.
+    """
     with open_backup(file) as reader:
         survey = reader.survey()
         show(session.out, str(file), reader.header, survey, reader.size)
@@ -235,9 +247,8 @@ TEXT_CHARACTERS_MAX = 160
 _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
 
 
-@click.command(cls=Command, example="qdns restore /var/backups/quorumdns/today.qdns --dry-run")
+@backup.command("diff", example="qdns backup diff /var/backups/quorumdns/today.qdns")
 @click.argument("file", type=click.Path(path_type=Path))
-@click.option("--dry-run", is_flag=True, help="Show the differences; exit code 12 if there are any.")
 @click.option(
     "--lines",
     type=click.IntRange(0),
@@ -245,33 +256,18 @@ _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
     metavar="N",
     help=f"Maximum number of differences shown ({LINES}).",
 )
-@click.option("--node", metavar="NAME", help="Node to ask (the first that answers).")
-@click.option("--stale", is_flag=True, help="Compare with the node's copy without asking the leader.")
+@_node_option
+@_stale_option
 @client_options
-def restore(session: Session, file: Path, dry_run: bool, lines: int, node: str | None, stale: bool) -> int:
+def diff_backup(session: Session, file: Path, lines: int, node: str | None, stale: bool) -> int:
     """Compare a backup with the cluster.
 
-    A running cluster cannot be replaced by a backup. To restore one into an empty cluster: qdns run --restore FILE
+    Exit code 12 if they differ.
     """
     with open_backup(file) as reader:
         header, survey = reader.header, reader.survey()
-    if not dry_run:
-        raise _refusal(file)
     with fetch_temporary(backup_fetch(session, node, stale=stale)) as current:
         return _compare(session, file, header, survey.state, current, lines)
-
-
-def _refusal(file: Path) -> Failure:
-    return Failure(
-        "a running cluster cannot be replaced by a backup",
-        ExitCode.USAGE,
-        facts=(
-            "all changes since the backup would be lost",
-            "to restore it anyway: stop all nodes, empty their data directories, then run",
-            f"                 qdns run --restore {file}",
-        ),
-        hint=f"show the differences: qdns restore {file} --dry-run",
-    )
 
 
 def _compare(

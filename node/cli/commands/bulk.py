@@ -6,7 +6,7 @@ import click
 
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
-from node.cli.options import Duration, LogIndex, complete_zones
+from node.cli.options import LogIndex, Seconds, complete_zones
 from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.times import grouped
@@ -46,17 +46,19 @@ def replace_records(
 @click.command(
     "ttl",
     cls=Command,
-    example="qdns record ttl 60s --data 192.0.2.80\nqdns record ttl 1h --zone example.org --type MX",
+    example="qdns record ttl 60s --value 192.0.2.80\nqdns record ttl 1h --zone example.org --type MX",
 )
-@click.argument("ttl", type=Duration(), metavar="TIME")
-@click.option("--data", default="", metavar="DATA", help="Only names with this record, such as an address.")
+@click.argument("ttl", type=Seconds(), metavar="TIME")
+@click.option(
+    "--value", "data", default="", metavar="DATA", help="Only names with this record, such as an address."
+)
 @click.option("--type", "type_", default="", metavar="TYPE", help="Record type.")
 @_zone_option
 @_name_option
 @write_options
 def set_ttl(
     session: Session,
-    ttl: float,
+    ttl: int,
     data: str,
     type_: str,
     zone: str,
@@ -66,7 +68,7 @@ def set_ttl(
 
     Lower it before you move a server. Afterwards, qdns undo restores the former TTLs and keeps the new addresses.
     """
-    body: Json = {"new_ttl": int(ttl), "data": data, "type": type_, "zone": zone, "name": name}
+    body: Json = {"new_ttl": ttl, "data": data, "type": type_, "zone": zone, "name": name}
     return _change(session, body)
 
 

@@ -99,15 +99,15 @@ def move_zone(session: Session, zone: str, name: str) -> None:
     report(session.out, "moved", f"zone {zone} to {name}", reply)
 
 
-@catalog.command("config", example="qdns catalog config catalog.invalid --for bind --key ns-xfr.key")
+@catalog.command("config", example="qdns catalog config catalog.invalid --software bind --key ns-xfr.key")
 @click.argument("name")
-@click.option("--for", "server", type=click.Choice(list(DIRECTORIES)), required=True, help="Name server.")
+@click.option("--software", "server", type=click.Choice(list(DIRECTORIES)), required=True, help="Name server.")
 @click.option(
     "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, as qdns tsig create prints it."
 )
 @click.option("--listen", metavar="ADDRESS", help="Address of the secondary (all, port 53).")
 @click.option("--primary", multiple=True, metavar="ADDRESS", help="Address of a node; repeatable (all nodes).")
-@click.option("--directory", metavar="PATH", help="Data directory of the secondary (as on Debian).")
+@click.option("--directory", metavar="DIR", help="Data directory of the secondary (as on Debian).")
 @click.option("--tls", metavar="NAME", help="Use TLS; the name in the nodes' certificates (bind, nsd).")
 @click.option("--static", is_flag=True, help="List the present members, for NSD before 4.9.")
 @client_options

@@ -8,8 +8,8 @@ import click
 from node.cli.api_address import segment
 from node.cli.commands.record import write_rrsets
 from node.cli.errors import os_reason, usage
-from node.cli.kind_commands import command_group, object_path
-from node.cli.options import client_options, complete_classes
+from node.cli.kind_commands import command_group, create, object_path
+from node.cli.options import client_options, combine_options, complete_classes
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.times import grouped
@@ -36,10 +36,10 @@ _SET = "qdns class set office 10.0.0.0/8 2001:db8::/32\nqdns class set eu --site
 
 _ABOUT = """Give groups of clients their own answers.
 
-A class has networks. It gets its own records (qdns record set --for CLASS), and the nearest site of services with
+A class has networks. It gets its own records (qdns record set --class CLASS), and the nearest site of services with
 --prefer nearest."""
 
-# The other commands differ from the usual ones: show also takes an address, set also creates, and delete does not ask.
+# The other commands differ from the usual ones: show also takes an address, and networks are arguments.
 class_ = command_group(CLASS, COLUMNS, about=_ABOUT, example="office", verbs=("list",))
 
 
@@ -66,18 +66,40 @@ def _write_class(row: Json, out: Printer) -> None:
         write_rrsets(out, row["records"])
 
 
+_class_options = combine_options(
+    click.argument("name", shell_complete=complete_classes),
+    click.argument("networks", nargs=-1, metavar="[NETWORK]..."),
+    click.option("--sites", metavar="SITE,...", help="Sites, the nearest first; '' for none."),
+)
+
+
+@class_.command("create", example="qdns class create office 10.0.0.0/8 2001:db8::/32")
+@_class_options
+@write_options
+def create_class(session: Session, name: str, networks: tuple[str, ...], sites: str | None) -> None:
+    """Create a class.
+
+    The longest prefix wins, and a class's own networks come before maps.
+    """
+    body = {"networks": list(networks), "sites": split_list(sites or "")}
+    report(
+        session.out,
+        "created",
+        f"class {name}",
+        create(session, CLASS, name, body, hint=f"qdns class show {name}"),
+    )
+
+
 @class_.command("set", example=_SET)
-@click.argument("name", shell_complete=complete_classes)
-@click.argument("networks", nargs=-1, metavar="[NETWORK]...")
-@click.option("--sites", metavar="SITE,...", help="Sites, the nearest first; '' for none (present sites).")
+@_class_options
 @click.option("--no-networks", is_flag=True, help="Remove its own networks.")
 @write_options
 def set_class(
     session: Session, name: str, networks: tuple[str, ...], sites: str | None, no_networks: bool
 ) -> None:
-    """Create a class or change it.
+    """Change a class, or create it.
 
-    NETWORKs replace its own networks. The longest prefix wins, and own networks come before maps.
+    NETWORKs replace its own networks. What you do not give stays.
     """
     if networks and no_networks:
         raise usage("--no-networks does not go with a NETWORK", "leave out one of them")
@@ -103,7 +125,7 @@ def delete_class(session: Session, name: str) -> None:
     report(session.out, "deleted", f"class {name}", reply)
 
 
-@class_.command("load", example="qdns class load regions world.mmdb --group eu=DE,FR --group us=US,CA")
+@class_.command("load", example="qdns class load regions world.mmdb --assign eu=DE,FR --assign us=US,CA")
 @click.argument("name", metavar="MAP")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option(
@@ -113,7 +135,7 @@ def delete_class(session: Session, name: str) -> None:
     help="Value to read from the file (country).",
 )
 @click.option(
-    "--group",
+    "--assign",
     "groups",
     multiple=True,
     metavar="CLASS=VALUE,...",

@@ -139,7 +139,8 @@ def schema(session: Session) -> None:
 @config.command("import", example="qdns config import /etc/rrdnsd.json > cluster.toml")
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option(
-    "--credentials",
+    "--credentials-file",
+    "credentials",
     type=click.Path(path_type=Path),
     metavar="FILE",
     help="File for update_credentials (update-credentials).",
@@ -163,7 +164,7 @@ def import_(session: Session, file: Path, credentials: Path | None) -> None:
         _write_secret(secret_path, converted.credentials)
         click.echo(f"the credentials are in {secret_path}; keep this file next to cluster.toml", err=True)
     elif credentials is not None:
-        raise usage(f"--credentials has no effect: {file} has no update_credentials", "remove the option")
+        raise usage(f"--credentials-file has no effect: {file} has no update_credentials", "remove the option")
     session.out.write(converted.text.rstrip("\n"))
     if converted.local_node:
         click.echo(
@@ -183,4 +184,4 @@ def _write_secret(path: Path, secret: bytes) -> None:
             file.write(secret)
     except OSError as error:
         message = f"cannot write the credentials to {path}: {os_reason(error)}"
-        raise Failure(message, ExitCode.USAGE, hint="use another path: --credentials FILE") from None
+        raise Failure(message, ExitCode.USAGE, hint="use another path: --credentials-file FILE") from None

@@ -1,23 +1,25 @@
 """The command ``qdns endpoint``."""
 
 import shlex
+from functools import partial
 
 import click
 
 from node.cli import service_view
 from node.cli.api_address import segment
-from node.cli.errors import usage
+from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.options import allow_empty_option, client_options, complete_services, for_option
-from node.cli.output import Json, report
+from node.cli.output import Json, or_dash, report
 from node.cli.session import Session
-from node.cli.spec_options import SpecCommand, given_keys, make_options
+from node.cli.spec_options import SpecCommand, given_keys, make_options, require_changes
 from node.cli.writes import write_options
 
-_ADD = "qdns endpoint add www.example.org 192.0.2.12"
+_CREATE = "qdns endpoint create www.example.org/192.0.2.12"
+_place_argument = click.argument("place", metavar="SERVICE/ENDPOINT")
 
 
-@click.group(cls=Group, example=_ADD)
+@click.group(cls=Group, example=_CREATE)
 def endpoint() -> None:
     """Manage the endpoints of services."""
 
@@ -35,63 +37,116 @@ def list_endpoints(session: Session, fqdn: str | None) -> None:
     session.out.rows(rows, service_view.listed_columns(), lambda row: f"{row['service']}/{row['address']}")
 
 
-def _endpoint_options() -> list[click.Option]:
+def _endpoint_options(*, is_change: bool = False) -> list[click.Option]:
     from node.health.service import Endpoint
     from node.util.fields import options
 
-    return make_options(options(Endpoint), show_defaults=False)
+    return make_options(options(Endpoint), is_change=is_change)
 
 
-@endpoint.command("add", cls=SpecCommand, load_options=_endpoint_options, example=_ADD)
-@click.argument("fqdn", shell_complete=complete_services)
-@click.argument("address")
-@write_options
-def add_endpoint(
-    session: Session,
-    /,
-    fqdn: str,
-    address: str,
-    **options: object,
-) -> None:
-    """Add or change an endpoint.
-
-    ADDRESS is an IP address or a host name.
-
-    It is published until enough nodes vote down. An existing endpoint keeps the settings that you do not give. In
-    active-standby mode, a new one without --priority is the last standby.
-    """
-    body: Json | None = given_keys(options) or None
-    if body is not None:
-        body = _present_settings(session, fqdn, address) | body
-    reply = session.client.write("PUT", _path(fqdn, address), body)
-    report(session.out, "added", f"{fqdn} {address}", reply)
+def _split(place: str) -> tuple[str, str]:
+    """Return the service and the endpoint of ``SERVICE/ENDPOINT``. Raises ``Failure``."""
+    fqdn, _, address = place.partition("/")
+    if not fqdn or not address:
+        example = f"{click.get_current_context().command_path} www.example.org/192.0.2.12"
+        raise usage(f'"{place}" is not an endpoint (SERVICE/ENDPOINT)', example)
+    return fqdn, address
 
 
-def _present_settings(session: Session, fqdn: str, address: str) -> Json:
-    """Return the settings of an existing endpoint, as the API replaces all of them."""
+def _find(service: Json, word: str) -> Json | None:
+    """Return the settings of the endpoint with this address or name. Raises ``Failure`` if several have the name."""
     from node.health.service import canonical_endpoint
 
     try:
-        canonical = canonical_endpoint(address.strip("[]"))
+        address = canonical_endpoint(word.strip("[]"))
     except ValueError:
-        return {}  # the API explains the error
-    service = session.client.find(f"/v1/services/{segment(fqdn)}")
-    if not service:
-        return {}
-    for row in service["definition"]["endpoints"]:
-        if row["address"] == canonical:
-            return dict(row)
-    return {}
+        address = word
+    endpoints = service["definition"]["endpoints"]
+    matches = [row for row in endpoints if row["address"] == address]
+    matches = matches or [row for row in endpoints if row.get("name") == word]
+    if len(matches) > 1:
+        raise usage(f"{len(matches)} endpoints are called {word}", "use the address")
+    return dict(matches[0]) if matches else None
 
 
-@endpoint.command("remove", example="qdns endpoint remove www.example.org 192.0.2.12")
-@click.argument("fqdn", shell_complete=complete_services)
-@click.argument("address")
+def _get(session: Session, place: str) -> tuple[Json, Json]:
+    """Return a service, and the settings of one of its endpoints. Raises ``Failure``."""
+    fqdn, word = _split(place)
+    service = session.client.get(f"/v1/services/{segment(fqdn)}")
+    settings = _find(service, word)
+    if settings is None:
+        raise Failure(f"{fqdn} has no endpoint {word}", ExitCode.NOT_FOUND, hint=f"qdns endpoint list {fqdn}")
+    return service, settings
+
+
+@endpoint.command("show", example="qdns endpoint show www.example.org/192.0.2.12")
+@_place_argument
+@client_options
+def show_endpoint(session: Session, place: str) -> None:
+    """Show the state and settings of an endpoint."""
+    service, settings = _get(session, place)
+    rows = [
+        {"service": service["fqdn"], **row}
+        for row in service["endpoints"]
+        if row["address"] == settings["address"]
+    ]
+    if not session.out.is_for_people:
+        session.out.document({"definition": settings, "states": rows})
+        return
+    session.out.table(rows, service_view.listed_columns())
+    session.out.line()
+    session.out.fields([(key, or_dash(value)) for key, value in settings.items()])
+
+
+@endpoint.command("create", cls=SpecCommand, load_options=_endpoint_options, example=_CREATE)
+@_place_argument
 @write_options
-def remove_endpoint(session: Session, fqdn: str, address: str) -> None:
-    """Remove an endpoint from its service."""
-    reply = session.client.write("DELETE", _path(fqdn, address))
-    report(session.out, "removed", f"{fqdn} {address}", reply)
+def create_endpoint(session: Session, /, place: str, **options: object) -> None:
+    """Add an endpoint to a service.
+
+    ENDPOINT is an IP address or a host name. It is published until enough nodes vote down. In active-standby mode, an
+    endpoint without --priority is the last standby.
+    """
+    fqdn, address = _split(place)
+    service = session.client.find(f"/v1/services/{segment(fqdn)}")  # without one, the API explains the error
+    if service and _find(service, address):
+        hint = f"qdns endpoint set {place}"
+        raise Failure(f"{fqdn} has the endpoint {address} already", ExitCode.CONFLICT, hint=hint)
+    reply = session.client.write("PUT", _path(fqdn, address), given_keys(options) or None)
+    report(session.out, "added", f"{fqdn} {address}", reply)
+
+
+@endpoint.command(
+    "set",
+    cls=SpecCommand,
+    load_options=partial(_endpoint_options, is_change=True),
+    example="qdns endpoint set www.example.org/192.0.2.12 --weight 5",
+)
+@_place_argument
+@write_options
+def set_endpoint(session: Session, /, place: str, **options: object) -> None:
+    """Change the settings of an endpoint.
+
+    ENDPOINT is its address or name. The settings that you do not give stay.
+    """
+    changes = require_changes(given_keys(options))
+    service, settings = _get(session, place)
+    path = _path(service["fqdn"], settings["address"])
+    reply = session.client.write("PUT", path, settings | changes, unchanged_since=service["index"])
+    report(session.out, "changed", f"{service['fqdn']} {settings['address']}", reply)
+
+
+@endpoint.command("delete", example="qdns endpoint delete www.example.org/192.0.2.12")
+@_place_argument
+@write_options
+def delete_endpoint(session: Session, place: str) -> None:
+    """Remove an endpoint from its service.
+
+    ENDPOINT is its address or name.
+    """
+    service, settings = _get(session, place)
+    reply = session.client.write("DELETE", _path(service["fqdn"], settings["address"]))
+    report(session.out, "removed", f"{service['fqdn']} {settings['address']}", reply)
 
 
 _DRAIN = "qdns endpoint drain 'www.example.org/192.0.2.1*' --for 30m --reason 'kernel update'"
@@ -156,19 +211,14 @@ def force(
 
 
 @endpoint.command("heartbeat", example="qdns endpoint heartbeat www.example.org/192.0.2.12")
-@click.argument("place", metavar="SERVICE/ADDRESS")
+@_place_argument
 @client_options
 def heartbeat(session: Session, place: str) -> None:
     """Send a heartbeat for an endpoint.
 
-    Its service must have a push:// check.
+    ENDPOINT is its address. Its service must have a push:// check.
     """
-    fqdn, slash, address = place.partition("/")
-    if not slash or not address:
-        raise usage(
-            f'"{place}" is not an endpoint (SERVICE/ADDRESS)',
-            "qdns endpoint heartbeat www.example.org/192.0.2.12",
-        )
+    fqdn, address = _split(place)
     reply = session.client.write("POST", f"{_path(fqdn, address)}/heartbeat")
     dns_state = "in DNS" if reply["published"] else "out of DNS"
     accepted = f"heartbeat accepted by {reply['node']} for {reply['lease_s']} s"

@@ -7,13 +7,11 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
-from node.cli.api_address import load_config
 from node.cli.atomic_files import PRIVATE, NewFile, write_new
-from node.cli.ca import CA_KEY, REVOKED_HEAD, CaDirectory, check_host
+from node.cli.ca import CA_KEY, REVOKED_HEAD
 from node.cli.errors import ConfigFailure, usage
 from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE
@@ -24,9 +22,6 @@ from node.config.toml import toml_value
 from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address
 from node.util.field_types import WORD
 from node.util.text import pluralize
-
-if TYPE_CHECKING:
-    from node.config.model import Config
 
 LOOPBACK_DNS_PORT = 9000
 ADMIN_TOKEN = "admin-token"  # noqa: S105 - a file name
@@ -160,7 +155,7 @@ def _cluster(new: NewCluster) -> str:
 
 _CLUSTER_KEYS = """secret = "file:secrets/nodes"    # the nodes' token for each other's HTTP API
 
-# Certificates of the nodes; {node} is the node's name. qdns init creates, renews and revokes them.
+# Certificates of the nodes; {node} is the node's name. qdns cert renews and revokes them.
 [cluster.tls]
 ca      = "tls/ca.pem"
 cert    = "tls/{node}.pem"
@@ -232,8 +227,7 @@ _DEFAULT_NODES = ("ns1=127.0.0.1", "ns2=127.0.0.2", "ns3=127.0.0.3")
     cls=Command,
     example=(
         "qdns init --cluster prod --node ns1=192.0.2.1 --node ns2=192.0.2.2 --node ns3=192.0.2.3 --zone example.com\n"
-        "qdns init --yes && qdns cluster up        (three nodes on this machine)\n"
-        "qdns init --renew ns1                     (later, in the same directory)"
+        "qdns init --yes && qdns cluster up        (three nodes on this machine)"
     ),
 )
 @click.option("--cluster", metavar="NAME", help="Name of the cluster.")
@@ -248,80 +242,25 @@ _DEFAULT_NODES = ("ns1=127.0.0.1", "ns2=127.0.0.2", "ns3=127.0.0.3")
     metavar="DIR",
     help="Directory (current directory).",
 )
-@click.option("--issue", metavar="NODE", help="Create the certificate of an additional node.")
-@click.option("--replica", is_flag=True, help="With --issue: a node that never votes.")
-@click.option("--renew", metavar="NODE", help="Create a new certificate and key for a node.")
-@click.option("--revoke", metavar="NODE", help="Revoke the certificates of a node.")
-@click.option("--new-ca", is_flag=True, help="Start to replace the CA: trust a new one and the old one.")
-@click.option("--drop-old-ca", is_flag=True, help="Finish replacing the CA: trust only the new one.")
-@click.option(
-    "--ca-key", type=click.Path(path_type=Path), metavar="FILE", help=f"Private key of the CA ({CA_KEY})."
-)
-@click.option(
-    "--host",
-    "hosts",
-    multiple=True,
-    metavar="HOST",
-    help="With --issue or --renew: additional name or address of the node's API.",
-)
 @yes_option
 @NO_COLOR
 @VERBOSE
 @click.pass_obj
 def init(
-    session: Session,
-    /,
-    out: Path,
-    ca_key: Path | None,
-    replica: bool,
-    hosts: tuple[str, ...],
-    **options: object,
+    session: Session, cluster: str | None, nodes: tuple[str, ...], zones: tuple[str, ...], out: Path
 ) -> None:
-    """Create a cluster or renew its certificates.
+    """Create the files of a new cluster.
 
     Writes cluster.toml, a certificate authority (CA), a certificate and key for each node and its API, and secrets.
-    Existing files are not overwritten.
-
-    Run --issue, --renew, --revoke, --new-ca and --drop-old-ca in the directory that qdns init created. Running nodes
-    reload changed certificates automatically.
+    Existing files are not overwritten. qdns cert manages the certificates afterwards.
     """
-    actions = [key for key in ("issue", "renew", "revoke", "new_ca", "drop_old_ca") if options[key]]
-    for key in ("issue", "renew", "revoke"):
-        if options[key] == "":  # such as an unset shell variable; it must not create a cluster
-            raise usage(f"--{key} needs the name of a node")
-    if len(actions) > 1 or (actions and (options["cluster"] or options["nodes"] or options["zones"])):
-        raise usage(
-            "these options cannot be combined; use one of --issue, --renew, --revoke, --new-ca and --drop-old-ca, or create a new cluster"
-        )
-    hosts = tuple(map(check_host, hosts))
-    if hosts and actions not in (["issue"], ["renew"]):
-        raise usage("--host needs --issue or --renew")
-    if replica and actions != ["issue"]:
-        raise usage("--replica needs --issue", "qdns init --issue NODE --replica")
-    if ca_key is not None and actions in ([], ["revoke"]):
-        raise usage("--ca-key needs --issue, --renew, --new-ca or --drop-old-ca", "remove the option")
-    if actions:
-        ca = CaDirectory(_load(out), ca_key)
-        if actions == ["issue"]:
-            _issue(session, ca, str(options["issue"]), out, hosts, replica=replica)
-        else:
-            _change_certificates(session, ca, actions[0], str(options[actions[0]]), hosts)
-    else:
-        _create_cluster(session, _cluster_options(options, may_ask=not session.settings.yes), out)
+    _create_cluster(session, _cluster_options(cluster, nodes, zones, may_ask=not session.settings.yes), out)
 
 
-def _load(out: Path) -> "Config":
-    path = out / CONFIG_NAME
-    if not path.is_file():
-        raise usage(f"{path} does not exist; run this in the directory that qdns init created", "--out DIR")
-    return load_config(path.absolute(), {}, None, needs_node=False)
-
-
-def _cluster_options(options: dict[str, object], *, may_ask: bool) -> NewCluster:
+def _cluster_options(
+    cluster: str | None, nodes: Sequence[str], zones: Sequence[str], *, may_ask: bool
+) -> NewCluster:
     """Return the new cluster from the options, prompts or defaults."""
-    cluster, nodes, zones = options["cluster"], options["nodes"], options["zones"]
-    assert isinstance(nodes, tuple)
-    assert isinstance(zones, tuple)
     if may_ask and not (cluster and nodes):
         if not (sys.stdin.isatty() and sys.stdout.isatty()):
             missing = "--cluster NAME" if not cluster else "--node NAME=HOST for each node"
@@ -329,9 +268,9 @@ def _cluster_options(options: dict[str, object], *, may_ask: bool) -> NewCluster
                 f"missing option: {missing}",
                 "qdns init --yes creates three nodes on this machine",
             )
-        return _prompt(str(cluster or ""), nodes, zones)
+        return _prompt(cluster or "", nodes, zones)
     parsed = [parse_node(text) for text in nodes or _DEFAULT_NODES]
-    return new_cluster(parse_name(str(cluster or _DEFAULT_CLUSTER), "--cluster"), parsed, zones)
+    return new_cluster(parse_name(cluster or _DEFAULT_CLUSTER, "--cluster"), parsed, zones)
 
 
 def _prompt(cluster: str, nodes: Sequence[str], zones: Sequence[str]) -> NewCluster:
@@ -402,8 +341,8 @@ def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[
         _show_next_local(session, new, out)
     else:
         _show_next_remote(session, new, out)
-    say(f"Store {out / CA_KEY} offline: it can create certificates for new nodes. You need it for")
-    say("  qdns init --issue NODE   --renew NODE   --new-ca")
+    say(f"Store {out / CA_KEY} offline: it can create certificates for new nodes.")
+    say("You need it for qdns cert issue, renew and new-ca.")
 
 
 def _show_next_local(session: Session, new: NewCluster, out: Path) -> None:
@@ -446,72 +385,3 @@ def _copy(node: InitialNode, out: Path) -> str:
     )
     unpack = f"mkdir -p {HOME} && tar -x --no-same-owner -C {HOME}"
     return f"tar -C {shlex.quote(str(out))} -c {' '.join(names)} | ssh root@{node.host} {shlex.quote(unpack)}"
-
-
-def _issue(
-    session: Session, ca: CaDirectory, node: str, out: Path, hosts: tuple[str, ...], *, replica: bool
-) -> None:
-    parse_name(node, "--issue")
-    say = session.out.line
-    _check_hosts_option(ca, node, hosts)
-    files = ca.issue(node, replica=replica)
-    say(f"created {files.certificate} and {files.key}, valid until {ca.expiry_date(node)}")
-    _issue_api_certificate(session, ca, node, hosts)
-    copy = f"copy the new files, {CONFIG_NAME}, tls/ca.pem, tls/revoked and secrets/ to {HOME} on {node}"
-    if node in ca.nodes:
-        say(f"next: {copy}")
-        return
-    role = ' with role = "replica"' if replica else ""
-    option = " --replica" if replica else ""
-    say(f"next: add {node} to [[nodes]] in {out / CONFIG_NAME}{role}")
-    say(f"then: {copy}")
-    say(f"then: qdns node add {node} --raft HOST:PORT{option}, and start it")
-
-
-def _check_hosts_option(ca: CaDirectory, node: str, hosts: tuple[str, ...]) -> None:
-    """Check that --host can be used, before files are written."""
-    if hosts and not ca.issues_api_certificate(node):
-        raise usage(
-            "--host needs [api] tls with certificates of this CA",
-            'tls = { cert = "tls/api/{node}.pem", key = "file:tls/api/{node}.key", ca = "tls/ca.pem" }',
-        )
-
-
-def _issue_api_certificate(session: Session, ca: CaDirectory, node: str, hosts: tuple[str, ...]) -> None:
-    """Issue the API certificate of a node if it is from this CA, and print the result."""
-    files = ca.issue_api_certificate(node, hosts)
-    if files is not None:
-        session.out.line(f"created {files.certificate} and {files.key} for its API")
-    elif ca.issues_api_certificate(node):
-        session.out.line("created no API certificate because the API address is unknown; use --host IP")
-
-
-def _change_certificates(
-    session: Session, ca: CaDirectory, verb: str, node: str, hosts: tuple[str, ...]
-) -> None:
-    say = session.out.line
-    if verb == "renew":
-        _check_hosts_option(ca, node, hosts)
-        files = ca.renew(node)
-        say(f"created {files.certificate} and {files.key}, valid until {ca.expiry_date(node)}")
-        _issue_api_certificate(session, ca, node, hosts)
-        say(f"next: copy these to {node}; a running node reloads them")
-    elif verb == "revoke":
-        added = ca.revoke(node)
-        if added:
-            say(f"revoked {pluralize(len(added), 'certificate')} of {node} in {ca.revoked}")
-        else:
-            say(f"{node} was already revoked")
-        say("next: copy this file to all other nodes; they close its connections")
-        say(f"to let {node} rejoin: qdns init --renew {node}")
-    elif verb == "new_ca":
-        ca.start_ca_replacement()
-        say(f"created a new CA; {ca.ca} now trusts both")
-        say(
-            f"next: copy {ca.ca} to all nodes; then run qdns init --renew NODE for each node and copy its files"
-        )
-        say("then: qdns init --drop-old-ca")
-    else:
-        ca.finish_ca_replacement()
-        say(f"{ca.ca} now trusts only the new CA")
-        say("next: copy this file to all nodes")

@@ -10,9 +10,10 @@ import click
 from node.cli.api_address import load_config, segment
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
-from node.cli.options import CONFIG, client_options, complete_nodes
+from node.cli.options import CONFIG, client_options, combine_options, complete_nodes
 from node.cli.output import Json, report
 from node.cli.session import Session
+from node.cli.spec_options import given_keys, require_changes
 from node.cli.status_view import NODE_STATES, node_columns
 from node.cli.times import age_s, clock, span
 from node.cli.writes import dry_run_option, member_write_options, yes_option
@@ -74,14 +75,19 @@ def show_node(session: Session, name: str) -> None:
         session.out.document(row)
 
 
-@node.command("add", example="qdns node add ns4 --raft 10.0.3.1:7300")
+_address_options = combine_options(
+    click.option("--url", metavar="URL", help="API address, until the node announces its own."),
+    click.option("--site", metavar="SITE", help="Site of the node."),
+)
+
+
+@node.command("create", example="qdns node add ns4 --raft 10.0.3.1:7300")
 @click.argument("name", metavar="NODE")
 @click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the node.")
-@click.option("--url", metavar="URL", help="API address, until the node announces its own.")
-@click.option("--site", metavar="NAME", help="Site of the node.")
+@_address_options
 @click.option("--replica", is_flag=True, help="A node that never votes.")
 @member_write_options
-def add_node(
+def create_node(
     session: Session, name: str, raft: str, url: str | None, site: str | None, *, replica: bool
 ) -> None:
     """Add a node to the cluster.
@@ -99,10 +105,21 @@ def add_node(
     report(session.out, "added", f"node {name}", reply, note=note)
 
 
-@node.command("remove", example="qdns node remove ns3")
+@node.command("set", example="qdns node set ns3 --raft 10.0.2.9:7300")
+@click.argument("name", metavar="NODE", shell_complete=complete_nodes)
+@click.option("--raft", metavar="HOST:PORT", help="Raft address of the node.")
+@_address_options
+@member_write_options
+def set_node(session: Session, name: str, raft: str | None, url: str | None, site: str | None) -> None:
+    """Change the addresses or site of a node."""
+    changes = require_changes(given_keys({"raft": raft, "api": _api_url(url), "site": site}))
+    report(session.out, "changed", f"node {name}", session.client.write_once("PATCH", _path(name), changes))
+
+
+@node.command("delete", example="qdns node remove ns3")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
 @member_write_options
-def remove_node(session: Session, name: str) -> None:
+def delete_node(session: Session, name: str) -> None:
     """Remove a node from the cluster.
 
     Refused if the other nodes would have no majority.

@@ -1,14 +1,16 @@
 """The command ``qdns notify``."""
 
+from functools import partial
 from typing import Any
 
 import click
 
 from node.cli.errors import usage
-from node.cli.kind_commands import command_group, create, object_path
+from node.cli.kind_commands import command_group, create, object_path, patch
 from node.cli.options import (
     SECRET_FILE,
     client_options,
+    combine_options,
     complete_receivers,
     read_secret,
 )
@@ -42,54 +44,81 @@ notify = command_group(
     COLUMNS,
     about="Manage notification receivers.",
     example="ops",
-    verbs=("list", "delete"),  # add reads secrets from files or prompts, and they are never shown again
+    verbs=(
+        "list",
+        "show",
+        "delete",
+    ),  # create reads secrets from files or prompts, and they are never shown again
 )
 
 
-def _add_options() -> list[click.Option]:
+_secret_options = combine_options(
+    click.option("--url", metavar="URL", help="URL of a webhook, if it contains no secret."),
+    click.option(
+        "--url-file", type=SECRET_FILE, metavar="FILE", help="File with the URL (prompt); - is standard input."
+    ),
+    click.option(
+        "--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the secret that signs webhooks."
+    ),
+    click.option(
+        "--password-file", type=SECRET_FILE, metavar="FILE", help="File with the user's password (prompt)."
+    ),
+)
+
+
+def _receiver_options(*, is_change: bool = False) -> list[click.Option]:
     from node.config.schema import NotifyTable
 
-    return public_options(NotifyTable, without=("type",))
+    return public_options(NotifyTable, without=("type",), is_change=is_change)
 
 
 @notify.command(
-    "add",
+    "create",
     cls=SpecCommand,
-    load_options=_add_options,
+    load_options=_receiver_options,
     example=(
-        "qdns notify add team chat --url-file slack-url --severity critical\n"
-        "qdns notify add ops webhook --url https://hooks.example.net/dns --secret-file hook-secret\n"
-        "qdns notify add night mail --server mail.example.net --sender dns@example.net --to ops@example.net"
+        "qdns notify create team chat --url-file slack-url --severity critical\n"
+        "qdns notify create ops webhook --url https://hooks.example.net/dns --secret-file hook-secret\n"
+        "qdns notify create night mail --server mail.example.net --sender dns@example.net --recipient ops@example.net"
     ),
 )
 @click.argument("receiver")
 @click.argument("type_", metavar="TYPE", type=click.Choice(["chat", "webhook", "mail"]))
-@click.option("--url", metavar="URL", help="URL of a webhook, if it contains no secret.")
-@click.option(
-    "--url-file", type=SECRET_FILE, metavar="FILE", help="File with the URL (prompt); - is standard input."
-)
-@click.option(
-    "--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the secret that signs webhooks."
-)
-@click.option(
-    "--password-file", type=SECRET_FILE, metavar="FILE", help="File with the user's password (prompt)."
-)
+@_secret_options
 @write_options
-def add_notify(session: Session, receiver: str, type_: str, **options: Any) -> None:
-    """Add a notification receiver.
+def create_receiver(session: Session, receiver: str, type_: str, **options: Any) -> None:
+    """Create a notification receiver.
 
     The cluster stores it encrypted. TYPE chat sends to Slack, Teams, Telegram, Matrix, ntfy, PagerDuty and others.
     """
-    secrets = _take_secrets(type_, options)
+    secrets = _take_secrets(options, needs_url=type_ != "mail")
     body = given_keys(options) | secrets | {"type": type_}
     hint = f"qdns notify delete {receiver}   or choose another name"
     reply = create(session, RECEIVER, receiver, body, hint=hint)
-    report(session.out, "added", f"receiver {receiver}", reply)
+    report(session.out, "created", f"receiver {receiver}", reply)
     if session.out.is_for_people:
         click.echo(f"test it: {session.out.commands(f'qdns notify test {receiver}')}", err=True)
 
 
-def _take_secrets(type_: str, options: dict[str, Any]) -> Json:
+@notify.command(
+    "set",
+    cls=SpecCommand,
+    load_options=partial(_receiver_options, is_change=True),
+    example="qdns notify set team --severity warning",
+)
+@click.argument("receiver", shell_complete=complete_receivers)
+@_secret_options
+@write_options
+def set_receiver(session: Session, receiver: str, **options: Any) -> None:
+    """Change a notification receiver.
+
+    What you do not give stays, also the secrets. Another mail server, user or encryption needs the password again.
+    """
+    secrets = _take_secrets(options, needs_url=False)
+    patch(session, RECEIVER, receiver, given_keys(options) | secrets)
+
+
+def _take_secrets(options: dict[str, Any], *, needs_url: bool) -> Json:
     """Take the secrets out of the options, from files or prompts. Raises ``Failure``."""
     url_file, secret_file, password_file = (options.pop(f"{key}_file") for key in ("url", "secret", "password"))
     secrets: Json = {}
@@ -98,7 +127,7 @@ def _take_secrets(type_: str, options: dict[str, Any]) -> Json:
             parse_url(options["url"])
         except ValueError as error:
             raise usage(f"--url: {error}", "keep a URL with a secret in a file: --url-file FILE") from None
-    elif type_ != "mail" or url_file:
+    elif needs_url or url_file:
         secrets["url"] = read_secret(url_file, "--url-file", "URL")
     if secret_file:
         secrets["secret"] = read_secret(secret_file, "--secret-file", "Secret")

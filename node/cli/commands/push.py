@@ -6,7 +6,7 @@ from typing import Any
 import click
 
 from node.cli.errors import ExitCode
-from node.cli.kind_commands import command_group, create, object_path
+from node.cli.kind_commands import changed_spec, command_group, create, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
@@ -15,7 +15,7 @@ from node.cli.options import (
 )
 from node.cli.output import Column, Json, Printer, age_column, report, state_column
 from node.cli.session import Session
-from node.cli.spec_options import SpecCommand, given_keys, public_options
+from node.cli.spec_options import SpecCommand, given_keys, public_options, require_changes
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
 from node.cli.writes import write_options
@@ -86,44 +86,67 @@ push = command_group(
     COLUMNS,
     about="Manage push targets.\n\nA push target is another name server or DNS provider that receives the cluster's records.",
     example="knot-eu",
-    verbs=("list", "show", "delete"),  # add reads the token from a file or a prompt
+    verbs=("list", "show", "delete"),  # create and set read the token from a file or a prompt
     notes={"show": "It includes the last attempts.", "delete": "Its records stay on the server."},
     write=_show,
 )
 
 
 @push.command(
-    "add",
+    "create",
     cls=SpecCommand,
-    load_options=lambda: public_options(TARGET.spec, without=("type", "records")),
+    load_options=lambda: public_options(TARGET.spec, without=("type",)),
     example=(
-        "qdns push add knot-eu rfc2136 --server 192.0.2.53 --tsig push --zone example.org\n"
-        "qdns push add dns desec --secret-file desec-token --zone example.org"
+        "qdns push create knot-eu rfc2136 --server 192.0.2.53 --tsig push --zone example.org\n"
+        "qdns push create dns desec --secret-file desec-token --zone example.org"
     ),
 )
 @click.argument("target")
 @click.argument("type_", metavar="TYPE", type=click.Choice(TARGET_TYPES))
 @click.option("--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the API token (prompt).")
-@click.option("--all-records", is_flag=True, help="Push all records, not only those of services.")
 @write_options
-def add_push(
+def create_target(
     session: Session,
     target: str,
     type_: str,
     secret_file: Path | None,
-    all_records: bool,
     **options: Any,
 ) -> None:
-    """Add a push target.
+    """Create a push target.
 
     The cluster stores its token encrypted. Check the differences with qdns push diff.
     """
-    body = given_keys(options) | {"type": type_, "records": "all" if all_records else "services"}
+    body = given_keys(options) | {"type": type_}
     if type_ != "rfc2136" or secret_file:
         body["token"] = read_secret(secret_file, "--secret-file", "API token")
     hint = f"qdns push delete {target}   or choose another name"
     reply = create(session, TARGET, target, body, hint=hint)
-    report(session.out, "added", target, reply)
+    report(session.out, "created", f"push target {target}", reply)
+
+
+@push.command(
+    "set",
+    cls=SpecCommand,
+    load_options=lambda: public_options(TARGET.spec, without=("type",), is_change=True),
+    example="qdns push set knot-eu --min-interval 10s",
+)
+@click.argument("target", shell_complete=complete_targets)
+@click.option("--secret-file", type=SECRET_FILE, metavar="FILE", help="File with a new API token.")
+@write_options
+def set_target(session: Session, target: str, secret_file: Path | None, **options: Any) -> None:
+    """Change a push target.
+
+    What you do not give stays. --zone replaces all zones. Another --url needs the API token again.
+    """
+    changes = given_keys(options)
+    if secret_file:
+        changes["token"] = read_secret(secret_file, "--secret-file", "API token")
+    path = object_path(TARGET, target)
+    row = session.client.get(path)
+    row.pop("token", None)  # a placeholder; the node keeps the token if the request has none
+    body = changed_spec(TARGET, row, require_changes(changes))
+    reply = session.client.write("PUT", path, body, unchanged_since=row["index"])
+    report(session.out, "changed", f"push target {target}", reply)
 
 
 def _records(rrset: Json | None) -> str:

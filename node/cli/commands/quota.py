@@ -1,6 +1,6 @@
 """The command ``qdns quota``.
 
-It does not use ``command_group``: options name a quota, and it is set and reset, not created and deleted.
+It does not use ``command_group``: options name a quota, and every zone and client has one from the start.
 """
 
 import re
@@ -12,7 +12,7 @@ from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.main import Group
 from node.cli.options import client_options, complete_tokens, complete_zones
-from node.cli.output import Column, Json, report, size
+from node.cli.output import Column, Json, Printer, report, size
 from node.cli.session import Session
 from node.cli.writes import write_options
 
@@ -86,6 +86,22 @@ def list_quotas(session: Session) -> None:
     session.show_list("/v1/quotas", COLUMNS, "id")
 
 
+@quota.command("show", example="qdns quota show --zone example.org")
+@zone_option
+@client_option
+@client_options
+def show_quota(session: Session, zone: str | None, client: str | None) -> None:
+    """Show the limits of a zone or client."""
+    path, what = _subject(zone, client)
+
+    def write(row: Json, out: Printer) -> None:
+        out.heading(what)
+        for limit, value in row["limits"].items():
+            out.line(f"  {_amount(limit, value)}{'' if limit in row['own'] else ' (default)'}")
+
+    session.out.show(session.client.get(path), write)
+
+
 @quota.command("set", example=_SET)
 @zone_option
 @client_option
@@ -118,12 +134,12 @@ def set_quota(session: Session, zone: str | None, client: str | None, **given: i
     report(session.out, "set", what, session.client.write("PUT", path, present["own"] | limits))
 
 
-@quota.command("reset", example="qdns quota reset --zone example.org")
+@quota.command("delete", example="qdns quota delete --zone example.org")
 @zone_option
 @client_option
 @write_options
-def reset_quota(session: Session, zone: str | None, client: str | None) -> None:
-    """Give a zone or client the default quota."""
+def delete_quota(session: Session, zone: str | None, client: str | None) -> None:
+    """Return a zone or client to the default quota."""
     path, what = _subject(zone, client)
     report(session.out, "reset", what, session.client.write("PUT", path, {}))
 

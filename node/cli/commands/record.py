@@ -1,11 +1,10 @@
 """The command ``qdns record``."""
 
-import math
 import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import chain
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -13,7 +12,7 @@ from node.cli.api_address import segment
 from node.cli.commands.bulk import replace_records, set_ttl
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command, Group
-from node.cli.options import Duration, client_options, complete_classes, complete_zones
+from node.cli.options import Seconds, client_options, combine_options, complete_classes, complete_zones
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.writes import write_options
@@ -23,8 +22,8 @@ if TYPE_CHECKING:
 
 _ONE_FIELD = ("A", "AAAA", "ALIAS", "CNAME", "DNAME", "NS", "PTR", "TXT", "SPF")
 _SET = "qdns record set www.example.org A 192.0.2.1 192.0.2.2 --ttl 60"
-_FOR = click.option(
-    "--for",
+_CLASS = click.option(
+    "--class",
     "class_name",
     metavar="CLASS",
     shell_complete=complete_classes,
@@ -100,7 +99,7 @@ def record() -> None:
 @click.argument("zone", required=False, shell_complete=complete_zones)
 @click.option("--name", metavar="PATTERN", help="Name pattern; * matches anything.")
 @click.option("--type", "type_", metavar="TYPE", help="Record type.")
-@_FOR
+@_CLASS
 @client_options
 def list_records(
     session: Session, zone: str | None, name: str | None, type_: str | None, class_name: str | None
@@ -114,13 +113,13 @@ def list_records(
     write_rrsets(session.out, for_classes if class_name else chain(ordinary, for_classes))
 
 
-@record.command("get", example="qdns record get www.example.org")
+@record.command("show", example="qdns record show www.example.org")
 @click.argument("name")
 @click.argument("type_", metavar="[TYPE]", required=False)
 @_ZONE
-@_FOR
+@_CLASS
 @client_options
-def get_record(
+def show_record(
     session: Session, name: str, type_: str | None, zone: str | None, class_name: str | None
 ) -> None:
     """Show the records of a name."""
@@ -138,63 +137,98 @@ def get_record(
     write_rrsets(session.out, rrsets)
 
 
-@record.command("set", example=_SET)
-@click.argument("name")
-@click.argument("type_", metavar="TYPE")
-@click.argument("values", nargs=-1, required=True)
-@click.option("--ttl", type=Duration(), metavar="TIME", help="TTL (present TTL, or the zone's default).")
-@click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS.")
-@click.option("--disabled", is_flag=True, help="Store the records without publishing them.")
-@click.option("--replace", is_flag=True, help="Delete conflicting A, AAAA, CNAME or ALIAS records.")
-@click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
-@_ZONE
-@_FOR
+_rrset_options = combine_options(
+    click.argument("name"),
+    click.argument("type_", metavar="TYPE"),
+    click.argument("values", nargs=-1, required=True),
+    click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (present TTL, or the zone's default)."),
+    click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS."),
+    click.option("--disabled", is_flag=True, help="Store the records without publishing them."),
+    click.option("--replace", is_flag=True, help="Delete conflicting A, AAAA, CNAME or ALIAS records."),
+    click.option("--lease", type=Seconds(), metavar="TIME", help="Time until the records expire (never)."),
+    _ZONE,
+    _CLASS,
+)
+
+
+@record.command("create", example="qdns record create mail.example.org A 192.0.2.25")
+@_rrset_options
 @write_options
-def set_record(
-    session: Session,
-    name: str,
-    type_: str,
-    values: tuple[str, ...],
-    ttl: float | None,
-    comment: str | None,
-    disabled: bool,
-    replace: bool,
-    lease: float | None,
-    zone: str | None,
-    class_name: str | None,
-) -> None:
+def create_record(session: Session, **options: Any) -> None:
+    """Create the records of a name and type.
+
+    Unlike set and add, this fails if the name has records of this type already.
+    """
+    _put_rrset(session, is_new=True, **options)
+
+
+@record.command("set", example=_SET)
+@_rrset_options
+@click.option("--for", "for_class", hidden=True)  # scripts may know --class by this name
+@write_options
+def set_record(session: Session, for_class: str | None, **options: Any) -> None:
     """Replace all records of a name and type.
 
-    Disabled records beside enabled ones stay; `qdns record remove` deletes them.
+    Disabled records beside enabled ones stay; `qdns record delete` deletes them.
     With --lease the records expire on all nodes after that time, unless they are set again before.
     The type ALIAS gives a name the addresses of a host name, also at the top of a zone.
     """
+    if for_class is not None:
+        options["class_name"] = for_class
+    _put_rrset(session, is_new=False, **options)
+
+
+def _put_rrset(
+    session: Session,
+    *,
+    is_new: bool,
+    name: str,
+    type_: str,
+    values: tuple[str, ...],
+    ttl: int | None,
+    comment: str | None,
+    disabled: bool,
+    replace: bool,
+    lease: int | None,
+    zone: str | None,
+    class_name: str | None,
+) -> None:
     if replace and class_name:
-        raise usage("--replace does not work with --for", "remove the other records of the class first")
+        raise usage("--replace does not work with --class", "remove the other records of the class first")
     before = session.client.find(_path(zone, name, type_, class_name))
     kept_ttl = before["ttl"] if before is not None else None
-    chosen_ttl = int(ttl) if ttl is not None else kept_ttl
+    chosen_ttl = ttl if ttl is not None else kept_ttl
     body: Json = {"rdatas": _records(type_, values), "disabled": disabled}
     body["comment"] = comment if comment is not None else (before or {}).get("comment", "")
     if chosen_ttl is not None:
         body["ttl"] = chosen_ttl
     if lease is not None:
-        body["lease_s"] = math.ceil(lease)
+        body["lease_s"] = lease
         if chosen_ttl is not None:  # for the output only: the node limits the TTL to half of the lease
-            chosen_ttl = min(chosen_ttl, max(1, math.ceil(lease) // 2))
+            chosen_ttl = min(chosen_ttl, max(1, lease // 2))
     path = _path(zone, name, type_, class_name) + ("?replace=true" if replace else "")
-    reply = session.client.write("PUT", path, body)
+    if is_new:
+        hint = f"qdns record add {name} {type_} DATA   or qdns record set"
+        reply = session.client.create(f"{type_.upper()} record of {name}", path, body, hint=hint)
+    else:
+        reply = session.client.write("PUT", path, body)
     ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
     if before is not None and reply.get("changed", True):
         notes.insert(0, f"(was: {', '.join(before['rdatas'])})")
-    report(session.out, "set", " ".join(shown.split()), reply, note="   ".join(filter(None, notes)))
+    report(
+        session.out,
+        "created" if is_new else "set",
+        " ".join(shown.split()),
+        reply,
+        note="   ".join(filter(None, notes)),
+    )
 
 
-def _lease_note(lease: float | None, before: Json | None) -> str:
+def _lease_note(lease: int | None, before: Json | None) -> str:
     if lease is not None:
-        return f"expires after {math.ceil(lease)} s unless set again"
+        return f"expires after {lease} s unless set again"
     return "no longer expires" if before is not None and before.get("lease_s") else ""
 
 
@@ -213,18 +247,18 @@ def _text_note(type_: str, values: tuple[str, ...]) -> str:
 @click.argument("name")
 @click.argument("type_", metavar="TYPE")
 @click.argument("values", nargs=-1, required=True)
-@click.option("--ttl", type=Duration(), metavar="TIME", help="TTL (present TTL, or the zone's default).")
-@click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
+@click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (present TTL, or the zone's default).")
+@click.option("--lease", type=Seconds(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
-@_FOR
+@_CLASS
 @write_options
 def add_record(
     session: Session,
     name: str,
     type_: str,
     values: tuple[str, ...],
-    ttl: float | None,
-    lease: float | None,
+    ttl: int | None,
+    lease: int | None,
     zone: str | None,
     class_name: str | None,
 ) -> None:
@@ -234,22 +268,22 @@ def add_record(
     """
     body: Json = {"add": _records(type_, values)}
     if ttl is not None:
-        body["ttl"] = int(ttl)
+        body["ttl"] = ttl
     if lease is not None:
-        body["lease_s"] = math.ceil(lease)
+        body["lease_s"] = lease
     reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body)
     shown = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}"
     report(session.out, "added", shown, reply, note=_text_note(type_, values))
 
 
-@record.command("remove", example="qdns record remove www.example.org A 192.0.2.2")
+@record.command("delete", example="qdns record delete www.example.org A 192.0.2.2")
 @click.argument("name")
 @click.argument("type_", metavar="TYPE")
 @click.argument("values", nargs=-1)
 @_ZONE
-@_FOR
+@_CLASS
 @write_options
-def remove_record(
+def delete_record(
     session: Session,
     name: str,
     type_: str,
@@ -257,9 +291,9 @@ def remove_record(
     zone: str | None,
     class_name: str | None,
 ) -> None:
-    """Remove records of a name and type.
+    """Delete records of a name and type.
 
-    Without VALUES all records of the type are removed.
+    Without VALUES all records of the type are deleted.
     """
     path = _path(zone, name, type_, class_name)
     if values:
@@ -267,7 +301,7 @@ def remove_record(
     else:
         reply = session.client.write("DELETE", path)
     what = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}".strip()
-    report(session.out, "removed", what, reply)
+    report(session.out, "deleted", what, reply)
 
 
 def _match_note(row: Json) -> str:
@@ -321,7 +355,7 @@ def _stored(reply: Json, class_name: str | None) -> str:
 
 def _path(zone: str | None, name: str, type_: str, class_name: str | None) -> str:
     if class_name == "":  # an unset variable must not change the records of all clients
-        raise usage("--for needs the name of a class", "qdns class list")
+        raise usage("--class needs the name of a class", "qdns class list")
     path = f"/v1/zones/{segment(zone or '-')}/rrsets/{segment(name)}/{segment(type_.upper())}"
     return f"{path}/for/{segment(class_name)}" if class_name else path
 

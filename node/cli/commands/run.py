@@ -1,4 +1,4 @@
-"""The commands ``qdns run``, ``dev``, ``version`` and ``completion``."""
+"""The commands ``qdns run``, ``restore``, ``dev``, ``version`` and ``completion``."""
 
 import contextlib
 import gc
@@ -20,6 +20,7 @@ from node.util.import_check import foreign_package
 _SHELLS = ("bash", "zsh", "fish")
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 _KEPT_BYTES_MAX = 1024 * 1024
+_node_option = click.option("--node", metavar="NAME", help="Name of this node (LOCAL_NODE, or by address).")
 
 
 @click.command(cls=Command, example="qdns version")
@@ -50,42 +51,49 @@ def completion(ctx: click.Context, shell: str) -> None:
 
 
 @click.command(cls=Command, example="qdns run -c /etc/quorumdns/cluster.toml --node ns1")
-@click.option("--node", metavar="NAME", help="Name of this node (LOCAL_NODE, or by address).")
-@click.option(
-    "--restore",
-    type=click.Path(path_type=Path, dir_okay=False),
-    metavar="FILE",
-    help="Backup to restore into an empty cluster. Start this voter first, or all voters with the same FILE.",
-)
-@click.option(
-    "--restore-cluster", metavar="CLUSTER", help="Name of the cluster in the backup, if it is another one."
-)
+@_node_option
 @click.option(
     "--takeover",
     is_flag=True,
     help="Replace the running process without losing queries.",
 )
 @daemon_options
-def run(
-    session: Session, node: str | None, restore: Path | None, restore_cluster: str | None, *, takeover: bool
-) -> int:
+def run(session: Session, node: str | None, *, takeover: bool) -> int:
     """Run a node.
 
     It runs until SIGTERM or Ctrl-C. SIGHUP reloads the configuration.
 
     With --takeover this process replaces the one that runs this node, for example after an upgrade. The old process
     transfers leadership, closes its log and ends. UDP workers keep answering. If no process runs, the node starts normally.
-
-    With --restore the data directories of all nodes must be empty. Omit the option at the next start.
     """
-    if restore_cluster is not None and restore is None:
-        raise usage("--restore-cluster needs --restore", "add --restore FILE")
     require_own_packages()
     _prepare_process()
     config = load_config(session.settings.config, os.environ, node)
     from node.daemon import run as daemon
 
-    return daemon.run(config, restore=restore, restore_cluster=restore_cluster, takeover=takeover)
+    return daemon.run(config, takeover=takeover)
+
+
+@click.command(cls=Command, example="qdns restore /var/backups/quorumdns/today.qdns")
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@_node_option
+@click.option("--cluster", metavar="NAME", help="Name of the cluster in the backup, if it is another one.")
+@daemon_options
+def restore(session: Session, file: Path, node: str | None, cluster: str | None) -> int:
+    """Start an empty cluster from a backup.
+
+    Stop all nodes and empty their data directories first; a node that has data is never overwritten. Run this on one voter.
+    When its log says restore.waiting, start the other nodes as usual.
+
+    The node keeps running, as with qdns run, which is also the command for its next start. To see what a restore would
+    change, use qdns backup diff FILE.
+    """
+    require_own_packages()
+    _prepare_process()
+    config = load_config(session.settings.config, os.environ, node)
+    from node.daemon import run as daemon
+
+    return daemon.run(config, restore=file, restore_cluster=cluster)
 
 
 @click.command(cls=Command, example="qdns dev --with-demo\ndig www.demo.test @127.0.0.1 -p 9000")

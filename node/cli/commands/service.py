@@ -1,5 +1,6 @@
 """The command ``qdns service``."""
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -20,7 +21,7 @@ from node.cli.options import (
 from node.cli.output import Column, Json, Printer, report
 from node.cli.service_view import failover_line, maintenance_line
 from node.cli.session import Session
-from node.cli.spec_options import SpecCommand, given_keys, make_options
+from node.cli.spec_options import SpecCommand, given_keys, make_options, require_changes
 from node.cli.status_view import split_replicas
 from node.cli.times import age_s, clock, parse, short_span
 from node.cli.watch import watch
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 @click.argument("switch", type=click.Choice(("on", "off")))
 @for_option
 @click.option(
-    "--from", "begins", metavar="TIME", help="Start time: 2h from now, or 2026-11-22T22:00:00Z (now)."
+    "--start", "begins", metavar="TIME", help="Start time: 2h from now, or 2026-11-22T22:00:00Z (now)."
 )
 @write_options
 def maintenance(session: Session, /, fqdn: str, switch: str, for_s: float | None, begins: str | None) -> None:
@@ -51,7 +52,7 @@ def maintenance(session: Session, /, fqdn: str, switch: str, for_s: float | None
     path = f"{_path(fqdn)}/maintenance"
     if switch == "off":
         if for_s is not None or begins is not None:
-            raise usage("--for and --from can only be used with on", f"qdns service maintenance {fqdn} off")
+            raise usage("--for and --start can only be used with on", f"qdns service maintenance {fqdn} off")
         reply = session.client.write("DELETE", path)
     else:
         reply = session.client.write("PUT", path, _duration_field(for_s) | _start_field(begins))
@@ -122,14 +123,14 @@ def _start_field(text: str | None) -> Json:
     try:
         return {"from_at": times.begin(text)}
     except ValueError as error:
-        raise usage(str(error), "--from 2h, or --from 2026-11-22T22:00:00Z") from None
+        raise usage(str(error), "--start 2h, or --start 2026-11-22T22:00:00Z") from None
 
 
 def _simulated_options() -> list[click.Option]:
     from node.health.service import Service, Simulated
     from node.util.fields import options
 
-    return make_options(options(Service, Simulated), show_defaults=False)
+    return make_options(options(Service, Simulated), is_change=True)
 
 
 _WORDS = {"same": "the same", "gone": "avoided", "new": "additional"}
@@ -237,21 +238,21 @@ def _events(client: "Client", fqdn: str) -> list[Json]:
     return [event for event in events if service_view.is_about(event, fqdn)][-EVENTS_SHOWN:]
 
 
-def _create_options() -> list[click.Option]:
+def _service_options(*, is_change: bool = False) -> list[click.Option]:
     from node.cli.check_options import check_options
     from node.health.service import Service
     from node.util.fields import options
 
     check = click.Option(
         ["--check"],
-        required=True,
+        required=not is_change,
         metavar="URL",
         help="Health check: http://{}:80/path, https, tcp://{}:5432, tls, udp, dns://{}:53/NAME?type=A, icmp://{}, grpc, exec://NAME, push://60s or none.",
     )
-    return [check, *check_options(), *make_options(options(Service))]
+    return [check, *check_options(is_change=is_change), *make_options(options(Service), is_change=is_change)]
 
 
-@service.command("create", cls=SpecCommand, load_options=_create_options, example=_CREATE)
+@service.command("create", cls=SpecCommand, load_options=_service_options, example=_CREATE)
 @click.argument("fqdn")
 @click.argument("addresses", nargs=-1, metavar="ADDRESS...")
 @click.option("--replace", is_flag=True, help="Replace the existing service or records of the name.")
@@ -286,6 +287,31 @@ def create_service(
         hint = f"qdns service show {fqdn}   or add --replace"
         reply = session.client.create(f"service {fqdn}", _path(fqdn), body, hint=hint)
     report(session.out, "set" if replace else "created", f"service {fqdn}", reply)
+
+
+@service.command(
+    "set",
+    cls=SpecCommand,
+    load_options=partial(_service_options, is_change=True),
+    example="qdns service set www.example.org --interval 5s --fall 3",
+)
+@click.argument("fqdn", shell_complete=complete_services)
+@write_options
+def set_service(session: Session, /, fqdn: str, check: str | None, **options: Any) -> None:
+    """Change the settings of a service.
+
+    The settings that you do not give stay. --check replaces the whole health check; without it, options such as --header
+    change the present one. qdns endpoint changes the endpoints.
+    """
+    from node.cli.check_options import pop_changed_check, pop_check
+
+    row = session.client.get(_path(fqdn))
+    present = row["definition"]
+    healthcheck = pop_check(check, options) if check else pop_changed_check(present["healthcheck"], options)
+    changes = given_keys(options | {"healthcheck": healthcheck})
+    body = present | require_changes(changes)
+    reply = session.client.write("PUT", _path(fqdn), body, unchanged_since=row["index"])
+    report(session.out, "changed", f"service {fqdn}", reply)
 
 
 service.add_command(edit)

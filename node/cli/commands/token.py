@@ -2,11 +2,12 @@
 
 import hashlib
 import secrets
+from functools import partial
 
 import click
 
-from node.cli.kind_commands import command_group, create
-from node.cli.options import for_option
+from node.cli.kind_commands import command_group, create, patch
+from node.cli.options import Duration, complete_tokens, for_option
 from node.cli.output import Column, Json, age_column
 from node.cli.session import Session
 from node.cli.times import until
@@ -38,10 +39,18 @@ token = command_group(
     COLUMNS,
     about="Manage API tokens.",
     example="ci",
-    verbs=("list", "revoke"),  # create makes the secret and prints it
-    notes={"list": "Their secrets are not shown."},
+    verbs=("list", "show", "delete"),  # create makes the secret and prints it
+    notes={"list": "Their secrets are not shown.", "delete": "Requests with it are refused from now on."},
 )
 list_tokens = token.commands["list"]
+_scope_option = partial(
+    click.option,
+    "--scope",
+    "scopes",
+    multiple=True,
+    metavar="SCOPE",
+    help="Permission: read, records:write [zone= name= type=], acme [zone=], heartbeat [zone= name=], endpoints:operate, services:write, write or admin; repeatable.",
+)
 
 
 @token.command(
@@ -49,14 +58,7 @@ list_tokens = token.commands["list"]
     example="(umask 077; qdns token create ci --scope 'records:write zone=example.org' --for 90d > token-ci)",
 )
 @click.argument("name")
-@click.option(
-    "--scope",
-    "scopes",
-    multiple=True,
-    required=True,
-    metavar="SCOPE",
-    help="Permission: read, records:write [zone= name= type=], acme [zone=], heartbeat [zone= name=], endpoints:operate, services:write, write or admin; repeatable.",
-)
+@_scope_option(required=True)
 @for_option
 @write_options
 def create_token(session: Session, name: str, scopes: tuple[str, ...], for_s: float | None) -> None:
@@ -80,3 +82,19 @@ def create_token(session: Session, name: str, scopes: tuple[str, ...], for_s: fl
         "save it now, it is not shown again; use it with QDNS_TOKEN_FILE=FILE or Authorization: Bearer",
         err=True,
     )
+
+
+@token.command("set", example="qdns token set ci --for 90d")
+@click.argument("name", shell_complete=complete_tokens)
+@_scope_option()
+@click.option("--for", "for_s", type=Duration(), metavar="TIME", help="New duration, counted from now.")
+@write_options
+def set_token(session: Session, name: str, scopes: tuple[str, ...], for_s: float | None) -> None:
+    """Change the scopes or expiry of a token.
+
+    Its secret stays. --scope replaces all scopes.
+    """
+    changes: Json = {"scopes": list(scopes)} if scopes else {}
+    if for_s is not None:
+        changes["expires_in_s"] = max(1, round(for_s))
+    patch(session, TOKEN, name, changes)

@@ -3,13 +3,14 @@
 import base64
 import hashlib
 import secrets
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
 from node.cli.errors import ExitCode, usage
-from node.cli.kind_commands import command_group, create, object_path
+from node.cli.kind_commands import command_group, create, object_path, patch
 from node.cli.options import (
     SECRET_FILE,
     client_options,
@@ -42,51 +43,45 @@ tsig = command_group(
     COLUMNS,
     about="Manage TSIG keys.\n\nOther name servers and clients sign updates, transfers and pushes with them.",
     example="ns-xfr",
-    verbs=("list", "delete"),  # create makes the secret and prints it
+    verbs=("list", "show", "delete"),  # create makes the secret and prints it
     notes={"list": "Their secrets are not shown."},
 )
 
 
-def _create_options() -> list[click.Option]:
+def _key_options(*, is_change: bool = False) -> list[click.Option]:
     from node.config.schema import TsigTable
 
-    return public_options(TsigTable)
+    secret_file = click.Option(
+        ["--secret-file"],
+        type=SECRET_FILE,
+        metavar="FILE",
+        help="Existing key: its secret in base64, or a key file of BIND, which also sets the algorithm.",
+    )
+    return [*public_options(TsigTable, is_change=is_change), secret_file]
 
 
 @tsig.command(
     "create",
     cls=SpecCommand,
-    load_options=_create_options,
+    load_options=_key_options,
     example="(umask 077; qdns tsig create ns-xfr --transfer > ns-xfr.key)",
 )
 @click.argument("name")
-@click.option(
-    "--secret-file",
-    type=SECRET_FILE,
-    metavar="FILE",
-    help="Existing key: its secret in base64, or a key file of BIND, which also sets the algorithm.",
-)
 @write_options
 def create_tsig(session: Session, name: str, secret_file: Path | None, **options: Any) -> None:
     """Create a TSIG key and print it.
 
     The output is a key clause, which BIND, dig -k and nsupdate -k read. The secret cannot be shown again.
     """
-    algorithm = options["algorithm"] or "hmac-sha256"
+    body = given_keys(options)
+    if secret_file is not None:
+        body |= _read_key(secret_file, name, options["algorithm"])
+    algorithm = body.setdefault("algorithm", "hmac-sha256")
     if secret_file is None:
         # The secret is as long as the digest, as RFC 8945 section 6 recommends.
         digest_bytes = hashlib.new(algorithm.removeprefix("hmac-")).digest_size
-        secret = base64.b64encode(secrets.token_bytes(digest_bytes)).decode()
-    else:
-        secret = read_secret(secret_file, "--secret-file", "Secret")
-        if "{" in secret:
-            algorithm, secret = _read_clause(secret, secret_file, name)
-            if options["algorithm"] not in (None, algorithm):
-                raise usage(
-                    f"the key in {secret_file} has the algorithm {algorithm}, not {options['algorithm']}",
-                    "remove --algorithm",
-                )
-    body = given_keys(options) | {"secret": secret, "algorithm": algorithm}
+        body["secret"] = base64.b64encode(secrets.token_bytes(digest_bytes)).decode()
+    secret = body["secret"]
     hint = f"qdns tsig delete {name}   or choose another name"
     reply = create(session, TSIG_KEY, name, body, hint=hint)
     if not session.out.is_for_people:
@@ -96,6 +91,38 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, **options
     session.out.line(f'key "{name}" {{ algorithm {algorithm}; secret "{secret}"; }};')
     click.echo(f"created  TSIG key {name}   index {reply['index']}", err=True)
     click.echo("save it now, it is not shown again", err=True)
+
+
+@tsig.command(
+    "set",
+    cls=SpecCommand,
+    load_options=partial(_key_options, is_change=True),
+    example="qdns tsig set ns-xfr --no-transfer",
+)
+@click.argument("name", shell_complete=complete_tsig_keys)
+@write_options
+def set_tsig(session: Session, name: str, secret_file: Path | None, **options: Any) -> None:
+    """Change a TSIG key.
+
+    What you do not give stays, also the secret. --grant replaces all grants.
+    """
+    changes = given_keys(options)
+    if secret_file is not None:
+        changes |= _read_key(secret_file, name, options["algorithm"])
+    patch(session, TSIG_KEY, name, changes)
+
+
+def _read_key(path: Path, name: str, given_algorithm: str | None) -> Json:
+    """Return the secret in a file, and its algorithm if the file names one. Raises ``Failure``."""
+    text = read_secret(path, "--secret-file", "Secret")
+    if "{" not in text:
+        return {"secret": text}
+    algorithm, secret = _read_clause(text, path, name)
+    if given_algorithm not in (None, algorithm):
+        raise usage(
+            f"the key in {path} has the algorithm {algorithm}, not {given_algorithm}", "remove --algorithm"
+        )
+    return {"secret": secret, "algorithm": algorithm}
 
 
 def _read_clause(text: str, path: Path, name: str) -> tuple[str, str]:

@@ -26,7 +26,7 @@ user = command_group(
     COLUMNS,
     about="Manage users who log in with a password.",
     example="alice",
-    verbs=("list", "delete"),  # create and change ask for the password
+    verbs=("list", "show", "delete"),  # create and set ask for the password
     notes={"delete": "All sessions and tokens of the user end."},
 )
 list_users = user.commands["list"]
@@ -49,12 +49,12 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
     Without a terminal, standard input is the password.
     """
     body: Json = {"scopes": list(scopes), "password_hash": _read_password_hash(name)}
-    hint = f"qdns user change {name}   or choose another name"
+    hint = f"qdns user set {name}   or choose another name"
     reply = create(session, USER, name, body, hint=hint)
     report(session.out, "created", f"user {name}", reply)
 
 
-@user.command("change", example="qdns user change alice --scope read")
+@user.command("set", example="qdns user set alice --scope read")
 @click.argument("name")
 @click.option(
     "--scope",
@@ -67,10 +67,10 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
     "--password", "has_password", is_flag=True, help="Ask for a new password, which ends all sessions."
 )
 @write_options
-def change_user(session: Session, name: str, scopes: tuple[str, ...], has_password: bool) -> None:
+def set_user(session: Session, name: str, scopes: tuple[str, ...], has_password: bool) -> None:
     """Change the scopes or password of a user."""
     if not scopes and not has_password:
-        raise usage("nothing to change", f"qdns user change {name} --password")
+        raise usage("nothing to change", f"qdns user set {name} --password")
     body: Json = {"scopes": list(scopes)} if scopes else {}
     if has_password:
         body["password_hash"] = _read_password_hash(name)

@@ -5,7 +5,7 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -22,9 +22,10 @@ from node.cli.commands.secondaries import (
 )
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command, Group
-from node.cli.options import Duration, client_options, complete_zones
+from node.cli.options import Seconds, client_options, combine_options, complete_zones
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
+from node.cli.spec_options import require_changes
 from node.cli.writes import write_options
 from node.cli.zone_files import (
     ZONE_FILE_TYPE,
@@ -170,7 +171,7 @@ def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
     if services:
         session.warnings.append(
             f"the file has only the present records of {pluralize(services, 'service')}, "
-            "without health checks, standbys or weights; qdns backup saves these too"
+            "without health checks, standbys or weights; qdns backup create saves these too"
         )
     path = f"{_path(zone)}/file" + ("?flatten=true" if flatten else "")
     if is_standard_output(file):
@@ -306,7 +307,9 @@ def _show_settings(row: Json, out: Printer) -> None:
         out.fields(source_fields(row["source"]))
         return
     out.heading(f"{row['zone']}   serial {row['serial']}   {pluralize(row['rrsets'], 'RRset')}")
-    times = (f"{key} {row[f'{key}_s']} s" for key in ("refresh", "retry", "expire") if f"{key}_s" in row)
+    times = (
+        f"{key} {_seconds(row[f'{key}_s'])}" for key in ("refresh", "retry", "expire") if f"{key}_s" in row
+    )
     out.fields(
         (
             *source_fields(row.get("source")),
@@ -323,57 +326,84 @@ def _show_settings(row: Json, out: Printer) -> None:
 
 
 def _seconds(value: int | None) -> str | None:
-    return None if value is None else f"{value} s"
+    from node.util.field_types import write_duration
+
+    return None if value is None else write_duration(1000 * value)
+
+
+_settings_options = combine_options(
+    click.option("--ns", "nameservers", multiple=True, metavar="NAME", help="Name server; repeatable."),
+    click.option(
+        "--contact", metavar="MAILBOX", help="Mailbox of the administrator (at first hostmaster@ZONE)."
+    ),
+    click.option(
+        "--default-ttl", type=Seconds(), metavar="TIME", help="TTL of records without their own (at first 1h)."
+    ),
+    click.option(
+        "--negative-ttl", type=Seconds(), metavar="TIME", help="TTL of negative responses (at first 60s)."
+    ),
+    click.option(
+        "--refresh", "refresh_s", type=Seconds(), metavar="TIME", help="Time between checks by secondaries."
+    ),
+    click.option(
+        "--retry", "retry_s", type=Seconds(), metavar="TIME", help="Time until they repeat a failed check."
+    ),
+    click.option(
+        "--expire",
+        "expire_s",
+        type=Seconds(),
+        metavar="TIME",
+        help="Time until they stop answering without one.",
+    ),
+    click.option(
+        "--serial-policy",
+        type=click.Choice(["increment", "unixtime", "date", "keep"]),
+        help="How the serial number changes (at first increment).",
+    ),
+)
+
+
+def _given_settings(options: Json) -> Json:
+    return {key: value for key, value in options.items() if value not in (None, "", ())}
 
 
 @zone.command("create", example=_CREATE)
 @click.argument("name", metavar="ZONE")
-@click.option("--ns", "nameservers", multiple=True, metavar="NAME", help="Name server; repeatable.")
 @click.option(
     "--template",
     metavar="ZONE",
     shell_complete=complete_zones,
     help="Zone whose records and settings are copied.",
 )
-@click.option("--contact", metavar="MAILBOX", help="Mailbox of the administrator (hostmaster@ZONE).")
-@click.option("--default-ttl", type=Duration(), metavar="TIME", help="TTL of records without their own (1h).")
-@click.option(
-    "--negative-ttl",
-    type=Duration(),
-    metavar="TIME",
-    help="TTL of negative responses (60s).",
-)
-@click.option(
-    "--serial-policy",
-    type=click.Choice(["increment", "unixtime", "date", "keep"]),
-    help="How the serial number changes (increment).",
-)
+@_settings_options
 @write_options
-def create_zone(
-    session: Session,
-    name: str,
-    nameservers: tuple[str, ...],
-    template: str | None,
-    contact: str | None,
-    default_ttl: float | None,
-    negative_ttl: float | None,
-    serial_policy: str | None,
-) -> None:
+def create_zone(session: Session, name: str, **options: Any) -> None:
     """Create a zone with SOA and NS records.
 
     With --template, the new zone gets the records and settings of another zone. Names in that zone become names in the new one,
     and {zone} in a record becomes the name of the new zone.
     """
-    if not nameservers and not template:
+    if not options["nameservers"] and not options["template"]:
         raise usage("a zone needs name servers", "add --ns NAME, or --template ZONE")
-    body: Json = {"nameservers": list(nameservers)} if nameservers else {}
-    texts = {"template": template, "contact": contact, "serial_policy": serial_policy}
-    body |= {key: text for key, text in texts.items() if text}
-    ttls = {"default_ttl": default_ttl, "negative_ttl": negative_ttl}
-    body |= {key: int(ttl) for key, ttl in ttls.items() if ttl is not None}
     hint = f"qdns zone show {name}"
-    reply = session.client.create(f"zone {name}", _path(name), body, hint=hint)
+    reply = session.client.create(f"zone {name}", _path(name), _given_settings(options), hint=hint)
     report(session.out, "created", f"zone {name}", reply)
+
+
+@zone.command("set", example="qdns zone set example.org --default-ttl 5m")
+@click.argument("name", metavar="ZONE", shell_complete=complete_zones)
+@_settings_options
+@write_options
+def set_zone(session: Session, name: str, **options: Any) -> None:
+    """Change the settings of a zone.
+
+    The settings that you do not give stay. --ns replaces all name servers.
+    """
+    given = require_changes(_given_settings(options))
+    row = session.client.get(_path(name))
+    body = {key: row[key] for key in options if key != "serial_policy"} | given
+    reply = session.client.write("PUT", _path(name), body, unchanged_since=row["index"])
+    report(session.out, "changed", f"zone {name}", reply)
 
 
 @zone.command("delete", example="qdns zone delete example.org --yes")

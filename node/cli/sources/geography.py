@@ -116,7 +116,7 @@ def map_of_places(name: str, by: str, groups: Mapping[str, Sequence[str]]) -> Ne
     file = "CITIES.mmdb" if by == "region" else "COUNTRIES.mmdb"
     command = ["qdns", "class", "load", name, file, "--by", by]
     for class_name, codes in groups.items():
-        command += ["--group", f"{class_name}={','.join(codes)}"]
+        command += ["--assign", f"{class_name}={','.join(codes)}"]
     return NeededMap(name, frozenset(groups), (shlex.join(command),))
 
 

@@ -177,7 +177,7 @@ def _put_service(
         return draft.refused("invalid", f"{text} ALIAS: {target} is not a host name", hint)
     present = draft.state.services.get(alias.name)
     if present is not None and before is None:
-        hint = f"qdns endpoint add {plain(alias.name)} {target}"
+        hint = f"qdns endpoint add {plain(alias.name)}/{target}"
         return draft.refused("conflict", f"{text} is a service, and cannot have an ALIAS", hint)
     if present is not None and before is not None and target_of(before) != target:
         # The author of the new target decides whether it is limited, not the author of the former one.

@@ -385,7 +385,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
         types = {other.rrset.type for other in rrsets if other.zone == zone}
         if problem := unserved_reason(state, new) or _cname_conflict(types):
             return draft.refused(
-                "conflict", f"{describe_key(command.key)}: {problem}", f"qdns record get {plain(name)}"
+                "conflict", f"{describe_key(command.key)}: {problem}", f"qdns record show {plain(name)}"
             )
     draft.put_class_rrsets(name, rrsets)
     draft.refresh_hints(zone, name)
@@ -452,7 +452,9 @@ def refuse_unserved(draft: Draft, names: Iterable[Name]) -> Refused | None:
             reason = unserved_reason(draft.state, row)
             # An RRset that was out of answers before this entry does not block it.
             if reason and (row.index == draft.index or not unserved_reason(draft.base, row)):
-                hint = f"qdns record remove {plain(name)} {type_to_text(row.rrset.type)} --for {row.class_name}"
+                hint = (
+                    f"qdns record remove {plain(name)} {type_to_text(row.rrset.type)} --class {row.class_name}"
+                )
                 return draft.refused("conflict", f"there is {describe_key(row.key)}: {reason}", hint)
     return None
 

@@ -1,4 +1,4 @@
-"""Compare two backups, for ``qdns restore --dry-run``.
+"""Compare two backups, for ``qdns backup diff``.
 
 Zones may be larger than the memory of the client, so their RRsets are compared while the sorted pieces are read.
 Everything else comes from the States of ``snapshot.summarize``.

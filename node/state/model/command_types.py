@@ -429,7 +429,7 @@ class Target(Spec, frozen=True):
         """Check the keys that depend on others."""
         yield from type_problems(self, f'a push of type "{self.kind}"', self.kind, TARGET_KEYS)
         if self.apex_ns and self.records != "all":
-            yield "apex_ns", 'apex_ns has no effect without records = "all" (--all-records)'
+            yield "apex_ns", 'apex_ns has no effect without records = "all" (--records all)'
 
     def covers(self, zone: Name) -> bool:
         """Return whether the target gets changes of the zone; a target without zones gets all."""

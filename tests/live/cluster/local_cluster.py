@@ -72,19 +72,20 @@ class LocalCluster:
         text = CONFIG.format(folder=self.folder, nodes="\n".join(tables), dns=dns)
         (self.folder / f"{name}.toml").write_text(text + more)
 
-    def start(self, name: str, program: Sequence[str] = ("-m", "node"), options: Sequence[str] = ()) -> None:
-        """Start a node; ``program`` are the arguments of Python that run ``qdns``, ``options`` those of ``qdns run``."""
+    def start(
+        self, name: str, program: Sequence[str] = ("-m", "node"), command: Sequence[str] = ("run",)
+    ) -> None:
+        """Start a node; ``program`` are the arguments of Python that run ``qdns``, ``command`` those of ``qdns``."""
         with (self.folder / f"{name}.log").open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 [
                     sys.executable,
                     *program,
-                    "run",
+                    *command,
                     "-c",
                     str(self.folder / f"{name}.toml"),
                     "--node",
                     name,
-                    *options,
                 ],
                 stdout=log,
                 stderr=log,

@@ -72,7 +72,7 @@ def _backup(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, No
             done = qdns(old, "record", "set", name, type_, text)
             assert 0 == done.returncode, done.stderr
         path = folder / "dev.qdns"
-        done = qdns(old, "backup", str(path))
+        done = qdns(old, "backup", "create", str(path))
         assert 0 == done.returncode, done.stderr
         yield path, old
     finally:
@@ -99,8 +99,8 @@ class NewCluster:
         text = CONFIG.format(cluster=cluster, nodes=nodes, folder=self.folder, dns=self.ports[own][2])
         (self.folder / f"{own}.toml").write_text(text)
 
-    def start(self, name: str, *options: str) -> Node:
-        words = ["run", "-c", str(self.folder / f"{name}.toml"), "--node", name, *options]
+    def start(self, name: str, *command: str) -> Node:
+        words = [*(command or ["run"]), "-c", str(self.folder / f"{name}.toml"), "--node", name]
         _, api, dns = self.ports[name]
         self.nodes[name] = Node(self.folder, name, words, api, dns)
         return self.nodes[name]
@@ -116,7 +116,7 @@ def test_restore_into_a_single_node(backup: tuple[Path, Node], tmp_path: Path) -
     tmp_path.chmod(0o755)
     new = NewCluster(tmp_path, "dev", 1)
     try:
-        node = new.start("ns1", "--restore", str(path))
+        node = new.start("ns1", "restore", str(path))
         wait_until(lambda: "restore.finished" in node.log(), f"it is restored\n{node.log()}")
         node.wait_ready()
         for (name, type_), text in RECORDS.items():
@@ -126,15 +126,15 @@ def test_restore_into_a_single_node(backup: tuple[Path, Node], tmp_path: Path) -
         (before,) = ask("127.0.0.1", old.dns, "old.test", "SOA") or ()
         (after,) = ask("127.0.0.1", node.dns, "old.test", "SOA") or ()
         assert int(before.split()[2]) + 65_536 <= int(after.split()[2])
-        same = qdns(node, "restore", str(path), "--dry-run")
+        same = qdns(node, "backup", "diff", str(path))
         assert (0, True) == (same.returncode, "no difference" in same.stdout), same.stdout + same.stderr
 
         assert 0 == qdns(node, "record", "set", "later.old.test", "A", "192.0.2.9").returncode
-        other = qdns(node, "restore", str(path), "--dry-run")
+        other = qdns(node, "backup", "diff", str(path))
         assert 12 == other.returncode
         assert "- later.old.test. A  " in other.stdout
         assert 0 == node.stop()
-        again = new.start("ns1", "--restore", str(path))
+        again = new.start("ns1", "restore", str(path))
         assert 3 == again.wait()
         assert "a backup can only be restored into an empty cluster" in again.log()
         again = new.start("ns1")
@@ -152,7 +152,7 @@ def test_restore_needs_a_majority_and_one_copy_of_the_file(backup: tuple[Path, N
     try:
         for name in new.names:
             if name == "ns1":
-                new.start(name, "--restore", str(path), "--restore-cluster", "dev")
+                new.start(name, "restore", str(path), "--cluster", "dev")
                 wait_until(
                     lambda: "2 of 3 nodes must be" in (new.nodes["ns1"].status().get("error") or ""),
                     "ns1 waits",
@@ -204,7 +204,7 @@ def test_restore_continues_after_the_leader_fails(tmp_path: Path) -> None:
 
     try:
         for name in new.names:
-            new.start(name, "--restore", str(path))
+            new.start(name, "restore", str(path))
         wait_until(
             lambda: any(node.status().get("applied_index", 0) > 6 for node in new.nodes.values()),
             "it comes",
@@ -214,7 +214,7 @@ def test_restore_continues_after_the_leader_fails(tmp_path: Path) -> None:
         new.nodes[died].kill()
         left = [new.nodes[name] for name in new.names if name != died]
         assert not any("restore.finished" in node.log() for node in left)
-        again = new.start(died, "--restore", str(path))
+        again = new.start(died, "restore", str(path))
         for node in (*left, again):
             wait_until(lambda n=node: "restore.finished" in n.log(), f"it is restored\n{node.log()}", 120)
         wait_until(lambda: len(digests()) == 1, "all nodes have one digest")
@@ -234,7 +234,7 @@ def test_restore_into_a_seeded_cluster_is_refused(backup: tuple[Path, Node], tmp
         for name in ("ns1", "ns2"):
             new.nodes[name].wait_ready()
         wait_until(lambda: ask("127.0.0.1", new.nodes["ns1"].dns, "seed.test", "SOA"), "the seed is there")
-        late = new.start("ns3", "--restore", str(path))
+        late = new.start("ns3", "restore", str(path))
         assert 3 == late.wait()
         assert "the cluster has been seeded already" in late.log()
     finally:
@@ -249,9 +249,9 @@ def test_invalid_backup_is_refused_before_the_start(backup: tuple[Path, Node], t
     cut = tmp_path / "cut.qdns"
     cut.write_bytes(path.read_bytes()[:-20])
     for options, expected in (
-        (["--restore", str(path)], "is from the cluster dev, but this is prod"),
-        (["--restore", str(cut), "--restore-cluster", "dev"], "it is cut off after"),
-        (["--restore", str(tmp_path / "nothing")], "no such file"),
+        (["restore", str(path)], "is from the cluster dev, but this is prod"),
+        (["restore", str(cut), "--cluster", "dev"], "it is cut off after"),
+        (["restore", str(tmp_path / "nothing")], "no such file"),
     ):
         node = new.start("ns1", *options)
         assert 3 == node.wait()

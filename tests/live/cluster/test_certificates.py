@@ -143,14 +143,14 @@ def test_renew_and_revoke_while_the_cluster_runs(cluster: TlsCluster) -> None:
     for name in NAMES:
         wait_until(lambda name=name: cluster.answers(name, "a.example.org") == ["192.0.2.1"], f"{name} answers")
 
-    cluster.qdns("init", "--renew", "ns1")
+    cluster.qdns("cert", "renew", "ns1")
     wait_until(lambda: "certificate.reloaded" in cluster.log("ns1"), "ns1 takes the new certificate by itself")
 
     assert "certificate.reloaded" not in cluster.log("ns2")
     cluster.signal("ns2", signal.SIGHUP)
     wait_until(lambda: "certificate.reloaded" in cluster.log("ns2"), "ns2 reloads its files after SIGHUP")
 
-    cluster.qdns("init", "--revoke", "ns3")
+    cluster.qdns("cert", "revoke", "ns3")
     for name in ("ns1", "ns2"):
         cluster.signal(name, signal.SIGHUP)
     wait_until(lambda: cluster.has_problem("ns1", "ns1", "ns3", "a revoked certificate"), "ns1 reports ns3")
@@ -163,7 +163,7 @@ def test_renew_and_revoke_while_the_cluster_runs(cluster: TlsCluster) -> None:
     wait_until(lambda: cluster.answers("ns2", "b.example.org") == ["192.0.2.2"], "the others go on")
     assert [] == cluster.answers("ns3", "b.example.org")
 
-    cluster.qdns("init", "--renew", "ns3")
+    cluster.qdns("cert", "renew", "ns3")
     wait_until(lambda: cluster.is_healthy(*NAMES), "ns3 is back")
     wait_until(lambda: cluster.answers("ns3", "b.example.org") == ["192.0.2.2"], "ns3 has caught up")
 

@@ -231,7 +231,7 @@ def test_status_of_replicas(cluster: LocalCluster) -> None:
 
 def test_replica_refuses_to_restore(cluster: LocalCluster) -> None:
     (cluster.folder / "backup").touch()
-    output = cluster.qdns("run", "-c", f"{REPLICA}.toml", "--node", REPLICA, "--restore", "backup", code=3)
+    output = cluster.qdns("restore", "backup", "-c", f"{REPLICA}.toml", "--node", REPLICA, code=3)
     assert "is a replica and cannot restore a backup" in output
 
 

@@ -173,7 +173,7 @@ def test_stopped_worker_is_reported_and_replaced(cluster: LocalCluster, module: 
 
 def test_advice_for_a_damaged_single_node_works(cluster: LocalCluster) -> None:
     start(cluster, "ns1")
-    cluster.qdns("backup", "today.qdns", by="ns1")
-    assert "qdns run --restore FILE" in damage_journal(cluster, "ns1")
-    cluster.start("ns1", options=("--restore", "today.qdns"))
+    cluster.qdns("backup", "create", "today.qdns", by="ns1")
+    assert "qdns restore FILE" in damage_journal(cluster, "ns1")
+    cluster.start("ns1", command=("restore", "today.qdns"))
     wait_for_answer(cluster, "ns1", ADDRESS)

@@ -63,7 +63,7 @@ def test_unbound_validates_and_caches_by_scope(tmp_path: Path, udp_workers: int)
             return user_shell(tmp_path)(f"QDNS_API=http://127.0.0.1:{node.api} qdns {words}")
 
         qdns("dnssec sign example.org")
-        qdns("record set ns1.example.org A 10.0.0.5 --for office")
+        qdns("record set ns1.example.org A 10.0.0.5 --class office")
         assert "scope /16" in qdns("query ns1.example.org --from 127.1.2.3")
         for tcp in (False, True):
             assert CLIENTS == {each: ask(node.port, each, tcp=tcp)[0] for each in CLIENTS}

@@ -133,7 +133,7 @@ def test_gdnsd(tmp_path: Path, shell: Shell) -> None:
         assert "imported 1 zone" in shell(titled(PAGE, "import from gdnsd"))
         compare = titled(PAGE, "compare with gdnsd").replace("192.0.2.53", f"127.0.0.1:{address[1]}")
         assert "no differences" in shell(compare)
-        shell("qdns endpoint add web.example.org 192.0.2.2 --weight 9")
+        shell("qdns endpoint set web.example.org/192.0.2.2 --weight 9")
         assert ": 1 difference" in shell(f"{compare.strip()} || test $? = 12")
 
 

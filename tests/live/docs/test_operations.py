@@ -32,7 +32,7 @@ def test_backup_and_restore(shell: Shell, tmp_path: Path) -> None:
         f'[cluster]\nname = "dev"\n[[nodes]]\nname = "ns1"\nraft = "127.0.0.1:{raft}"\n'
         f'api = "http://127.0.0.1:{api}"\n[raft]\ndata_dir = "data"\n[dns]\nlisten = ["127.0.0.1:{dns}"]\n'
     )
-    (command,) = re.findall(r"^ *qdns (run --restore .*)$", PAGE.read_text(), re.MULTILINE)
+    (command,) = re.findall(r"^ *qdns (restore .*)$", PAGE.read_text(), re.MULTILINE)
     words = command.replace(FOLDER, str(tmp_path)).split()
     log = tmp_path / "log"
     with log.open("wb") as output:

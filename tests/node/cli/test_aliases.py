@@ -38,7 +38,7 @@ def test_replace(run_commands: RunCommands) -> None:
         "record get example.org",
         "record set example.org TXT text --replace",
         "class set office 10.0.0.0/8",
-        f"{SET_ALIAS} --for office",
+        f"{SET_ALIAS} --class office",
     )
     assert [True, True, False, True, True, True, False, True, False] == [result.code == 0 for result in results]
     assert "--replace" in results[2].err

@@ -22,7 +22,7 @@ def normalized(text: str) -> str:
 
 def test_backup(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
     node = serve(backup(small_backup()))
-    result = qdns("backup", "prod.qdns")
+    result = qdns("backup", "create", "prod.qdns")
     assert (0, "") == (result.code, result.err)
     require_golden("backup", normalized(result.out))
     path = tmp_path / "prod.qdns"
@@ -34,13 +34,13 @@ def test_backup(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
 
 def test_stale(qdns: Qdns, serve: Serve) -> None:
     node = serve(backup(small_backup()))
-    assert 0 == qdns("backup", "--stale", "prod.qdns").code
+    assert 0 == qdns("backup", "create", "--stale", "prod.qdns").code
     assert "/v1/backup" == node.requests[-1].target
 
 
 def test_check(qdns: Qdns, tmp_path: Path) -> None:
     (tmp_path / "prod.qdns").write_bytes(small_backup())
-    result = qdns("backup", "--check", "prod.qdns", "-o", "json")
+    result = qdns("backup", "verify", "prod.qdns", "-o", "json")
     assert 0 == result.code
     require_golden("backup_check_json", normalized(result.out))
 
@@ -50,7 +50,7 @@ def test_standard_output(serve: Serve, capfdbinary: pytest.CaptureFixture[bytes]
     from node.cli.main import main
 
     serve(backup(small_backup()))
-    assert 0 == main(["backup", "-"])
+    assert 0 == main(["backup", "create", "-"])
     captured = capfdbinary.readouterr()
     assert small_backup() == captured.out
     assert b"verified" in captured.err
@@ -72,7 +72,7 @@ def test_invalid_backup_does_not_replace_old_one(
     path = tmp_path / "prod.qdns"
     path.write_bytes(b"the old one")
     serve(backup(data))
-    result = qdns("backup", "prod.qdns")
+    result = qdns("backup", "create", "prod.qdns")
     assert 4 == result.code
     assert "the node sent an invalid backup" in result.err
     assert reason in result.err
@@ -88,21 +88,21 @@ def test_errors_of_node(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
         (problem | {"code": "not_found"}, 404, 6),
     ):
         node = serve({"GET /v1/backup": {"body": body, "status": status}})
-        assert code == qdns("backup", "--api", node.url, "prod.qdns").code
+        assert code == qdns("backup", "create", "--api", node.url, "prod.qdns").code
     assert [] == list(tmp_path.iterdir())
 
 
 def test_next_node_after_unreachable_one(qdns: Qdns, serve: Serve, free_url: str) -> None:
     node = serve(backup(small_backup()))
-    assert 0 == qdns("backup", "--api", f"{free_url},{node.url}", "prod.qdns").code
+    assert 0 == qdns("backup", "create", "--api", f"{free_url},{node.url}", "prod.qdns").code
 
 
 def test_node_option(qdns: Qdns, serve: Serve) -> None:
     second = serve(backup(small_backup()))
     nodes = [{"name": "ns2", "api": second.url}]
     first = serve({"GET /v1/status": {"body": {"nodes": nodes, "node": "ns1"}}})
-    assert 0 == qdns("backup", "--api", first.url, "--node", "ns2", "prod.qdns").code
-    assert 6 == qdns("backup", "--api", first.url, "--node", "ns9", "prod.qdns").code
+    assert 0 == qdns("backup", "create", "--api", first.url, "--node", "ns2", "prod.qdns").code
+    assert 6 == qdns("backup", "create", "--api", first.url, "--node", "ns9", "prod.qdns").code
 
 
 def test_full_disk(qdns: Qdns, serve: Serve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -112,7 +112,7 @@ def test_full_disk(qdns: Qdns, serve: Serve, tmp_path: Path, monkeypatch: pytest
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(os, "fsync", full)
-    result = qdns("backup", "prod.qdns")
+    result = qdns("backup", "create", "prod.qdns")
     assert 2 == result.code
     assert "no space left on device" in result.err
     assert [] == list(tmp_path.iterdir())
@@ -120,17 +120,17 @@ def test_full_disk(qdns: Qdns, serve: Serve, tmp_path: Path, monkeypatch: pytest
 
 def test_invalid_paths(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
     serve(backup(small_backup()))
-    assert "is a directory" in qdns("backup", str(tmp_path)).err
-    assert "no such file or directory" in qdns("backup", "nowhere/prod.qdns").err
-    assert 6 == qdns("backup", "--check", "nothing").code
-    assert 2 == qdns("backup", "--check", str(tmp_path)).code
-    assert 2 == qdns("backup", "--check", "--stale", "x").code
+    assert "is a directory" in qdns("backup", "create", str(tmp_path)).err
+    assert "no such file or directory" in qdns("backup", "create", "nowhere/prod.qdns").err
+    assert 6 == qdns("backup", "verify", "nothing").code
+    assert 2 == qdns("backup", "verify", str(tmp_path)).code
+    assert 2 == qdns("backup", "verify", "--stale", "x").code
 
 
 @pytest.mark.parametrize("damage", [lambda data: data[:-9], lambda data: data.replace(b"ns2", b"ns8")])
 def test_check_of_damaged_file(qdns: Qdns, tmp_path: Path, damage: Any) -> None:
     (tmp_path / "prod.qdns").write_bytes(damage(small_backup()))
-    result = qdns("backup", "--check", "prod.qdns")
+    result = qdns("backup", "verify", "prod.qdns")
     assert 2 == result.code
     assert "prod.qdns is not a valid backup: it is" in result.err
 

@@ -81,11 +81,8 @@ def test_2_wrong_usage(words: tuple[str, ...], message: str, qdns: Qdns) -> None
     ("command", "message"),
     [
         ("dev --config other.toml", "does not read a configuration"),
-        ("init --yes --replica", "--replica needs --issue"),
-        ("init --renew ns1 --replica", "--replica needs --issue"),
-        ("init --yes --ca-key key", "--ca-key needs"),
-        ("init --revoke ns1 --ca-key key", "--ca-key needs"),
-        ("init --yes --renew=", "--renew needs the name of a node"),
+        ("cert renew ns1 --replica", "no such option"),
+        ("cert revoke ns1 --ca-key key", "no such option"),
         ("status --nagios --watch", "--nagios cannot be combined"),
         ("status --nagios --quiet", "--nagios cannot be combined"),
         ("status --nagios --json", "--nagios cannot be combined"),

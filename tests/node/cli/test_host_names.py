@@ -83,7 +83,7 @@ def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> Non
 def test_name_that_nobody_looked_up(run_commands: RunCommands, cluster: FakeCluster) -> None:
     assert [] == problems(cluster)
     assert [("host_pending", "warning", NAME)] == problems(cluster, PENDING_MS_MAX)
-    run_commands(f"endpoint remove {NAME} 192.0.2.10", f"endpoint add {NAME} other.cloud.example")
+    run_commands(f"endpoint remove {NAME}/192.0.2.10", f"endpoint add {NAME}/other.cloud.example")
     assert 1 == problems(cluster, PENDING_MS_MAX).count(("no_address", "critical", NAME))
 
 
@@ -115,11 +115,11 @@ def test_client_of_one_zone_sees_no_lookups_of_an_administrator(cluster: FakeClu
 def test_endpoint_commands_take_host_names(run_commands: RunCommands, cluster: FakeCluster) -> None:
     *done, bad_service, bad_endpoint = run_commands(
         f"service create {NAME} 192.0.2.10 --check tcp://{{}}:443",
-        f"endpoint add {NAME} LB.cloud.example. --name cloud",
-        f"endpoint add {NAME} LB.cloud.example. --site fra",
+        f"endpoint add {NAME}/LB.cloud.example. --name cloud",
+        f"endpoint set {NAME}/LB.cloud.example. --site fra",
         f"endpoint drain {NAME}/LB.cloud.example.",
         "service create bad.example.org 192.0.2.300 --check none",
-        f"endpoint add {NAME} 192.0.2.300",
+        f"endpoint add {NAME}/192.0.2.300",
     )
     assert [0, 0, 0, 0] == [result.code for result in done], done
     stored = cluster.state.services[FQDN]

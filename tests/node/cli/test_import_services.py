@@ -159,7 +159,7 @@ def test_service_that_stays_keeps_its_pools(
     source: Source, run_commands: RunCommands, cluster: FakeCluster
 ) -> None:
     source("", service("_pool1.www.shop.test"), service("192.0.2.1", fqdn="_pool1.www.shop.test"))
-    results = run_commands(IMPORT, "endpoint add www.shop.test 192.0.2.2")
+    results = run_commands(IMPORT, "endpoint add www.shop.test/192.0.2.2")
     source("")
     assert {0} == {result.code for result in (*results, *run_commands(IMPORT))}
     assert ["192.0.2.1", "192.0.2.2"] == answer(cluster, "www.shop.test")
@@ -180,7 +180,7 @@ def test_drained_address_does_not_return(
     assert 0 == run_commands(IMPORT)[0].code
 
 
-OFFICE = ("class set office 10.1.0.0/16", "record set wiki.example.org A 10.0.0.6 --for office")
+OFFICE = ("class set office 10.1.0.0/16", "record set wiki.example.org A 10.0.0.6 --class office")
 IN_MAP = ("class load world world.csv --by class", OFFICE[1])
 
 

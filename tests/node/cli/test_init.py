@@ -165,7 +165,6 @@ def test_defaults_need_yes(qdns: Qdns) -> None:
         (("--node", "a=127.0.0.1", "--node", "b=192.0.2.2"), "a has a loopback address"),
         (("--node", "a=192.0.2.1", "--cluster", "../x"), "is not a valid name"),
         (("--node", "a=192.0.2.1", "--zone", "exa mple..com"), "exa mple..com"),
-        (("--node", "a=192.0.2.1", "--renew", "a"), "cannot be combined"),
     ],
 )
 def test_invalid_options(qdns: Qdns, words: tuple[str, ...], message: str) -> None:
@@ -176,60 +175,62 @@ def test_invalid_options(qdns: Qdns, words: tuple[str, ...], message: str) -> No
 
 
 def test_issue(cluster: Qdns) -> None:
-    result = cluster("init", "--issue", "ns4")
+    result = cluster("cert", "issue", "ns4")
     assert (0, True) == (result.code, "qdns node add ns4" in result.out)
     certificate_end("ns4")
-    assert 7 == cluster("init", "--issue", "ns4").code
+    assert 7 == cluster("cert", "issue", "ns4").code
 
 
 def test_role_in_certificate(cluster: Qdns) -> None:
-    steps = cluster("init", "--issue", "edge", "--replica").out
+    steps = cluster("cert", "issue", "edge", "--replica").out
     for text in ('with role = "replica"', "cluster.toml, tls/ca.pem, tls/revoked and secrets/", "--replica"):
         assert text in steps
     for _ in range(2):
         check_files(files_of("edge"), NodeIdentity("prod", "edge", "replica"))
-        assert 0 == cluster("init", "--renew", "edge").code
+        assert 0 == cluster("cert", "renew", "edge").code
     text = Path("cluster.toml").read_text()
     role = '[[nodes]]\nname = "far"\nraft = "192.0.2.8:7300"\nrole = "replica"\n'
     Path("cluster.toml").write_text(text + role)
-    assert 0 == cluster("init", "--issue", "far").code
+    assert 0 == cluster("cert", "issue", "far").code
     assert 0 == cluster("config", "check", "--node", "far").code
 
 
 def test_renew(cluster: Qdns) -> None:
     before = [print_of("tls/ns1.pem")]
     for _ in range(2):
-        assert 0 == cluster("init", "--renew", "ns1").code
+        assert 0 == cluster("cert", "renew", "ns1").code
         certificate_end("ns1")
         before.append(print_of("tls/ns1.pem"))
     assert 3 == len(set(before))
     assert set(before[:2]) == {print_of(str(path)) for path in Path("tls/old").glob("ns1-*.pem")}
     assert {0o600} == {stat.S_IMODE(path.stat().st_mode) for path in Path("tls/old").glob("*")}
-    assert 6 == cluster("init", "--renew", "ns9").code
+    assert 6 == cluster("cert", "renew", "ns9").code
 
 
 def test_revoke(cluster: Qdns) -> None:
-    cluster("init", "--renew", "ns2")
+    cluster("cert", "renew", "ns2")
     old = {print_of("tls/ns2.pem"), *(print_of(str(path)) for path in Path("tls/old").glob("*.pem"))}
-    assert "revoked 2 certificates of ns2" in cluster("init", "--revoke", "ns2").out
+    assert "revoked 2 certificates of ns2" in cluster("cert", "revoke", "ns2").out
     assert old == read_revoked(Path("tls/revoked"))
-    assert "already revoked" in cluster("init", "--revoke", "ns2").out
-    cluster("init", "--renew", "ns2")
+    assert "already revoked" in cluster("cert", "revoke", "ns2").out
+    listed = [line.split(",") for line in cluster("cert", "list", "-o", "csv").out.splitlines()]
+    assert ["ns2"] == [row[0] for row in listed if row[2] == "True"]
+    cluster("cert", "renew", "ns2")
     assert print_of("tls/ns2.pem") not in read_revoked(Path("tls/revoked"))
-    assert 6 == cluster("init", "--revoke", "ns9").code
-    assert "revoked 1 certificate of ns2" in cluster("init", "--revoke", "ns2").out
+    assert 6 == cluster("cert", "revoke", "ns9").code
+    assert "revoked 1 certificate of ns2" in cluster("cert", "revoke", "ns2").out
 
 
 def test_new_ca(cluster: Qdns) -> None:
     old_key = Path("offline/ca.key").read_bytes()
-    assert 0 == cluster("init", "--new-ca").code
+    assert 0 == cluster("cert", "new-ca").code
     for node in ("ns1", "ns2", "ns3"):
         certificate_end(node)
-    result = cluster("init", "--drop-old-ca")
+    result = cluster("cert", "drop-old-ca")
     assert (7, True) == (result.code, "still in use: ns1, ns2, ns3" in result.err)
     for node in ("ns1", "ns2", "ns3"):
-        assert 0 == cluster("init", "--renew", node).code
-    assert 0 == cluster("init", "--drop-old-ca").code
+        assert 0 == cluster("cert", "renew", node).code
+    assert 0 == cluster("cert", "drop-old-ca").code
     assert 1 == Path("tls/ca.pem").read_text().count("BEGIN CERTIFICATE")
     for node in ("ns1", "ns2", "ns3"):
         certificate_end(node)
@@ -238,16 +239,16 @@ def test_new_ca(cluster: Qdns) -> None:
 
 def test_missing_or_wrong_ca_key(cluster: Qdns, tmp_path: Path) -> None:
     key = Path("offline/ca.key").rename(tmp_path / "safe.key")
-    result = cluster("init", "--renew", "ns1")
+    result = cluster("cert", "renew", "ns1")
     assert (6, True) == (result.code, "where the key is stored" in result.err)
-    assert 0 == cluster("init", "--renew", "ns1", "--ca-key", str(key)).code
+    assert 0 == cluster("cert", "renew", "ns1", "--ca-key", str(key)).code
     key.write_bytes(create_ca("prod").key)
-    result = cluster("init", "--renew", "ns1", "--ca-key", str(key))
+    result = cluster("cert", "renew", "ns1", "--ca-key", str(key))
     assert (7, True) == (result.code, "does not match the CA certificate" in result.err)
 
 
 def test_renew_in_other_directory(qdns: Qdns) -> None:
-    result = qdns("init", "--renew", "ns1")
+    result = qdns("cert", "renew", "ns1")
     assert (2, True) == (result.code, "run this in the directory that qdns init created" in result.err)
 
 
@@ -284,7 +285,7 @@ def _damage(damage: str) -> None:
         ("other node", 3, "is of the voter 'ns2'"),
         ("other cluster", 3, "of cluster 'other', and this is the voter 'ns1' of 'prod'"),
         ("other authority", 3, "was not issued by the CA"),
-        ("expired", 3, "qdns init --renew"),
+        ("expired", 3, "qdns cert renew"),
     ],
 )
 def test_config_check_of_certificates(cluster: Qdns, damage: str, code: int, message: str) -> None:

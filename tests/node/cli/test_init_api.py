@@ -87,9 +87,9 @@ def test_api_certificate_is_not_valid_between_nodes(cluster: Qdns) -> None:
 
 def test_renew_keeps_hosts(cluster: Qdns) -> None:
     before = print_of("tls/api/ns1.pem")
-    result = cluster("init", "--renew", "ns1", "--host", "ns1.example.org", "--host", "2001:db8::1")
+    result = cluster("cert", "renew", "ns1", "--api-host", "ns1.example.org", "--api-host", "2001:db8::1")
     assert (0, True) == (result.code, "tls/api/ns1.key for its API" in result.out)
-    assert 0 == cluster("init", "--renew", "ns1").code
+    assert 0 == cluster("cert", "renew", "ns1").code
     assert before != print_of("tls/api/ns1.pem")
     assert {"192.0.2.1", "2001:db8::1", "ns1", "ns1.example.org"} == set(hosts())
     assert 4 == len(list(Path("tls/api/old").iterdir()))
@@ -102,67 +102,66 @@ def hosts(node: str = "ns1") -> tuple[str, ...]:
 
 
 def test_issue_needs_address_of_node(cluster: Qdns) -> None:
-    result = cluster("init", "--issue", "ns4")
+    result = cluster("cert", "issue", "ns4")
     assert (0, True, False) == (result.code, "--host IP" in result.out, Path("tls/api/ns4.pem").exists())
-    assert 0 == cluster("init", "--renew", "ns4", "--host", "192.0.2.4").code
+    assert 0 == cluster("cert", "renew", "ns4", "--api-host", "192.0.2.4").code
     assert ("192.0.2.4", "ns4") == hosts("ns4")
     text = Path("cluster.toml").read_text()
     Path("cluster.toml").write_text(text + '\n[[nodes]]\nname = "ns5"\nraft = "192.0.2.5:7300"\n')
-    assert 0 == cluster("init", "--issue", "ns5").code
+    assert 0 == cluster("cert", "issue", "ns5").code
     assert ("192.0.2.5", "ns5") == hosts("ns5")
 
 
 @pytest.mark.parametrize(
     "words",
     [
-        ("--renew", "ns1", "--host", ""),
-        ("--renew", "ns1", "--host", "a b"),
-        ("--renew", "ns1", "--host", "*.example.org"),
-        ("--renew", "ns1", "--host", "x" * 300),
-        ("--revoke", "ns1", "--host", "a"),
-        ("--cluster", "x", "--host", "a"),
+        ("renew", "ns1", "--api-host", ""),
+        ("renew", "ns1", "--api-host", "a b"),
+        ("renew", "ns1", "--api-host", "*.example.org"),
+        ("renew", "ns1", "--api-host", "x" * 300),
+        ("revoke", "ns1", "--api-host", "a"),
     ],
 )
 def test_invalid_hosts(cluster: Qdns, words: tuple[str, ...]) -> None:
     before = print_of("tls/ns1.pem")
-    assert 2 == cluster("init", *words).code
+    assert 2 == cluster("cert", *words).code
     assert before == print_of("tls/ns1.pem")
 
 
 def test_certificates_of_other_ca_are_not_replaced(cluster: Qdns) -> None:
     foreign = create_ca("elsewhere").certificate
     Path("tls/api/ns1.pem").write_bytes(foreign)
-    result = cluster("init", "--renew", "ns1")
+    result = cluster("cert", "renew", "ns1")
     assert (0, foreign) == (result.code, Path("tls/api/ns1.pem").read_bytes())
     text = Path("cluster.toml").read_text()
     Path("cluster.toml").write_text(text.replace('ca = "tls/ca.pem" }', 'ca = "tls/other.pem" }'))
     before = print_of("tls/api/ns2.pem")
-    assert 0 == cluster("init", "--renew", "ns2").code
+    assert 0 == cluster("cert", "renew", "ns2").code
     assert before == print_of("tls/api/ns2.pem")
-    result = cluster("init", "--renew", "ns2", "--host", "a")
+    result = cluster("cert", "renew", "ns2", "--api-host", "a")
     assert (2, True) == (result.code, "needs [api] tls with certificates of this CA" in result.err)
 
 
 def test_old_ca_is_kept_while_api_certificate_needs_it(cluster: Qdns) -> None:
-    assert 0 == cluster("init", "--new-ca").code
+    assert 0 == cluster("cert", "new-ca").code
     old_files = {name: Path(f"tls/api/ns1.{name}").read_bytes() for name in ("pem", "key")}
     for node in ("ns1", "ns2", "ns3"):
-        assert 0 == cluster("init", "--renew", node).code
+        assert 0 == cluster("cert", "renew", node).code
     renewed = {name: Path(f"tls/api/ns1.{name}").read_bytes() for name in old_files}
     for name, data in old_files.items():
         Path(f"tls/api/ns1.{name}").write_bytes(data)
-    result = cluster("init", "--drop-old-ca")
+    result = cluster("cert", "drop-old-ca")
     assert (7, True) == (result.code, "still in use: ns1" in result.err)
     for name, data in renewed.items():
         Path(f"tls/api/ns1.{name}").write_bytes(data)
-    assert 0 == cluster("init", "--drop-old-ca").code
+    assert 0 == cluster("cert", "drop-old-ca").code
 
 
 def test_local_nodes_have_no_api_certificate(qdns: Qdns) -> None:
     assert 0 == qdns("init", "--yes").code
     assert not Path("tls/api").exists()
     assert load("cluster.toml", {}, "ns1").api.tls is None
-    assert 0 == qdns("init", "--renew", "ns1").code
+    assert 0 == qdns("cert", "renew", "ns1").code
 
 
 @pytest.mark.parametrize(
@@ -178,4 +177,4 @@ def test_config_check_warns_before_expiry(cluster: Qdns, days: int, message: str
     API_1.certificate.write_bytes(pair.certificate)
     API_1.key.write_bytes(pair.key)
     result = cluster("config", "check", "--node", "ns1")
-    assert (0, True, True) == (result.code, message in result.err, "qdns init --renew ns1" in result.err)
+    assert (0, True, True) == (result.code, message in result.err, "qdns cert renew ns1" in result.err)

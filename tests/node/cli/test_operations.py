@@ -108,14 +108,14 @@ def test_maintenance(qdns: Qdns, serve: Serve) -> None:
     reply = response(service="www.example.com", published=2, endpoints=3)
     on = reply | {"maintenance": row | {"until_at": "2026-11-22T15:12:00.000Z"}}
     node = serve({f"PUT {WWW}/maintenance": on, f"DELETE {WWW}/maintenance": reply | {"maintenance": None}})
-    result = qdns("service", "maintenance", "www.example.com", "on", "--for", "1h", "--from", "2h")
+    result = qdns("service", "maintenance", "www.example.com", "on", "--for", "1h", "--start", "2h")
     assert (
         "www.example.com: frozen in DNS (2 of 3 in DNS) until 15:12:00; probes continue, no alerts, no pushes"
         "   index 48230\nundo: qdns undo 48230\n"
     ) == result.out
     assert {"for_s": 3600.0, "from_at": "2026-11-22T16:12:03Z"} == node.writes[0].body
     assert "maintenance ended" in qdns("service", "maintenance", "www.example.com", "off").out
-    assert 2 == qdns("service", "maintenance", "www.example.com", "on", "--from", "soon").code
+    assert 2 == qdns("service", "maintenance", "www.example.com", "on", "--start", "soon").code
     assert 2 == qdns("service", "maintenance", "www.example.com", "off", "--for", "1h").code
 
 

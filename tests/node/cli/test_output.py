@@ -35,8 +35,8 @@ CASES = {
     "service_delete_unasked": ("degraded", "service delete www.example.com"),
     "endpoints": ("degraded", "endpoints"),
     "endpoint_list": ("degraded", "endpoint list api.example.com -o wide"),
-    "endpoint_add": ("degraded", "endpoint add www.example.com 192.0.2.12 --priority 2"),
-    "endpoint_remove": ("degraded", "endpoint rm www.example.com 192.0.2.11"),
+    "endpoint_add": ("degraded", "endpoint add www.example.com/192.0.2.12 --priority 2"),
+    "endpoint_remove": ("degraded", "endpoint rm www.example.com/192.0.2.11"),
     "find": ("degraded", "find 192.0.2.0/24 --limit 3"),
     "records": ("degraded", "records"),
     "record_list_zone": ("degraded", "record list example.net --no-headers"),
@@ -124,7 +124,7 @@ def test_config_import_refuses_a_credentials_file_without_credentials(qdns: Qdns
     file = tmp_path / "rrdnsd.json"
     file.write_text(json.dumps(settings))
     assert qdns("config", "import", str(file)).code == 0
-    result = qdns("config", "import", str(file), "--credentials", str(tmp_path / "secret"))
+    result = qdns("config", "import", str(file), "--credentials-file", str(tmp_path / "secret"))
     assert (2, "") == (result.code, result.out)
     assert "has no update_credentials" in result.err
 

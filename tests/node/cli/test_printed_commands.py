@@ -44,6 +44,16 @@ def test_printed_commands_exist() -> None:
     assert {} == problems
 
 
+def test_commands_in_templates_and_deploy_files_exist() -> None:
+    problems = {}
+    for path in (*ROOT.glob("node/**/*.j2"), *ROOT.glob("deploy/*.service"), *ROOT.glob("deploy/*.y*ml")):
+        text = re.sub(r"\{\{.*?\}\}|\{%.*?%\}", " VALUE ", path.read_text())
+        for command in re.findall(r"""(?:<code>|["`]|bin/)(qdns [a-z][^<"'`\n]*)""", text):
+            if problem := understood(command.split()[1:]):
+                problems[f"{path.relative_to(ROOT)}: {command}"] = problem
+    assert {} == problems
+
+
 @pytest.mark.parametrize(
     ("words", "pattern"),
     [

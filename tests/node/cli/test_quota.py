@@ -22,7 +22,7 @@ def test_set_show_and_reset(run_commands: RunCommands) -> None:
         "quota list",
         "record add a.example.org A 192.0.2.1",
         "quota set --zone example.org --writes-per-s 5",
-        "quota reset --zone example.org",
+        "quota delete --zone example.org",
         "record add a.example.org A 192.0.2.1",
     )
     assert [True] * 4 + [False] * 2 + [True] * 2 == [result.code == 0 for result in results]

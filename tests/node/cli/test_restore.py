@@ -1,4 +1,4 @@
-"""``qdns restore``."""
+"""``qdns backup diff``."""
 
 import json
 from pathlib import Path
@@ -39,17 +39,9 @@ def later_backup() -> bytes:
     return backup_of(cluster.state)
 
 
-def test_restore_without_dry_run_is_refused(qdns: Qdns, serve: Serve, path: Path) -> None:
-    node = serve(backup(later_backup()))
-    result = qdns("restore", path.name)
-    assert (2, "") == (result.code, result.out)
-    require_golden("restore_refused", result.err)
-    assert [] == node.requests
-
-
 def test_dry_run(qdns: Qdns, serve: Serve, path: Path) -> None:
     node = serve(backup(later_backup()))
-    result = qdns("restore", path.name, "--dry-run")
+    result = qdns("backup", "diff", path.name)
     assert (12, "") == (result.code, result.err)
     require_golden("restore_dry_run", result.out)
     assert "/v1/backup?consistency=leader" == node.requests[-1].target
@@ -62,7 +54,7 @@ def test_dry_run_reports_a_class_a_token_and_a_user(qdns: Qdns, serve: Serve, tm
     cluster.do(TOKEN.put(ApiToken("boss", b"\x01" * 32, ("admin",))))
     cluster.do(PutUser("alice", ("read",)))
     serve(backup(backup_of(cluster.state)))
-    result = qdns("restore", "prod.qdns", "--dry-run")
+    result = qdns("backup", "diff", "prod.qdns")
     assert 12 == result.code
     assert [
         "- class office  1 own network",
@@ -74,14 +66,14 @@ def test_dry_run_reports_a_class_a_token_and_a_user(qdns: Qdns, serve: Serve, tm
 
 def test_lines_option(qdns: Qdns, serve: Serve, path: Path) -> None:
     serve(backup(later_backup()))
-    result = qdns("restore", path.name, "--dry-run", "--stale", "--lines", "1")
+    result = qdns("backup", "diff", path.name, "--stale", "--lines", "1")
     assert 12 == result.code
     require_golden("restore_dry_run_few", result.out)
 
 
 def test_json(qdns: Qdns, serve: Serve, path: Path) -> None:
     serve(backup(later_backup()))
-    result = qdns("restore", path.name, "--dry-run", "-o", "json", "--lines", "2")
+    result = qdns("backup", "diff", path.name, "-o", "json", "--lines", "2")
     assert 12 == result.code
     value = json.loads(result.out)
     assert {"added": 1, "removed": 1, "changed": 1} == value["counts"]["rrset"]
@@ -95,18 +87,17 @@ def test_json(qdns: Qdns, serve: Serve, path: Path) -> None:
 
 def test_no_difference(qdns: Qdns, serve: Serve, path: Path) -> None:
     serve(backup(path.read_bytes()))
-    result = qdns("restore", path.name, "--dry-run")
+    result = qdns("backup", "diff", path.name)
     assert 0 == result.code
     assert "no difference" in result.out
 
 
 def test_invalid_files_and_unreachable_cluster(qdns: Qdns, serve: Serve, path: Path, free_url: str) -> None:
     (path.parent / "cut.qdns").write_bytes(small_backup()[:-1])
-    assert 2 == qdns("restore", "cut.qdns").code
-    assert 2 == qdns("restore", "cut.qdns", "--dry-run").code
-    assert 6 == qdns("restore", "nothing", "--dry-run").code
-    assert 4 == qdns("restore", path.name, "--dry-run", "--api", free_url).code
+    assert 2 == qdns("backup", "diff", "cut.qdns").code
+    assert 6 == qdns("backup", "diff", "nothing").code
+    assert 4 == qdns("backup", "diff", path.name, "--api", free_url).code
     serve(backup(small_backup()[:-1]))
-    result = qdns("restore", path.name, "--dry-run")
+    result = qdns("backup", "diff", path.name)
     assert 4 == result.code
     assert "invalid backup" in result.err

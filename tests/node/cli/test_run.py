@@ -44,11 +44,11 @@ def test_run(qdns: Qdns, arguments: list[Any]) -> None:
     assert "ns2" == arguments[0].node.name
 
 
-def test_run_with_restore(qdns: Qdns, arguments: list[Any]) -> None:
-    words = ("run", "-c", str(DATA / "cluster.toml"), "--node", "ns2")
-    qdns(*words, "--restore", "prod.qdns", "--restore-cluster", "prod")
+def test_restore(qdns: Qdns, arguments: list[Any]) -> None:
+    words = ("restore", "-c", str(DATA / "cluster.toml"), "--node", "ns2")
+    qdns(*words, "prod.qdns", "--cluster", "prod")
     assert {"restore": Path("prod.qdns"), "restore_cluster": "prod"} == arguments[1]
-    assert 2 == qdns(*words, "--restore-cluster", "prod").code
+    assert 2 == qdns(*words, "--cluster", "prod").code
 
 
 def test_run_with_takeover(qdns: Qdns, arguments: list[Any]) -> None:

@@ -58,13 +58,13 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
         {"add": ["v=spf1 mx -all", '"kept" "as is"']},
     ),
     (
-        ("endpoint", "add", "www.example.com", "192.0.2.12"),
+        ("endpoint", "add", "www.example.com/192.0.2.12"),
         "PUT",
         "/v1/services/www.example.com/endpoints/192.0.2.12",
         None,
     ),
     (
-        ("endpoint", "add", "www.example.com", "2001:db8::1", "--priority", "2", "--name", "fra"),
+        ("endpoint", "add", "www.example.com/2001:db8::1", "--priority", "2", "--name", "fra"),
         "PUT",
         "/v1/services/www.example.com/endpoints/2001%3Adb8%3A%3A1",
         {"priority": 2, "name": "fra"},
@@ -222,7 +222,7 @@ def test_changed_endpoint_keeps_its_other_settings(qdns: Qdns, serve: Serve) -> 
     standby = answers[f"GET {path}"]["endpoints"][-1]
     ok = {"index": 1, "serial": 1, "changed": True}
     node = serve(answers | {f"PUT {path}/endpoints/{standby['address']}": ok})
-    assert 0 == qdns("endpoint", "add", "api.example.com", standby["address"], "--tag", "rack7").code
+    assert 0 == qdns("endpoint", "set", f"api.example.com/{standby['address']}", "--tag", "rack7").code
     body = node.writes[0].body
     assert (2, standby["name"], ["rack7"]) == (body["priority"], body["name"], body["tags"])
 

@@ -65,7 +65,7 @@ def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: Fak
     dry_run, unasked, lowered, moved, restored, again = run_commands(
         "record replace A 192.0.2.25 192.0.2.26 --dry-run",
         "record replace A 192.0.2.25 192.0.2.26",
-        "record ttl 30s --data 192.0.2.25 --yes",
+        "record ttl 30s --value 192.0.2.25 --yes",
         "record replace A 192.0.2.25 192.0.2.26 --yes",
         f"undo {index + 1} --yes",
         "record replace A 192.0.2.25 192.0.2.26 --yes",

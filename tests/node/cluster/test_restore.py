@@ -82,9 +82,7 @@ class TestFile:
         assert "prod at index 1 of 2023-11-14 22:13:20 UTC" == read_backup(path, "prod", None).source
 
     def test_file_of_other_cluster_needs_option(self, path: Path) -> None:
-        with pytest.raises(
-            CannotRestore, match=r"from the cluster prod, but this is here.*--restore-cluster prod"
-        ):
+        with pytest.raises(CannotRestore, match=r"from the cluster prod, but this is here.*--cluster prod"):
             read_backup(path, "here", None)
         with pytest.raises(CannotRestore, match="from the cluster prod, not other"):
             read_backup(path, "here", "other")

@@ -60,7 +60,7 @@ RESTORING = apply_entry(EMPTY, 1, Entry(StartRestore("f11e", SEED.members, 1, 1,
             DEFAULT_TAGS,
             (
                 "the restore of the backup prod at index 9 has stopped, 0 pieces so far: no connected node has the file; "
-                "start the node that had it with --restore again"
+                "start the node that had it with qdns restore again"
             ),
         ),
         (

@@ -17,7 +17,7 @@ from node.state.model.class_types import ClientClass
 from node.util.fields import options
 
 
-@page("/classes")
+@page("/settings/classes")
 def list_classes(context: ApiContext, request: Request) -> Response:
     """Show classes and maps, and find the class of an address."""
     state, address = context.state(), request.query.get("address", "")
@@ -26,13 +26,13 @@ def list_classes(context: ApiContext, request: Request) -> Response:
     except Problem as problem:
         match_text = problem.detail
     return render_page(
-        "classes.html.j2", context, request, part="zones", command="qdns class list",
+        "classes.html.j2", context, request, part="settings", command="qdns class list",
         classes=CLASSES.show_all(context, state), maps=classes.map_rows(state), address=address, match_text=match_text,
         class_keys=options(ClientClass),
     )  # fmt: skip
 
 
-@page("/classes/{class}")
+@page("/settings/classes/{class}")
 def get_class(context: ApiContext, request: Request) -> Reply:
     """Show a class with its records."""
     state, name = context.state(), request.values["class"]
@@ -45,14 +45,14 @@ def get_class(context: ApiContext, request: Request) -> Reply:
         )
         edited = next((as_dict(row) for row in rows if row.key == request.query.get("edit")), {})
         return render_page(
-            "class.html.j2", context, request, part="zones", command=f"qdns class show {name}",
+            "class.html.j2", context, request, part="settings", command=f"qdns class show {name}",
             client_class=client_class, rows=rows, edited=edited, class_keys=options(ClientClass),
         )  # fmt: skip
 
     return compute_if_large(client_class["rrsets"], show)
 
 
-@form("/classes", "cluster:admin", is_heavy=True)
+@form("/settings/classes", "cluster:admin", is_heavy=True)
 def change_class(context: ApiContext, request: Request) -> Reply:
     """Create, change or delete a class, or delete a map."""
     if not request.identity.has_scope("cluster:admin"):
@@ -68,12 +68,12 @@ def change_class(context: ApiContext, request: Request) -> Reply:
         title, proposal = "Set the class", call_api(CLASSES.put, context, request, {"name": name}, body)
         action = "set"
     return propose_or_preview(
-        context, request, proposal, part="zones", title=f"{title} {name}",
-        command=f"qdns class {action} {quote(name)}", next_path="/classes",
+        context, request, proposal, part="settings", title=f"{title} {name}",
+        command=f"qdns class {action} {quote(name)}", next_path="/settings/classes",
     )  # fmt: skip
 
 
-@form("/classes/{class}", "records:write", is_heavy=True)
+@form("/settings/classes/{class}", "records:write", is_heavy=True)
 def change_records(context: ApiContext, request: Request) -> Reply:
     """Replace or delete an RRset of a class, or change the class."""
     sent, name = request.form, CLASSES.find_key(context, context.state(), request.values["class"])
@@ -85,6 +85,6 @@ def change_records(context: ApiContext, request: Request) -> Reply:
     proposal = call_api(classes.put_rrset if rdatas else classes.delete_rrset, context, request, values, body)
     words = " ".join(map(quote, ("set" if rdatas else "remove", values["name"], values["type"], *rdatas)))
     return propose_or_preview(
-        context, request, proposal, part="zones", title=f"Change records for {name}",
-        command=f"qdns record {words} --class {name}", next_path=f"/classes/{name}",
+        context, request, proposal, part="settings", title=f"Change records for {name}",
+        command=f"qdns record {words} --class {name}", next_path=f"/settings/classes/{name}",
     )  # fmt: skip

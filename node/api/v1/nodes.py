@@ -92,41 +92,6 @@ def leader_row(term: LeaderTerm) -> LeaderTermRow:
     return LeaderTermRow(term=term.term, leader=term.leader, at=format_time(term.at_ms), began=term.began)
 
 
-QUERY_HISTORY_PATH = "/v1/query-history"
-
-
-class QueryHistoryRow(Struct):
-    """DNS responses of one node in the last quarter of an hour."""
-
-    name: Annotated[str, doc("the node that sent them")]
-    step_s: int
-    step: Annotated[int, doc("number of the last step")]
-    responses: Annotated[dict[str, list[int | None]], doc("in each step, oldest first; null where unknown")]
-    rcodes: dict[str, int]
-    types: dict[str, int]
-    names: Annotated[dict[str, int], doc("the most frequent names in a sample of the latest UDP queries")]
-
-
-@Route("GET", QUERY_HISTORY_PATH, "read", returns=QueryHistoryRow)
-def get_query_history(context: ApiContext, _request: Request) -> Response:
-    """Show recent DNS responses of this node."""
-    return json_response(query_history_row(context), context.state().index)
-
-
-def query_history_row(context: ApiContext) -> QueryHistoryRow:
-    """Return the recent DNS responses of this node."""
-    now_ms, history = context.cluster.now_ms(), context.query_history
-    return QueryHistoryRow(
-        name=context.node,
-        step_s=replication_history.STEP_S,
-        step=replication_history.step_number(now_ms),
-        responses={context.node: history.responses(now_ms)},
-        rcodes=history.counts("rcodes"),
-        types=history.counts("types"),
-        names=dict(context.dns.names()),
-    )
-
-
 def read_steps(row: Mapping[str, object], key: str, last_step: int) -> Lags:
     """Return series of numbers in a peer's answer, in our steps; a node of another version may send something else."""
     reported, step = row.get(key), row.get("step")

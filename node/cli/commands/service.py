@@ -9,6 +9,7 @@ from node.cli import service_view, status_view, times
 from node.cli.api_address import segment
 from node.cli.commands.service_edit import edit
 from node.cli.errors import usage
+from node.cli.last_queried import remark_last_query
 from node.cli.main import Command, Group
 from node.cli.options import (
     Duration,
@@ -334,6 +335,7 @@ def _path(fqdn: str) -> str:
 @write_options
 def delete_service(session: Session, fqdn: str, keep_records: bool) -> None:
     """Delete a service and its records."""
+    remark_last_query(session, fqdn)
     session.confirm("delete service", fqdn)
     path = _path(fqdn) + ("?keep_records=true" if keep_records else "")
     reply = session.client.write("DELETE", path)

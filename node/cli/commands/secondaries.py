@@ -134,7 +134,7 @@ def follow_zone(session: Session, name: str, replace: bool, **given: object) -> 
 @click.command("refresh", cls=Command, example="qdns zone refresh example.net")
 @click.argument("name", metavar="ZONE", shell_complete=complete_zones)
 @click.option("--force", is_flag=True, help="Take the whole zone, also an older one or an emptied catalog.")
-@client_options
+@write_options
 def refresh_zone(session: Session, name: str, force: bool) -> None:
     """Ask the primaries of a secondary zone now.
 

@@ -93,9 +93,9 @@ def test_completion_scripts(shell: str, qdns: Qdns) -> None:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("qdns st", {"status"}),
+        ("qdns expl", {"explain"}),
         ("qdns end", {"endpoint"}),
-        ("qdns record ", {"list", "get", "set", "add", "remove", "replace", "ttl"}),
+        ("qdns record ", {"list", "show", "create", "set", "add", "delete", "replace", "ttl"}),
         ("qdns service show ", {"api.example.com", "www.example.com", "db.example.net"}),
         ("qdns record list example.n", {"example.net"}),
         ("qdns push show ", {"knot-eu", "desec"}),

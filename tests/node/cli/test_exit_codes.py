@@ -66,7 +66,7 @@ def test_1_internal_error(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
         (("zzz",), 'error: no command "zzz"\nhint: qdns --help\n'),
         (("status", "--nagois"), "Did you mean"),
         (("record", "set"), "error: missing argument"),
-        (("status", "--timeout", "soon"), '"soon" is not a duration'),
+        (("status", "--timeout", "soon"), "'soon' is not a duration"),
         (("status", "--api", "ftp://ns1"), '"ftp://ns1" is not an API URL'),
         (("status", "--token-file", "nowhere"), "cannot read the token file nowhere"),
     ],
@@ -168,7 +168,7 @@ def test_13_unconfirmed_write(qdns: Qdns, serve: Serve) -> None:
     path = "/v1/zones/-/rrsets/www.example.net/A?wait=all"
     node = serve(scene("degraded") | {f"DELETE {path}": late, f"PATCH {path}": done})
     result = qdns("record", "remove", "www.example.net", "A", "--wait", "all")
-    assert (13, True) == (result.code, result.out.startswith("removed  www.example.net. A"))
+    assert (13, True) == (result.code, result.out.startswith("deleted  www.example.net. A"))
     assert "have not confirmed it\n  ns3: timed out 192.0.2.3:7380\n" in result.err
     assert 0 == qdns("record", "add", "www.example.net", "A", "192.0.2.1", "--wait", "all").code
     assert [path, path] == [each.target for each in node.writes]

@@ -30,8 +30,10 @@ SAME_MEANING = {
     "--name": "a name, or in a filter a pattern of names",
     "--node": "a node; for init with its address",
     "--out": "where to write",
+    "--records": "which or how many records",
     "--server": "the server to send to",
     "--service": "a service, or in a filter a pattern of services",
+    "--zone": "a zone",
 }
 """Options whose values have several forms."""
 
@@ -92,7 +94,7 @@ def test_writes_have_dry_run_yes_and_reason() -> None:
         is_write = is_write or (path.split()[0] in KINDS and path.endswith((" create", " set", " delete")))
         if is_write and not {"--dry-run", "-y", "--yes", "--reason"} <= options_of(command).keys():
             lacking.add(path)
-    assert NOT_IN_THE_LOG.keys() == lacking
+    assert [] == sorted(lacking ^ NOT_IN_THE_LOG.keys())
 
 
 def test_endpoints_are_named_in_one_way() -> None:

@@ -103,7 +103,7 @@ def hosts(node: str = "ns1") -> tuple[str, ...]:
 
 def test_issue_needs_address_of_node(cluster: Qdns) -> None:
     result = cluster("cert", "issue", "ns4")
-    assert (0, True, False) == (result.code, "--host IP" in result.out, Path("tls/api/ns4.pem").exists())
+    assert (0, True, False) == (result.code, "--api-host IP" in result.out, Path("tls/api/ns4.pem").exists())
     assert 0 == cluster("cert", "renew", "ns4", "--api-host", "192.0.2.4").code
     assert ("192.0.2.4", "ns4") == hosts("ns4")
     text = Path("cluster.toml").read_text()

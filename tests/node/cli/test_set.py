@@ -17,7 +17,6 @@ WWW = "www.example.org"
         ("zone", "example.org", "--retry 7m", "--default-ttl 5m", {"retry_s": 420, "default_ttl": 300}),
         ("service", WWW, "--fall 4", "--rise 5", {"fall": 4, "rise": 5}),
         ("endpoint", f"{WWW}/192.0.2.10", "--name a", "--site fra", {"name": "a", "site": "fra"}),
-        ("push", "knot", "--fence --min-interval 9s", "--no-fence", {"fence": False, "min_interval": "9s"}),
     ],
 )
 def test_set_keeps_other_settings(

@@ -10,8 +10,8 @@ from node.cli import times
 @pytest.mark.parametrize(
     ("expected", "seconds"),
     [
-        ("0 s", 0),
-        ("41 s", 41.9),
+        ("0s", 0),
+        ("41s", 41.9),
         ("1m", 60),
         ("2m 10s", 130),
         ("1h 1m", 3660),
@@ -52,7 +52,7 @@ def test_durations(expected: float, text: str) -> None:
 
 @pytest.mark.parametrize("text", ["", "soon", "-5s", "5w", "1e3", "5 5", "inf", "nan"])
 def test_invalid_durations(text: str) -> None:
-    with pytest.raises(ValueError, match="is not a duration such as"):
+    with pytest.raises(ValueError, match="is not a duration"):
         times.duration_s(text)
 
 

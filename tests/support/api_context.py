@@ -75,7 +75,6 @@ def _stub_components() -> dict[str, Any]:
             monitor=SimpleNamespace(survey=survey, warnings=(), has_secondaries=lambda _zone: False),
             stats_directory=Path("/nonexistent"),
             answer_counts=dict,
-            names=dict,
             worker_problem=str,
             has_former_answers=bool,
         ),

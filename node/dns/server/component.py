@@ -265,10 +265,6 @@ class DnsComponent:
         """Return whether the UDP workers still answer as they did before this process started."""
         return self.udp_workers is not None and self.udp_workers.has_former_table
 
-    def names(self) -> dict[str, int]:
-        """Return the most frequent names in a sample of the latest UDP queries, with their number."""
-        return {} if self.udp_workers is None else self.udp_workers.names()
-
     def _extend_leases(self, unchanged_s: float) -> None:
         """Tell the UDP workers for how long leased records stay valid."""
         if self.udp_workers is not None:

@@ -8,7 +8,7 @@ import ctypes
 import mmap
 import socket
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from node.dns.worker.backlog import NO_TICKET, Backlog, datagram_flow
@@ -92,14 +92,6 @@ class SocketBatch:
             self._fd,
             self._zeroes_interface,
         )
-
-    def take_names(self) -> Iterator[bytes]:
-        """Yield the wire names of queries that are still in the buffers, each once."""
-        for buffer in self._buffers:
-            name, end, _ = buffer[_QUESTION : _QUESTION + 255].partition(b"\0")
-            if name and end:
-                buffer[_QUESTION] = 0  # the next call sees an empty name
-                yield name + end
 
     def serve(self, reader: NativeReader) -> int:
         """Answer or forward waiting datagrams; return how many were read, at most ``BATCH * BATCHES``."""

@@ -31,7 +31,6 @@ HELLO = b"H"
 QUESTION = b"Q"
 """The worker cannot answer this packet."""
 PONG = b"P"
-"""The reply to PING has the names of recent queries."""
 READER = b"R"
 """The text says why the worker does not use the compiled reader; it is empty if it does."""
 FAILED = b"E"
@@ -54,8 +53,6 @@ CERTIFICATE = b"K"
 """The TCP worker gets copies of the certificate, its key and perhaps a CA."""
 
 TEXT_BYTES_MAX = 4000
-NAMES_MAX = 200
-"""Maximum number of names in a PONG."""
 
 _ENVELOPE = struct.Struct("<BBBI")
 """Number of the socket, sizes of the sender's address and of the ancillary data, and the ticket."""

@@ -21,7 +21,6 @@ import os
 import signal
 import socket
 import time
-from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -53,8 +52,6 @@ _PING_INTERVAL_S = 0.4
 _LATE_S, _HUNG_S = 2.0, 3.0
 """A silent worker is reported after the first of these times, and replaced after the second."""
 _CLEARING_INTERVAL_S = 60.0
-_NAMES_MAX = 10_000
-_NAME_BYTES_MAX = 255
 _REPORTS_MAX = 50
 """Maximum number of messages for the log. A sound worker sends one about its sandbox, two in an upgrade,
 and one at its end.
@@ -102,8 +99,6 @@ class Supervisor:
         self._pinged_at = 0.0
         self._checked_at = 0.0
         self._is_stopping = False
-        self.names: deque[bytes] = deque(maxlen=_NAMES_MAX)
-        """Wire names of some of the latest queries."""
 
     async def start(
         self,
@@ -497,9 +492,6 @@ class Supervisor:
                 self._replies.ask(link, *ipc.unpack_packet(message))
             case ipc.PONG:
                 slot.last_error = ""
-                # The names are in wire format, so each one ends with a zero byte.
-                names = message[1:].lower().split(b"\0", ipc.NAMES_MAX)[:-1]
-                self.names.extend(name[:_NAME_BYTES_MAX] + b"\0" for name in names)
             case _:
                 _log_report(slot, message)
 

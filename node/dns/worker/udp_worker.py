@@ -16,7 +16,6 @@ import socket
 import sys
 import time
 import traceback
-from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
@@ -197,8 +196,7 @@ class UdpWorker:
             case ipc.STOP:
                 self.end()
             case ipc.PING:
-                names = chain.from_iterable(batch.take_names() for _, batch in self._sockets.values())
-                self._send(ipc.PONG + b"".join(islice(names, ipc.NAMES_MAX)))
+                self._send(ipc.PONG)
                 self._load_reader()
                 if message == ipc.PING_AND_CLEAR:
                     self._backlog.clear()

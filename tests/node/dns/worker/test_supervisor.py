@@ -191,35 +191,6 @@ def test_worker_with_changed_files_is_started(tmp_path: Path, monkeypatch: pytes
     asyncio.run(scenario())
 
 
-def test_sample_of_queried_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(supervisor, "_CHECK_INTERVAL_S", 0.02)
-    monkeypatch.setattr(supervisor, "_PING_INTERVAL_S", 0.05)
-
-    async def scenario() -> None:
-        main = MainProcess(tmp_path)
-        async with running(main, free_address()) as client:
-
-            async def is_sampled() -> bool:
-                await ask(client, packet(from_text("WWW.example."), 1))
-                return "www.example" in main.workers.names()
-
-            await until(is_sampled)
-
-            async def count_after_sample_of(label: str) -> int:
-                """The worker reports in order, so by then it has reported all earlier queries."""
-
-                async def is_reported() -> bool:
-                    await ask(client, packet(from_text(f"{label}.example."), 1))
-                    return f"{label}.example" in main.workers.names()
-
-                await until(is_reported)
-                return main.workers.names()["www.example"]
-
-            assert await count_after_sample_of("h1") == await count_after_sample_of("h2")
-
-    asyncio.run(scenario())
-
-
 def test_matching_library_is_loaded_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An upgrade writes files one by one, so a worker may start with a library that does not match yet."""
     package = Path(process.__file__).parents[2]

@@ -17,8 +17,6 @@ from node.dns.worker.native import BATCH, PACKET_BYTES_MAX, BatchHeader, NativeR
 _NAME_BYTES, _CONTROL_BYTES = 32, 64
 _HEADER_WORDS = 8
 """Size of ``struct mmsghdr`` in words of 64 bits."""
-_QUESTION = 12
-"""Start of the question in a packet (RFC 1035 section 4.1.1)."""
 _LENGTH_WORD = 7
 """Index of ``msg_len`` in ``struct mmsghdr``."""
 _IP_PKTINFO = 8

@@ -122,14 +122,14 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
     service = read_service(state, _with_file_keys(read_object(request)), fqdn)
     stored = state.services[fqdn] if is_service(state, fqdn) else None
     is_replacing = query_params.read_flag(request, "replace_records")
-    records = _conflicting_records(state, service) if is_replacing and stored is None else []
+    records = conflicting_records(state, service.zone, service.fqdn) if is_replacing and stored is None else []
     if is_replacing and not service.endpoints:
         if stored is not None:
             service = msgspec.structs.replace(service, endpoints=stored.service.endpoints)
         else:
             endpoints: list[Endpoint] = []
             for rrset in records:
-                endpoints += map(Endpoint, _addresses_of(rrset))
+                endpoints += map(Endpoint, addresses_of(rrset))
             service = combinations.with_priorities_by_order(
                 msgspec.structs.replace(service, endpoints=tuple(endpoints))
             )
@@ -186,16 +186,17 @@ def refuse_conflicts(state: State, service: Service, before: Service | None) -> 
         raise invalid_body(errors)
 
 
-def _conflicting_records(state: State, service: Service) -> list[RRset]:
+def conflicting_records(state: State, apex: Name, fqdn: Name) -> list[RRset]:
     """Return the A, AAAA, CNAME and ALIAS records of a service's name, which conflict with the service."""
-    zone = state.zones.get(service.zone)
+    zone = state.zones.get(apex)
     if zone is None:
         return []
-    rrsets = [find_own_rrset(state, zone, service.fqdn, type_) for type_ in (A, AAAA, CNAME, ALIAS)]
+    rrsets = [find_own_rrset(state, zone, fqdn, type_) for type_ in (A, AAAA, CNAME, ALIAS)]
     return [rrset for rrset in rrsets if rrset is not None]
 
 
-def _addresses_of(rrset: RRset) -> list[str]:
+def addresses_of(rrset: RRset) -> list[str]:
+    """Return the endpoints that stand for such records; none for a CNAME."""
     if rrset.type == CNAME or rrset.disabled:
         return []
     return [target_of(rrset)] if rrset.type == ALIAS else [str(ip_address(rdata)) for rdata in rrset.rdatas]
@@ -366,6 +367,9 @@ class ProbeHistoryRow(Struct):
     span: str
     step_s: int
     endpoints: dict[str, list[Cell | None]]
+    latest_ms: Annotated[
+        dict[str, int | None], doc("latency of the last probe of each endpoint; null if it failed")
+    ]
 
 
 @Route(
@@ -383,9 +387,14 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
     text = request.query.get("service")
     if not text:
         raise Problem("bad_request", "service is missing: /v1/probe-history?service=www.example.org&span=1h")
-    stored, span = find_service(context.state(), text), request.query.get("span", "1h")
+    row = probe_history_row(context, find_service(context.state(), text), request.query.get("span", "1h"))
+    return json_response(row, context.state().index)
+
+
+def probe_history_row(context: ApiContext, stored: ServiceState, span: str) -> ProbeHistoryRow:
+    """Return this node's probes of a service in a span of ``LATENCY_SPANS``."""
     fqdn = stored.service.fqdn
-    row = ProbeHistoryRow(
+    return ProbeHistoryRow(
         name=context.node,
         service=plain(fqdn),
         span=span,
@@ -393,8 +402,8 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
         endpoints={
             address: context.prober.history.cells(fqdn, address, span) for address, _ in stored.endpoints
         },
+        latest_ms={address: context.prober.latest_latency_ms(fqdn, address) for address, _ in stored.endpoints},
     )
-    return json_response(row, context.state().index)
 
 
 SINCE_S_MAX = 366 * 86_400

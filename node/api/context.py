@@ -18,6 +18,7 @@ from immutables import Map
 
 from node.api.cluster_tables import ClusterTables, TsigKey
 from node.api.http.watchers import Watchers
+from node.api.monitoring.last_query_cache import LastQueryCache
 from node.api.monitoring.liveness import LivenessChecks
 from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.replication_history import ReplicationHistory
@@ -224,6 +225,7 @@ class ApiContext:
     order: NameOrder = field(default_factory=NameOrder)
     zone_checks: ZoneChecks = field(default_factory=ZoneChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)
+    last_queries: LastQueryCache = field(default_factory=LastQueryCache)
     replication_history: ReplicationHistory = field(default_factory=ReplicationHistory)
     status_page: StatusPage = field(default_factory=StatusPage)
     form_key: bytes = field(default_factory=lambda: secrets.token_bytes(32))

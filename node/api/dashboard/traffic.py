@@ -19,7 +19,7 @@ from node.stats.reader import Question
 from node.zone.name import Name, plain
 
 ROWS_SHOWN = 10
-QUERIES_SHOWN = 25
+QUERIES_SHOWN = 12
 _NAME_TABLES: dict[str, tuple[Topic, str]] = {"Top names": ("name", ""), "Top clients": ("client", "")}
 _ZONE_TABLES: dict[str, tuple[Topic, str]] = _NAME_TABLES | {
     "Names that do not exist (NXDOMAIN)": ("name", "NXDOMAIN"),
@@ -84,7 +84,7 @@ async def _show(
     ]
     if zone is None or name:
         tops.append(("Nodes", "node", [TopRow(*item) for item in traffic.by_node().most_common()]))
-    if service and not service.startswith("*"):
+    if name and not set(name) & set("*?"):
         del tops[0]  # it would list the one name
     command = f"qdns stats --since {chosen}"
     if zone is not None:

@@ -6,16 +6,12 @@ leads to it was.
 """
 
 import asyncio
-from collections import defaultdict
+import time
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from itertools import islice
-from typing import Annotated
-
-from msgspec import Struct
 
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
+from node.api.monitoring.last_query_cache import LastQueried, References
 from node.api.monitoring.traffic import ask_nodes
 from node.dns.tree_walk import NAME_STARTS, locate, targets_of
 from node.state.state import State
@@ -31,38 +27,15 @@ SOURCES_MAX = 100
 """Names that are followed back from one name."""
 BITS_MAX = 5_000
 """More do not fit into the URL of one request."""
+REFRESH_S = 30.0
+"""Pages ask the nodes again about a name after this time."""
 _CACHED_ZONES_MAX = 8
+_CACHED_NAMES_MAX = 5_000
+_SEARCHES_MAX = 4
 
 
-class LastQueried(Struct):
-    """When a name was last queried. Days begin at midnight UTC."""
-
-    name: str
-    days_ago: Annotated[int | None, doc("day of the last known query: 0 is today; null if none is known")]
-    unused_s: Annotated[int, doc("time for which it was certainly not queried")]
-    text: Annotated[str, doc("such as: today, 3 days ago, not in 30 days, unknown")]
-    reason: Annotated[
-        str, doc("why nothing is known of the time before unused_s; empty if it was queried then")
-    ]
-    sentence: Annotated[str, doc("the same as a sentence")]
-
-
-@dataclass(slots=True)
-class _References:
-    """The records of a zone that point at names in it."""
-
-    owners: defaultdict[Name, set[Name]] = field(default_factory=lambda: defaultdict(set))
-    """By the name that answers for their target, which can be a wildcard."""
-    redirected: set[Name] = field(default_factory=set)
-    """Owners and targets of DNAME records."""
-
-
-_cache: dict[tuple[Name, int], _References] = {}
-"""By name and digest of the zone. Only the event loop uses it."""
-
-
-def _find_references(zone: Zone) -> _References:
-    references = _References()
+def _find_references(zone: Zone) -> References:
+    references = References()
     for name, node in zone.nodes.items():
         for rrset in node.plain:
             if rrset.type == DNAME:
@@ -76,7 +49,7 @@ def _find_references(zone: Zone) -> _References:
     return references
 
 
-def _find_sources(zone: Zone, references: _References, name: Name) -> list[Name]:
+def _find_sources(zone: Zone, references: References, name: Name) -> list[Name]:
     """Return the name, and those whose answers can have its records. The search ends after ``SOURCES_MAX``."""
     sources = list(dict.fromkeys((name, locate(zone, name, A).owner if name in zone.nodes else name)))
     seen = set(sources)
@@ -119,10 +92,11 @@ def _find_other_servers(context: ApiContext, zone: Name) -> str:
 async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Name]) -> dict[Name, LastQueried]:
     """Return when these names of a zone were last queried, on any node. Pass at most 1,000 names."""
     now_s, state = context.cluster.now_ms() // 1000, context.state()
-    references = _cache.pop((zone.name, zone.digest), None) or await asyncio.to_thread(_find_references, zone)
-    _cache[zone.name, zone.digest] = references
-    if len(_cache) > _CACHED_ZONES_MAX:
-        del _cache[next(iter(_cache))]
+    cache = context.last_queries.references
+    references = cache.pop((zone.name, zone.digest), None) or await asyncio.to_thread(_find_references, zone)
+    cache[zone.name, zone.digest] = references
+    if len(cache) > _CACHED_ZONES_MAX:
+        del cache[next(iter(cache))]
 
     def find_bits() -> tuple[dict[Name, list[int]], dict[Name, str]]:
         unseen_uses, bits, doubts = _find_unseen_uses(state, zone), {}, {}
@@ -156,6 +130,29 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
             doubt = doubt or "too many records point at it"
         rows[name] = _judge(name, now_s, max(days, default=None), 0 if doubt else known_s, doubt, youngest.name)
     return rows
+
+
+async def refresh_last_queried(context: ApiContext, zone: Zone, names: Iterable[Name], wait_s: float) -> None:
+    """Renew ``context.last_queries`` for these names, but wait at most ``wait_s``.
+
+    So a silent node does not slow down a page. The search continues, and the page's next update shows its result.
+    """
+    cache, started_s = context.last_queries, time.monotonic()
+    outdated = [name for name in set(names) if cache.get(zone.name, name, REFRESH_S) is None]
+    if not outdated or len(cache.searches) >= _SEARCHES_MAX:
+        return
+
+    async def search() -> None:
+        for name, row in (await find_last_queried(context, zone, outdated)).items():
+            cache.rows.pop((zone.name, name), None)
+            cache.rows[zone.name, name] = (started_s, row)
+        for key in list(islice(cache.rows, max(0, len(cache.rows) - _CACHED_NAMES_MAX))):
+            del cache.rows[key]
+
+    task = asyncio.create_task(search())
+    cache.searches.add(task)
+    task.add_done_callback(cache.searches.discard)
+    await asyncio.wait([task], timeout=wait_s)
 
 
 def _judge(name: Name, now_s: int, day: int | None, known_s: int, doubt: str, youngest: str) -> LastQueried:

@@ -13,7 +13,8 @@ from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit, read_name_pattern
 from node.api.http.routes import LIMIT, LIMIT_MAX, Route, name_parameter
-from node.api.monitoring.last_queried import LastQueried, find_last_queried
+from node.api.monitoring.last_queried import find_last_queried
+from node.api.monitoring.last_query_cache import LastQueried
 from node.api.monitoring.traffic import (
     NODE_PATH,
     MissingNode,

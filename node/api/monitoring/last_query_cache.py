@@ -1,0 +1,51 @@
+"""The results of ``last_queried``, and what it keeps between requests."""
+
+import asyncio
+import time
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import Annotated
+
+from msgspec import Struct
+
+from node.api.http.field_types import doc
+from node.zone.name import Name
+
+
+class LastQueried(Struct):
+    """When a name was last queried. Days begin at midnight UTC."""
+
+    name: str
+    days_ago: Annotated[int | None, doc("day of the last known query: 0 is today; null if none is known")]
+    unused_s: Annotated[int, doc("time for which it was certainly not queried")]
+    text: Annotated[str, doc("such as: today, 3 days ago, not in 30 days, unknown")]
+    reason: Annotated[
+        str, doc("why nothing is known of the time before unused_s; empty if it was queried then")
+    ]
+    sentence: Annotated[str, doc("the same as a sentence")]
+
+
+@dataclass(slots=True)
+class References:
+    """The records of a zone that point at names in it."""
+
+    owners: defaultdict[Name, set[Name]] = field(default_factory=lambda: defaultdict(set))
+    """By the name that answers for their target, which can be a wildcard."""
+    redirected: set[Name] = field(default_factory=set)
+    """Owners and targets of DNAME records."""
+
+
+@dataclass(slots=True)
+class LastQueryCache:
+    """Only the event loop changes it. Any thread may call ``get``."""
+
+    references: dict[tuple[Name, int], References] = field(default_factory=dict)
+    """By name and digest of the zone."""
+    rows: dict[tuple[Name, Name], tuple[float, LastQueried]] = field(default_factory=dict)
+    """Monotonic time and result, by zone and name; the oldest first."""
+    searches: set[asyncio.Task[None]] = field(default_factory=set)
+
+    def get(self, zone: Name, name: Name, age_s_max: float = 300.0) -> LastQueried | None:
+        """Return a recent result of ``refresh_last_queried``, or None."""
+        found_s, row = self.rows.get((zone, name), (0.0, None))
+        return row if time.monotonic() - found_s <= age_s_max else None

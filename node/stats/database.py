@@ -25,7 +25,7 @@ class Tier(NamedTuple):
     span_s: int
     count_step_s: int
     top_step_s: int
-    """A multiple of ``count_step_s``: top keys need far more room than counts."""
+    """A multiple of ``count_step_s``: top keys need far more space than counts."""
 
     def first_s(self, now_s: float, span_s: float) -> int:
         """Return the start of the period in which the last ``span_s`` seconds begin."""

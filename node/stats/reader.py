@@ -20,7 +20,7 @@ STALE_S = 60
 """Figures are out of date if the collector has not written for this long."""
 SAMPLES_MAX = 500
 _CHARACTERS_MAX = 90_000
-"""Room for the keys of a report, and half as much for its samples: other nodes accept only short responses."""
+"""Space for the keys of a report, and half as much for its samples: other nodes accept only short responses."""
 _COUNTS = msgspec.json.Decoder(dict[str, int])
 
 

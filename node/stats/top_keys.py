@@ -7,7 +7,7 @@ KEYS_MAX = 1_000
 KEYS_MIN = 10
 """Keys that a table may keep however many others there are."""
 CHARACTERS_PER_KEY = 64
-"""Average length for which a table has room. An escaped name can have 1,000 characters."""
+"""Average length for which a table has space. An escaped name can have 1,000 characters."""
 
 
 @dataclass(slots=True)

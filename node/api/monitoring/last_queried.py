@@ -128,7 +128,9 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
         doubt = zone_doubt or doubts.get(name, "")
         if not asked.issuperset(name_bits):
             doubt = doubt or "too many records point at it"
-        rows[name] = _judge(name, now_s, max(days, default=None), 0 if doubt else known_s, doubt, youngest.name)
+        rows[name] = _describe(
+            name, now_s, max(days, default=None), 0 if doubt else known_s, doubt, youngest.name
+        )
     return rows
 
 
@@ -155,7 +157,7 @@ async def refresh_last_queried(context: ApiContext, zone: Zone, names: Iterable[
     await asyncio.wait([task], timeout=wait_s)
 
 
-def _judge(name: Name, now_s: int, day: int | None, known_s: int, doubt: str, youngest: str) -> LastQueried:
+def _describe(name: Name, now_s: int, day: int | None, known_s: int, doubt: str, youngest: str) -> LastQueried:
     """``known_s`` is the time for which all queries are known; ``youngest`` is the node that limits it."""
     days_ago = None if day is None else max(0, now_s // DAY_S - day)
     if day is not None and days_ago is not None and days_ago <= NAME_DAYS:

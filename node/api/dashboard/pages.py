@@ -191,7 +191,7 @@ def _query_page(context: ApiContext, request: Request) -> Response:
         except Problem as problem:
             error = problem.detail
     return render_page(
-        "query.html.j2", context, request, part="query", command=command,
+        "query.html.j2", context, request, part="services", command=command,
         name=name, type=type_, client=client, at=at, types=TYPES, explanation=explanation, error=error,
     )  # fmt: skip
 

@@ -40,6 +40,8 @@ PAGE_SIZE = 50
 LINES_MAX = 6
 """Number of endpoints in the chart; it has as many colors."""
 EVENTS_SHOWN = 100
+EVENTS_SEARCHED = 20_000
+"""Number of the latest events of the cluster in which the History tab looks for those of its service."""
 _STATES = ("down", "degraded", "overridden", "up")
 """The states by which the list is sorted and filtered, worst first."""
 _TONES = ("bad", "warn", "info", "", "ok")
@@ -311,11 +313,12 @@ def get_history(context: ApiContext, request: Request) -> Compute:
             (label, _uptime(context.prober.history.availability(fqdn, address, "90d")))
             for address, label in labels.items()
         ]
-        events = list(islice(filter(is_wanted, iter_kept_events(state)), EVENTS_SHOWN))
+        latest = list(islice(iter_kept_events(state), EVENTS_SEARCHED))
+        events = list(islice(filter(is_wanted, latest), EVENTS_SHOWN))
         details = {event.index: detail for event in events if (detail := _detail_of(event))}
         return render_service_page(
             "service_history.html.j2", context, request, stored, tab="history", uptimes=uptimes,
-            lines=list(activity_lines(state, events)), details=details, is_cut=len(events) == EVENTS_SHOWN,
+            lines=list(activity_lines(state, events)), details=details, is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
         )  # fmt: skip
 
     return Compute(show)

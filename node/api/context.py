@@ -18,6 +18,7 @@ from immutables import Map
 
 from node.api.cluster_tables import ClusterTables, TsigKey
 from node.api.http.watchers import Watchers
+from node.api.monitoring.last_query_cache import LastQueryCache
 from node.api.monitoring.liveness import LivenessChecks
 from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.replication_history import ReplicationHistory
@@ -226,6 +227,7 @@ class ApiContext:
     record_indexes: RecordIndexes = field(default_factory=RecordIndexes)
     zone_checks: ZoneChecks = field(default_factory=ZoneChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)
+    last_queries: LastQueryCache = field(default_factory=LastQueryCache)
     replication_history: ReplicationHistory = field(default_factory=ReplicationHistory)
     status_page: StatusPage = field(default_factory=StatusPage)
     form_key: bytes = field(default_factory=lambda: secrets.token_bytes(32))

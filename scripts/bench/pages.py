@@ -61,9 +61,11 @@ def run(arguments: argparse.Namespace) -> int:
         config = write_files(Path(home), arguments)
         with (
             Process(Path(home), config) as server,
-            httpx.Client(base_url=f"http://127.0.0.1:{server.api}", timeout=60) as client,
+            httpx.Client(base_url=f"http://127.0.0.1:{server.api}", timeout=120) as client,
         ):
             assert server.process is not None
+            file = Path(home, "zone").read_bytes()  # too large for the configuration
+            client.put(f"/v1/zones/{ZONE}/file", content=file).raise_for_status()
             browser = Browser(client, server.process.pid)
             measure_first_view(browser)
             measure_pages(browser, arguments.rounds)
@@ -81,7 +83,7 @@ def write_files(folder: Path, arguments: argparse.Namespace) -> str:
     (folder / "zone").write_text(head + "".join(map(record_line, range(arguments.records))))
     tables = [
         '[dns]\nlisten = "127.0.0.1:{port}"\nudp_workers = 0',
-        f'[[zones]]\nname = "{ZONE}"\nfile = "zone"',
+        f'[[zones]]\nname = "{ZONE}"\nnameservers = ["ns1.example.org"]',
     ]
     zone = '[[zones]]\nname = "zone%d.example"\nnameservers = ["ns1.example.org"]'
     # The API of the node is the endpoint. Probes are rare, so that they add little to the times.

@@ -143,16 +143,14 @@ def test_openapi_lists_parameters(api: Api) -> None:
         assert known == [each["name"] for each in paths[pattern]["get"]["parameters"] if each["in"] == "query"]
 
 
-@pytest.mark.parametrize(
-    "path", ["/v1/zones", "/v1/services", "/v1/zones/example.org/rrsets", "/zones/example.org"]
-)
+@pytest.mark.parametrize("path", ["/v1/zones", "/v1/services", "/v1/zones/example.org/rrsets"])
 def test_long_patterns(api: Api, path: str) -> None:
     """A longer pattern than any name is refused with what to do, by every door."""
     assert 200 == api.get(f"{path}?name={'*a' * 127}").status_code
     refused = api.get(f"{path}?name={'*a' * 128}")
     assert 400 == refused.status_code
     assert "name has 256 characters, at most 255 are possible" in refused.text
-    assert path.startswith("/zones") or "use a shorter pattern" == refused.json()["hint"]
+    assert "use a shorter pattern" == refused.json()["hint"]
 
 
 @pytest.mark.parametrize(

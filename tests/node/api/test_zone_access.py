@@ -84,7 +84,6 @@ def _api(cluster: FakeCluster) -> Api:
     grant(cluster, "write zone=example.org")
     return Api(
         cluster,
-        dns__names=lambda: {"covert.test": 1},
         notifier__status=lambda: [ReceiverStatus("covert", "webhook", "covert.test", None)],
         tables__tsig_keys=lambda: [TsigKey("covert", "hmac-sha256", (), transfer=True)],
         tables__unreadable={("tsig", "covert-key"): "no secret"},

@@ -74,7 +74,7 @@ def cert() -> None:
 @_directory_option
 @output_options
 def list_certificates(session: Session, directory: Path) -> None:
-    """List the certificates of the configured nodes."""
+    """List the certificates of the nodes."""
     ca = _open_ca(directory, None)
     rows = []
     for node in ca.nodes:

@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for option, default, text in (
         ("--records", 100_000, "records in the large zone"),
         ("--zones", 1_000, "further zones"),
-        ("--services", 500, "services in the large zone"),
+        ("--services", 500, "services"),
         ("--rounds", 5, "requests of each page"),
     ):
         parser.add_argument(option, type=int, default=default, help=f"{text} (default %(default)s)")
@@ -81,13 +81,10 @@ def write_files(folder: Path, arguments: argparse.Namespace) -> str:
     """Write the large zone; return the configuration of the node."""
     head = "$TTL 1h\n@ SOA ns1.example.org. hostmaster 1 1h 10m 2w 5m\n@ NS ns1.example.org.\n"
     (folder / "zone").write_text(head + "".join(map(record_line, range(arguments.records))))
-    tables = [
-        '[dns]\nlisten = "127.0.0.1:{port}"\nudp_workers = 0',
-        f'[[zones]]\nname = "{ZONE}"\nnameservers = ["ns1.example.org"]',
-    ]
+    tables = ['[dns]\nlisten = "127.0.0.1:{port}"\nudp_workers = 0']
     zone = '[[zones]]\nname = "zone%d.example"\nnameservers = ["ns1.example.org"]'
     # The API of the node is the endpoint. Probes are rare, so that they add little to the times.
-    service = f'[[services]]\nfqdn = "web%d.{ZONE}"\nhealthcheck = "tcp://{{}}:{{api}}"\n'
+    service = '[[services]]\nfqdn = "web%d.example.org"\nhealthcheck = "tcp://{}:{api}"\n'
     service += 'endpoints = ["127.0.0.1", "127.0.0.2"]\ninterval = "60s"'
     tables += [zone % number for number in range(arguments.zones)]
     tables += [service % number for number in range(arguments.services)]
@@ -114,7 +111,7 @@ def measure_first_view(browser: Browser) -> None:
 
 def iter_pages() -> Iterator[tuple[str, str]]:
     """Yield the pattern and a path of every page."""
-    values = {"zone": ZONE, "fqdn": f"web1.{ZONE}"}
+    values = {"zone": ZONE, "fqdn": "web1.example.org"}
     for route in ROUTES:
         is_page = route.method == "GET" and route.render_problem is render_problem_page
         if is_page and not route.pattern.endswith(WHOLE_READS):

@@ -1,0 +1,105 @@
+"""The record editor in Chromium: the everyday tasks within four clicks from Home, and with the keyboard alone."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from node.api.server import ApiServer
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
+from node.zone.name import from_text
+from node.zone.rrset import MX, A, make_rrset, rdata_to_text
+from tests.node.api.conftest import SEED, ZONE, FakeCluster
+from tests.support.browser import CHROMIUM, page_defects, page_of, run_in_thread, tab_to
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.timeout(240),
+    pytest.mark.skipif(CHROMIUM is None, reason="chromium is missing"),
+    pytest.mark.parametrize("has_mouse", [True, False]),
+]
+MAIL = from_text("mail", ZONE)
+
+
+class User:
+    """Operates a page with the mouse or with the keyboard alone, and counts the steps."""
+
+    def __init__(self, page: Any, has_mouse: bool) -> None:
+        self.page = page
+        self.has_mouse = has_mouse
+        self.clicks = 0
+
+    def use(self, role: str, name: str) -> None:
+        target = self.page.get_by_role(role, name=name, exact=True).first
+        target.wait_for()
+        self.page.wait_for_load_state()
+        self.clicks += 1
+        if self.has_mouse:
+            target.click()
+            return
+        tab_to(self.page, target)
+        if role == "link":
+            self.page.keyboard.press("Enter")
+
+    def wait_for_focus(self, selector: str) -> None:
+        self.page.locator(f"{selector}:focus").wait_for()
+
+
+def in_large_zone(task: Callable[[User], None], has_mouse: bool) -> FakeCluster:
+    cluster = FakeCluster()
+    cluster.do(SEED)
+    names = [MAIL, *(from_text(f"app{number}", ZONE) for number in range(2_000))]
+    cluster.do(ChangeZone(ZONE, tuple(PutRRset(make_rrset(name, A, 60, [bytes(4)])) for name in names)))
+    errors: list[str] = []
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, errors, viewport={"width": 1440, "height": 900}) as page:
+            page.goto("/")
+            user = User(page, has_mouse)
+            user.use("link", "Zones")
+            page.wait_for_url("**/zones")
+            user.use("link", "example.org")
+            task(user)
+
+    run_in_thread(cluster, work)
+    assert [] == errors
+    return cluster
+
+
+def test_add_an_mx_record(has_mouse: bool) -> None:
+    def task(user: User) -> None:
+        user.use("link", "Add record")
+        user.wait_for_focus("#record-type")
+        for text in ("M", "@", "20", "mx2.example.net", "1h"):
+            user.page.keyboard.type(text)
+            user.page.keyboard.press("Tab")
+        user.page.keyboard.press("Enter")
+        user.page.get_by_text("MX record added.").wait_for()
+        assert (3, 0) == (user.clicks, user.page.evaluate("scrollY"))
+
+    rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(ZONE, MX)
+    assert rrset is not None
+    assert (3600, "20 mx2.example.net.") == (rrset.ttl, rdata_to_text(MX, rrset.rdatas[0]))
+
+
+def test_find_and_change_a_record(has_mouse: bool) -> None:
+    def task(user: User) -> None:
+        page = user.page
+        user.use("searchbox", "Filter by name, data or comment")
+        page.keyboard.type("mail")
+        user.use("link", "Edit mail A 0.0.0.0")
+        user.wait_for_focus("[name=ipv4]")
+        assert [] == page_defects(page)
+        page.keyboard.press("Escape")
+        user.wait_for_focus("a[aria-label^='Edit mail']")
+        page.keyboard.press("Enter")
+        user.wait_for_focus("[name=ipv4]")
+        page.keyboard.press("Control+a")
+        page.keyboard.type("192.0.2.26\n")
+        page.get_by_text("A record saved.").wait_for()
+        assert (4, ["mail"]) == (user.clicks, page.get_by_role("rowheader").all_inner_texts())
+
+    rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(MAIL, A)
+    assert rrset is not None
+    assert (bytes((192, 0, 2, 26)),) == rrset.rdatas

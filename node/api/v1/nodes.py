@@ -226,7 +226,7 @@ async def patch_node(context: ApiContext, request: Request) -> Response:
         api=body.api if body.api is not None else present.api,
         site=body.site if body.site is not None else present.site,
     )
-    raft = _raft_address(body.raft or present.raft)
+    raft = _raft_address(body.raft) if body.raft else present.raft
     if request.is_dry_run:
         text = (
             f"would have the Raft address {raft}, the API {member.api or '-'} and the site {member.site or '-'}"

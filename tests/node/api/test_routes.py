@@ -214,6 +214,7 @@ def test_key_is_ignored_elsewhere(api: Api, cluster: FakeCluster) -> None:
 ALONE = {
     ("put", "/v1/log"),
     ("put", "/v1/nodes/{name}"),
+    ("patch", "/v1/nodes/{name}"),
     ("delete", "/v1/nodes/{name}"),
     ("post", "/v1/nodes/{name}/replace"),
     ("post", "/v1/nodes/{name}/transfer-leader"),

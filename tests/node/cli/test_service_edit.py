@@ -86,7 +86,10 @@ def test_edit(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     node = serve_service(serve)
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 5')")
     result = qdns(*WORDS, "--reason", "flaps")
-    assert (0, "set  service www.example.com   serial 2026112208   index 48300\n") == (result.code, result.out)
+    assert (0, "set  service www.example.com   serial 2026112208   index 48300\nundo: qdns undo 48300\n") == (
+        result.code,
+        result.out,
+    )
     (sent,) = node.writes
     assert ("PUT", PATH, '"48001"', "flaps") == (
         sent.method,

@@ -84,6 +84,14 @@ static struct zone_row *find_row(struct line *line, struct line_words *words, co
     return line->rows;
 }
 
+/* Start loading the bit of a queried name. It is rarely in the cache, and arrives while the name is looked up. */
+void capture_prefetch(const struct capture *capture, const struct question *q, uint32_t now_s)
+{
+    if (!capture->memory || capture->memory->is_paused) return;
+    uint64_t bit = hash_name(q->name, q->bytes) >> (64 - NAME_HASH_BITS);
+    __builtin_prefetch(capture->memory->name_fields[now_s / DAY_S % 2] + bit / 8);
+}
+
 static void set_name_bit(struct capture_memory *memory, const uint8_t *name, int bytes, uint32_t now_s)
 {
     uint64_t bit = hash_name(name, bytes) >> (64 - NAME_HASH_BITS);

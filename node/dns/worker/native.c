@@ -530,6 +530,7 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     if (is_ipv4_mapped(address, address_bytes)) address += 12, address_bytes = 4;
     q.address = address, q.width = address_bytes;
     if (packet[2] & 0x78 || !r->constants || !read_question(r, packet, bytes, &q)) return FORWARD;
+    capture_prefetch(&r->capture, &q, r->options.now_s);
     if (!resolve(r, &q, now_ms, &answer)) return FORWARD;
     /* A response above the rate has no records, so it needs neither hashes for proofs nor the main process. */
     uint64_t *account = q.options.is_trusted ? NULL : find_account(r, address, address_bytes, &answer);

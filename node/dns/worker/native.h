@@ -124,6 +124,7 @@ struct answered_query {
 };
 
 #pragma GCC visibility push(hidden)
+void capture_prefetch(const struct capture *capture, const struct question *q, uint32_t now_s);
 bool capture_query(struct capture *capture, const struct answered_query *answered, uint32_t now_s);
 void capture_response(struct capture *capture, const uint8_t *response, int bytes);
 void find_class(const uint8_t *stack, const struct question *q, struct client *client);

@@ -151,8 +151,9 @@ class _Reader:
         step_s = self._question.tier.top_step_s
         starts_s = [*range(self._starts_s.start, self._starts_s.stop, step_s)]
         starts_s += [row[0] for row in self._execute("SELECT start_s FROM recorded WHERE tier = ?", (OPEN,))]
+        # The plus sign keeps SQLite from using the range, with which it would read the rows of all zones.
         statement = (
-            "SELECT start_s, counts FROM tops WHERE tier IN (?, ?) AND start_s >= ? AND topic = ?"
+            "SELECT start_s, counts FROM tops WHERE tier IN (?, ?) AND +start_s >= ? AND topic = ?"
             " AND start_s IN (SELECT value FROM json_each(?)) AND zone IN (SELECT value FROM json_each(?))"
         )
         for start_s, text in self._execute(
@@ -167,14 +168,13 @@ class _Reader:
         sums: dict[str, int] = {}
         for _, counts in self._iter_tables("name-client" if is_pair else topic):
             for key, queries in counts.items():
-                if key.startswith(prefix):
-                    value = key.partition(" ")[2]
-                    sums[value] = sums.get(value, 0) + queries
-        totals = Counter[str]() if question.name else Counter(sums)
-        for value, queries in sums.items() if question.name else ():
-            name, _, network = value.partition(" ")
-            if self._pattern.matches(name):
-                totals[network if is_pair else name] += queries
+                sums[key] = sums.get(key, 0) + queries
+        totals = Counter[str]()
+        for key, queries in sums.items():
+            if key.startswith(prefix):
+                value, _, network = key.partition(" ")[2].partition(" ")
+                if not question.name or self._pattern.matches(value):
+                    totals[network if is_pair else value] += queries
         top, characters_left = {}, _CHARACTERS_MAX // len(question.tops)
         for value, queries in totals.most_common(question.limit):
             characters_left -= len(value)

@@ -12,7 +12,7 @@ EXPECTED = (
     ("set  service static.example.com", "its addresses remain as records"),
     ("created  service api.example.com", '"follow_redirects": true', "ping"),
     ("created  service jobs.example.com", '"lease_s":60'),
-    ("created  service pool.example.com", "added  pool.example.com 127.0.0.13"),
+    ("created  service pool.example.com", "changed  pool.example.com 127.0.0.13"),
     ("drained  shop.example.com 127.0.0.13", "forced up  shop.example.com 127.0.0.12", "maintenance ended"),
     ("shop.example.com. A is answered with NOERROR", "maintenance", "withdrawals, would be"),
 )

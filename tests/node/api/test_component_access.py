@@ -51,6 +51,7 @@ ALLOWED_IN = {
     "notifier.test": {"v1/notify.py"},
     "tables.is_in_file": {"v1/sealed_tables.py", "powerdns/tsigkeys.py"},
     "tables.seal": {"v1/sealed_tables.py", "powerdns/tsigkeys.py"},
+    "tables.change": {"v1/sealed_tables.py"},
     "tables.push_target": {"v1/push.py"},
     "tables.test_tsig": {"v1/tsig.py", "dashboard/receivers.py"},
 }

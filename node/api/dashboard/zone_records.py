@@ -4,7 +4,10 @@ The filter, the type and the page are the view. Links keep it in their query and
 survives an edit.
 """
 
+import asyncio
+import contextlib
 from collections.abc import Mapping
+from concurrent.futures import CancelledError
 from hashlib import blake2b
 from shlex import quote
 from urllib.parse import parse_qsl, urlencode
@@ -23,6 +26,7 @@ from node.api.dashboard.zones import render_zone_page, zone_path
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.names import default_ttl, named_zone, read_type
 from node.api.http.problem_details import Problem, invalid_body
+from node.api.monitoring.last_queried import refresh_last_queried
 from node.api.record_index import Record, record_text
 from node.api.v1.classes import rrset_rows
 from node.api.v1.models import COMMENT_CHARACTERS_MAX
@@ -40,13 +44,17 @@ from node.zone.zone import Zone
 
 CLASS_RRSETS_SHOWN = 100
 FILTER_CHARACTERS_MAX = 255
+LAST_QUERIES_SHOWN = 5
+STATISTICS_WAIT_S = 0.04
+"""The list waits this long for the statistics of the nodes. Its next update has the rest."""
 _VIEW_PARAMETERS = ("q", "type", "page")
 
 
 @page("/zones/{zone}")
-def get_zone(context: ApiContext, request: Request) -> Compute:
+async def get_zone(context: ApiContext, request: Request) -> Compute:
     """Show the records of a zone. ``add`` (a type) or ``edit`` (the key of a record) opens a form."""
-    return Compute(lambda: _records_page(context, request))
+    loop = asyncio.get_running_loop()
+    return Compute(lambda: _records_page(context, request, loop))
 
 
 def _read_view(request: Request) -> dict[str, str]:
@@ -59,7 +67,7 @@ def _address(zone: Zone, parameters: Mapping[str, str]) -> str:
     return zone_path(zone.name) + (f"?{urlencode(parameters)}" if parameters else "")
 
 
-def _records_page(context: ApiContext, request: Request) -> Response:
+def _records_page(context: ApiContext, request: Request, loop: asyncio.AbstractEventLoop) -> Response:
     apex = named_zone(context.state(), request.values["zone"]).name
     listing = context.record_indexes.list_records(apex, context.state)
     if listing is None:
@@ -69,7 +77,14 @@ def _records_page(context: ApiContext, request: Request) -> Response:
     matches = listing.search(view.get("q", ""), type_)
     paging = read_page(view, matches.count)
     scopes = () if is_read_only(state, zone) else request.identity.scopes
-    rows = [_row(state, zone, record, scopes) for record in matches.records(paging.start, paging.size)]
+    records = list(matches.records(paging.start, paging.size))
+    refresh = refresh_last_queried(context, zone, [record.rrset.name for record in records], STATISTICS_WAIT_S)
+    with contextlib.suppress(TimeoutError, CancelledError):  # the event loop is busy, or the node stops
+        asyncio.run_coroutine_threadsafe(refresh, loop).result(timeout=1)
+    rows = [
+        _row(state, zone, record, scopes) | {"last_queried": context.last_queries.get(apex, record.rrset.name)}
+        for record in records
+    ]
     types = sorted(map(type_to_text, {*listing.type_counts, *([] if type_ is None else [type_])}))
     class_rrsets = sorted(
         (stored for stored in iter_class_rrsets(state) if stored.zone == apex), key=lambda stored: stored.key
@@ -222,6 +237,17 @@ def _delete(state: State, zone: Zone, request: Request) -> Proposal:
     return redirect_after(_proposal(edit), _address(zone, _read_view(request)), message)
 
 
+def _describe_last_queries(context: ApiContext, zone: Zone, records: list[Record]) -> list[str]:
+    """Return what the list has shown about the names of these records, those queried last first."""
+    results = (context.last_queries.get(zone.name, record.rrset.name) for record in records)
+    by_name = {result.name: result for result in results if result is not None}
+    ordered = sorted(by_name.values(), key=lambda result: (result.days_ago is None, result.unused_s))
+    sentences = [result.sentence for result in ordered[:LAST_QUERIES_SHOWN]]
+    if rest := ordered[LAST_QUERIES_SHOWN:]:
+        sentences.append(f"The list of records shows this for {pluralize(len(rest), 'more name')}.")
+    return sentences
+
+
 def _change_selected(context: ApiContext, state: State, zone: Zone, request: Request) -> Proposal | Response:
     keys = dict.fromkeys(request.form_lists.get("selected", ()))
     if not keys:
@@ -232,6 +258,7 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
         title, message = f"Delete {count}", f"{count} deleted."
         for record in records:
             edit.remove(record)
+        notes += _describe_last_queries(context, zone, records)
     else:
         ttl = read_seconds(request.form, "new_ttl")
         if ttl is None:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from node.api.context import Token
@@ -147,3 +148,22 @@ def test_last_queried(cluster: FakeCluster, make_api: MakeApi, store: Store) -> 
     cluster.now_ms += 7_200_000
     store.flush(NOW_S + 7_200)
     assert "unknown" == ask(make_api())[2]
+
+
+def test_pages_tell_of_the_last_query_before_a_deletion(make_api: MakeApi, store: Store) -> None:
+    api = make_api()
+    path = "/v1/zones/example.org/rrsets/mail.example.org/A"
+    assert api.put(path, json={"rdatas": ["192.0.2.1"], "ttl": 60}).is_success
+    for name in ("mail", "www"):
+        bits = 1 << name_bit(from_text(f"{name}.example.org"))
+        store.add_bits(NOW_S // DAY_S, bits.to_bytes(NAME_FIELD_BYTES, "little"))
+    store.flush(NOW_S)
+
+    async def wait_for_sentences(client: httpx.AsyncClient) -> None:
+        async with asyncio.timeout(30):
+            for name, page in (("mail", "/zones/example.org"), ("www", "/services/www.example.org/settings")):
+                shown = ""
+                while f"{name}.example.org was queried today." not in shown:
+                    shown = (await client.get(page)).text
+
+    api.run(wait_for_sentences)

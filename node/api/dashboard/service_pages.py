@@ -21,6 +21,7 @@ from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import read_count, read_duration_s
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer
+from node.api.record_index import natural_key
 from node.api.v1 import overrides
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import ServiceSummary, service_row
@@ -72,7 +73,7 @@ def _list_page(context: ApiContext, request: Request) -> Response:
     for fqdn, stored in services.items():
         name, state = plain(fqdn), _state_of(stored)
         if state in wanted_states and _matches(name, stored.service, words):
-            matching.append((_STATES.index(state), name, fqdn))
+            matching.append((_STATES.index(state), natural_key(fqdn, from_left=True), name, fqdn))
     matching.sort()
     number = max(1, min(read_count(request, "page", 1), -(-len(matching) // PAGE_SIZE)))
     rows = [
@@ -82,7 +83,7 @@ def _list_page(context: ApiContext, request: Request) -> Response:
             "cause": _first_cause(services[fqdn]),
             "uptime": _uptime(context.prober.history.availability(fqdn)),
         }
-        for _, name, fqdn in matching[(number - 1) * PAGE_SIZE : number * PAGE_SIZE]
+        for *_, name, fqdn in matching[(number - 1) * PAGE_SIZE : number * PAGE_SIZE]
     ]
     filters = {key: request.query[key] for key in ("q", "state") if request.query.get(key)}
     return render_page(

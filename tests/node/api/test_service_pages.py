@@ -35,12 +35,12 @@ def test_list_has_failed_services_first_and_filters_and_pages(api: Api) -> None:
     for number in range(60):
         endpoint = Endpoint(f"198.51.100.{number}", tags=(f"rack{number}x",))
         api.cluster.do(
-            PutService(Service(from_text(f"a{number:02}.example.org"), ZONE, Check("tcp", 1), (endpoint,)))
+            PutService(Service(from_text(f"a{number}.example.org"), ZONE, Check("tcp", 1), (endpoint,)))
         )
     api.cluster.vote("192.0.2.11", False, evidence="HTTP 503")
-    assert ["www.example.org", "a00.example.org"] == listed(api)[:2]
+    assert ["www.example.org", "a0.example.org", "a1.example.org", "a2.example.org"] == listed(api)[:4]
     assert (50, 11, 11) == tuple(len(listed(api, f"?page={number}")) for number in (1, 2, 9))
-    assert ["a07.example.org"] == listed(api, "?q=RACK7x") == listed(api, "?q=a0+100.7")
+    assert ["a7.example.org"] == listed(api, "?q=RACK7x") == listed(api, "?q=example+100.7")
     assert ["www.example.org"] == listed(api, "?state=failing")
     assert ": HTTP 503" in text(api.get("/services").text)
     assert "No service matches" in api.get("/services?q=nothing").text

@@ -2,6 +2,7 @@
 
 Receivers and keys are tables as in cluster.toml, encrypted together with their secrets. Each node decrypts them and adds
 them to the settings from its file. An entry of the file has priority over one of the cluster with the same name.
+The secondaries of ``also_notify`` come from the cluster alone.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import Secret, SecretError
 from node.config.tsig import TsigSecret, tsig_secret
 from node.dns.server.component import DnsComponent
-from node.dns.server.settings import DnsComponentSettings, with_tsig_keys
+from node.dns.server.settings import DnsComponentSettings, with_secondaries, with_tsig_keys
 from node.notify.chat import service_name
 from node.notify.notifier import Notifier
 from node.notify.settings import Chat, NotifierSettings, Receiver, receiver_of
@@ -28,6 +29,10 @@ from node.push.settings import PusherSettings, token_key
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX, SEALED_KINDS
 from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
+from node.api.oidc_client import secret_problem
+from node.state.apply.settings import OIDC, OIDC_SECRET, SETTINGS
+from node.state.kinds import Kind
+from node.state.model.settings_types import ClusterSettings
 from node.state.state import State
 from node.util.tls import client_context
 from node.zone.keys import CannotDecrypt
@@ -49,6 +54,7 @@ _SECRET_FAULTS = {
     "webhook": ("/url", "this is not an http or https URL"),
     "chat": ("/url", "no supported service has such a URL; see docs/monitoring.md"),
 }
+_FOLLOWED_KINDS: tuple[Kind[Any], ...] = (*SEALED_KINDS.values(), TARGET, SETTINGS, OIDC, OIDC_SECRET)
 TESTED_SERVERS_MAX = 64
 logger = structlog.get_logger()
 
@@ -95,8 +101,8 @@ class ClusterTables:
         self._seen = State()
         """The State whose tables are in use."""
         self._keys = own.push.tsig
-        self.unreadable: dict[tuple[SealedKind, str], str] = {}
-        """Tables that this node cannot use, and why."""
+        self.unreadable: dict[tuple[str, str], str] = {}
+        """Tables and settings that this node cannot use, and why."""
 
     def reload(self, own: FileTables) -> None:
         """Use other settings from the file."""
@@ -107,8 +113,7 @@ class ClusterTables:
         """Use the tables of the newest State."""
         state = self._cluster.state
         # The State is immutable, so a table that did not change is the same object.
-        has_new_secrets = any(kind.rows(state) is not kind.rows(self._seen) for kind in SEALED_KINDS.values())
-        if has_new_secrets or state.targets is not self._seen.targets:
+        if any(kind.rows(state) is not kind.rows(self._seen) for kind in _FOLLOWED_KINDS):
             self._apply()
 
     def _apply(self) -> None:
@@ -117,7 +122,7 @@ class ClusterTables:
         keys: dict[str, TsigSecret] = {}
         tokens: dict[tuple[str, str, str], str] = {}
         tables: list[TsigTable] = []
-        unreadable = {}
+        unreadable: dict[tuple[str, str], str] = {}
         sealed_tables: dict[tuple[SealedKind, str], SealedTable] = {}
         for sealed_kind, kind in SEALED_KINDS.items():
             sealed_tables |= {(sealed_kind, name): row.spec for name, row in kind.rows(self._seen).items()}
@@ -137,8 +142,14 @@ class ClusterTables:
                 unreadable[key] = str(error)
                 if key not in self.unreadable:  # log it once, not after every change
                     logger.warning("cluster_table.unreadable", kind=key[0], name=key[1], detail=str(error))
+        secondaries = (SETTINGS.get(self._seen) or ClusterSettings()).secondaries
+        for address, key_name in secondaries:
+            if key_name and key_name not in keys and key_name not in own.push.tsig:
+                unreadable["setting", "also_notify"] = f"it lacks the TSIG key {key_name}, so NOTIFY to {address} is unsigned"
+        if problem := secret_problem(self._seen, self._cluster.keyring):
+            unreadable["setting", "oidc"] = problem
         self.unreadable = unreadable
-        self._dns.reload(with_tsig_keys(own.dns, keys, tables))
+        self._dns.reload(with_secondaries(with_tsig_keys(own.dns, keys, tables), secondaries))
         push = replace(own.push, tsig={**keys, **own.push.tsig}, tokens={**tokens, **own.push.tokens})
         self._keys = push.tsig
         self._pusher.reload(push)
@@ -236,7 +247,12 @@ class ClusterTables:
         try:
             return SealedTable(kind, name, self._cluster.keyring.encrypt(key_purpose, secret), about)
         except CannotDecrypt as error:
-            raise Problem("conflict", f"this node cannot encrypt it: {error}", _KEYRING_HINT) from None
+            raise cannot_encrypt(error) from None
+
+
+def cannot_encrypt(error: CannotDecrypt) -> Problem:
+    """Return the problem of a node that cannot store a secret in the cluster."""
+    return Problem("conflict", f"this node cannot encrypt it: {error}", _KEYRING_HINT)
 
 
 def _servers_with_key(state: State, name: str) -> dict[tuple[str, str], Name]:

@@ -22,7 +22,7 @@ from node.api.monitoring.liveness import LivenessChecks
 from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.query_history import QueryHistory
 from node.api.monitoring.replication_history import ReplicationHistory
-from node.api.monitoring.status_page import StatusPage
+from node.api.monitoring.status_page import PageCache
 from node.api.monitoring.zone_problems import ZoneChecks
 from node.api.name_order import NameOrder
 from node.api.peers import PeerDirectory, Peers
@@ -65,14 +65,6 @@ class Token:
     name: str
     sha256: str
     scopes: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class OidcSettings:
-    """The table [api.oidc], with the secret that was read for it."""
-
-    table: OidcTable
-    client_secret: str = field(repr=False)
 
 
 class RequestSlots:
@@ -138,7 +130,6 @@ class FileSettings:
 
     tokens: Sequence[Token] = field(default=(), repr=False)
     """The tokens of the cluster are in the State instead."""
-    oidc: OidcSettings | None = None
     config_hashes: Mapping[str, str] = field(default_factory=dict)
     """Hashes of the settings that must be equal on all nodes; empty without a file."""
 
@@ -220,7 +211,7 @@ class ApiContext:
     requests: RequestCounts = field(default_factory=RequestCounts)
     replication_history: ReplicationHistory = field(default_factory=ReplicationHistory)
     query_history: QueryHistory = field(default_factory=QueryHistory)
-    status_page: StatusPage = field(default_factory=StatusPage)
+    status_page: PageCache = field(default_factory=PageCache)
     form_key: bytes = field(default_factory=lambda: secrets.token_bytes(32))
     """Key for the CSRF tokens of the dashboard."""
 
@@ -240,8 +231,8 @@ class ApiContext:
         """Return the TSIG keys that this node knows."""
         return () if self.is_limited else self.tables.tsig_keys()
 
-    def unreadable(self) -> Mapping[tuple[SealedKind, str], str]:
-        """Return the receivers and TSIG keys of the cluster that this node cannot use, and why."""
+    def unreadable(self) -> Mapping[tuple[str, str], str]:
+        """Return the receivers, TSIG keys and settings of the cluster that this node cannot use, and why."""
         return {} if self.is_limited else self.tables.unreadable
 
     def probes(self) -> ProbeSummary:

@@ -63,13 +63,6 @@ def _webhook_url(text: str) -> str | Secret:
         raise ValueError(f'{error}; keep a URL with a secret in a file: "file:/path"') from None
 
 
-def _https_url(text: str) -> str:
-    url = parse_url(text)
-    if url.startswith("http:") and not is_loopback(urlsplit(url).hostname or ""):
-        raise ValueError("the URL must begin with https://")
-    return url
-
-
 def _contact(text: str) -> Name:
     """Parse ``user@example.com``, or the domain name that an SOA has for it (RFC 1035 section 8)."""
     user, at, domain = text.partition("@")
@@ -77,11 +70,6 @@ def _contact(text: str) -> Name:
         return from_text(text)
     escaped = re.sub(r"([.\\])", r"\\\1", user)
     return from_text(f"{escaped}.{domain}")
-
-
-def _scope(text: str) -> str:
-    read_scope(text)
-    return " ".join(text.split())
 
 
 def _bind_address(text: str) -> str:
@@ -109,12 +97,9 @@ def _prefix(text: str) -> None:
 NodeAddress = Annotated[str, Parse(parse_node_address)]
 BindAddress = Annotated[str, Parse(_bind_address)]
 ListenAddress = Annotated[str, Parse(_listen_address)]
-ScopeText = Annotated[str, Parse(_scope)]
 HostPort = Annotated[str, Require(_host_port)]
 StatsdPrefix = Annotated[str, Require(_prefix)]
 ApiAddress = Annotated[str, Parse(parse_api_url)]
-HttpsUrl = Annotated[str, Parse(_https_url)]
-"""A URL; plain HTTP is only allowed on loopback."""
 Ttl = Annotated[int, Meta(ge=1, le=604_800)]
 
 if TYPE_CHECKING:  # the type after parsing
@@ -142,14 +127,6 @@ class Allowed:
     key: str = ""
     """Name of a TSIG key, in lower case, without the final dot."""
     network: Network | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Secondary:
-    """A server that gets NOTIFY messages; ``address`` is ``ip:port``, ``key`` the name of a TSIG key or empty."""
-
-    address: str
-    key: str = ""
 
 
 def _allowed(text: str) -> Allowed:
@@ -182,16 +159,6 @@ def _client_network(text: str) -> Network:
     return network
 
 
-def _secondary(text: str) -> Secondary:
-    """Parse ``203.0.113.53``, ``203.0.113.53:5353``, or either followed by `` key:NAME``."""
-    address, _, rest = text.partition(" ")
-    rest = rest.strip()
-    if rest and not rest.startswith(_KEY):
-        raise ValueError(f'{rest!r} is not "key:NAME"; write "203.0.113.53" or "203.0.113.53:53 key:NAME"')
-    key = parse_key_name(rest.removeprefix(_KEY)) if rest else ""
-    return Secondary(parse_server(address), key)
-
-
 def _grant(text: str) -> Grant:
     try:
         return grant_from_text(text)
@@ -208,14 +175,12 @@ if TYPE_CHECKING:  # the type after parsing
     AllowedEntry: TypeAlias = Allowed
     NetworkEntry: TypeAlias = Network
     ClientNetwork: TypeAlias = Network
-    SecondaryEntry: TypeAlias = Secondary
     GrantEntry: TypeAlias = Grant
     Off: TypeAlias = None
 else:
     AllowedEntry = Annotated[str, Parse(_allowed)]
     NetworkEntry = Annotated[str, Parse(_network)]
     ClientNetwork = Annotated[str, Parse(_client_network)]
-    SecondaryEntry = Annotated[str, Parse(_secondary)]
     GrantEntry = Annotated[str, Parse(_grant)]
     Off = Annotated[bool, Parse(_off)]
     """``false`` in place of a table."""

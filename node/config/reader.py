@@ -236,7 +236,6 @@ def shared_hashes(config: Config) -> dict[str, str]:
         "dns.cookies": dns.cookies,
         "dns.allow_transfer": [rule.text for rule in dns.allow_transfer],
         "dns.allow_update": None if dns.allow_update is None else [rule.text for rule in dns.allow_update],
-        "dns.also_notify": [(server.address, server.key) for server in dns.also_notify],
         "dns.client_subnet": dns.client_subnet,
         "[[zones]]": config.zones,
         "[[services]]": config.services,

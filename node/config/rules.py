@@ -11,6 +11,7 @@ from node.config.nodes import answers_at
 from node.config.parse import Draft
 from node.config.schema import LOCAL_TABLES, CertificateTable, TsigTable, ZoneTable
 from node.config.secret import NODE_PLACEHOLDER, Secret, SecretError
+from node.state.model.settings_types import ClusterSettings
 from node.config.seed import BuiltZone, check_key, report_record
 from node.config.toml import Path as KeyPath
 from node.health.service import Service
@@ -73,9 +74,11 @@ def check_dns(draft: Draft, nodes: Sequence[Node]) -> None:
     """Check [[tsig]], and the keys of [dns] that refer to others."""
     draft.check_unique("another key has this name", "tsig")
     dns = draft.root.dns
-    for key in ("allow_transfer", "allow_update", "also_notify"):
+    for key in ("allow_transfer", "allow_update"):
         for number, entry in enumerate(getattr(dns, key) or ()):
             check_key(draft, ("dns", key, number), entry.key)
+    for number, (_, key_name) in enumerate((draft.root.settings or ClusterSettings()).secondaries):
+        check_key(draft, ("settings", "also_notify", number), key_name)
     _check_grants(draft)
     if dns.tls_listen and dns.tls is None and draft.is_whole("dns", "tls"):
         draft.error(
@@ -128,7 +131,8 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]]) -> 
     """Warn that other name servers cannot answer by client class."""
     draft.check_unique("another class has this name", "classes")
     dns = draft.root.dns
-    has_secondaries = bool(dns.also_notify) or any(key.transfer for key in draft.root.tsig)
+    settings = draft.root.settings or ClusterSettings()
+    has_secondaries = bool(settings.also_notify) or any(key.transfer for key in draft.root.tsig)
     has_secondaries |= any(
         entry.network is None or not entry.network.is_loopback for entry in dns.allow_transfer
     )

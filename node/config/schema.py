@@ -21,14 +21,11 @@ from node.config.fields import (
     FilePath,
     GrantEntry,
     HostPort,
-    HttpsUrl,
     KeyFile,
     ListenAddress,
     NetworkEntry,
     NodeAddress,
     Off,
-    ScopeText,
-    SecondaryEntry,
     SecretText,
     StatsdPrefix,
     Table,
@@ -41,6 +38,8 @@ from node.health.service import HealthSettings, Service, ServiceDefaults
 from node.state.model.class_types import ClientClass
 from node.state.model.command_types import Target
 from node.state.model.secondary_types import SecondaryZone
+from node.state.model.settings_types import ClusterSettings, Oidc, ScopeText
+from node.state.model.status_page_types import StatusPage
 from node.state.notification import NAMES, Severity, matches
 from node.util.addresses import parse_url
 from node.util.field_types import Duration, Label, Percent, Word
@@ -307,12 +306,6 @@ class DnsTable(Table):
             "networks and `key:NAME` that may send updates; if both are listed, both must match. Default: every key with a `grant`"
         ),
     ] = None
-    also_notify: Annotated[
-        list[SecondaryEntry],
-        Listed,
-        Meta(max_length=256),
-        Key("secondaries to notify of changes: `ADDRESS` or `ADDRESS key:NAME`"),
-    ] = field(default_factory=list)
     serve_stale_for: Annotated[
         Duration | None, Key("time a node without a majority continues to answer; default: no limit")
     ] = None
@@ -601,29 +594,6 @@ class TokenTable(Table):
             yield "", "set either token or sha256"
 
 
-class OidcRoleTable(Table):
-    """[[api.oidc.roles]]: scopes for users with a claim."""
-
-    value: Annotated[str, Key("value of the claim, with the wildcards `*` and `?`")]
-    scopes: Annotated[list[ScopeText], Listed, Meta(min_length=1), Key("permissions; see [HTTP API](api.md)")]
-    claim: Annotated[str, Key("name of the claim, for example `groups` or `email`")] = "groups"
-
-
-class OidcTable(Table):
-    """[api.oidc]: log-in at an OpenID Connect provider."""
-
-    issuer: Annotated[HttpsUrl, Key("URL of the provider")]
-    client_id: Annotated[str, Key("ID of the client that you registered there")]
-    client_secret: Annotated[SecretText, Key("reference to the secret of this client")]
-    roles: Annotated[
-        list[OidcRoleTable], Meta(min_length=1), Key("who gets which scopes; users without any cannot log in")
-    ]
-    user_claim: Annotated[str, Key("claim with the name of the user")] = "preferred_username"
-    request_scope: Annotated[str, Key("scopes to request from the provider; some need one more for groups")] = (
-        "openid profile email"
-    )
-
-
 class ApiTlsTable(CertificateTable):
     """``tls`` of [api]: PEM files, read again when they change; ``{node}`` is the node's name.
 
@@ -644,11 +614,6 @@ class ApiTable(Table):
     tokens: Annotated[
         list[TokenTable], Key("tokens of this file, in addition to those created with `qdns token create`")
     ] = field(default_factory=list)
-    oidc: Annotated[OidcTable | None, Key("OpenID Connect provider for the dashboard")] = None
-    status_page: Annotated[
-        dict[str, DomainName],
-        Key('services on the public page `/status`, by title: `{ "Web shop" = "www.example.org" }`'),
-    ] = field(default_factory=dict)
 
 
 class StatsdTable(Table):
@@ -693,6 +658,9 @@ class Root(Table):
     push: Annotated[list[Target], Key("name servers and DNS providers that receive the records")] = field(
         default_factory=list
     )
+    settings: Annotated[ClusterSettings | None, Key("settings that the cluster stores for all nodes")] = None
+    oidc: Annotated[Oidc | None, Key("single sign-on for the dashboard")] = None
+    status_page: Annotated[StatusPage | None, Key("the public status page")] = None
     tsig: Annotated[list[TsigTable], Key("TSIG keys")] = field(default_factory=list)
     api: Annotated[ApiTable, Key("the HTTP API")] = default_text({})
     notify: Annotated[list[NotifyTable], Key("receivers of notifications")] = field(default_factory=list)

@@ -81,9 +81,12 @@ def read_push_tokens(draft: Draft, targets: Sequence[tuple[Target, KeyPath]]) ->
 
 
 def objects_of(draft: Draft, kind: Kind[S]) -> Iterator[tuple[S, KeyPath]]:
-    """Yield the objects of a kind with their paths. They are found by their type, so a kind only needs a list in ``Root``."""
+    """Yield the objects of a kind with their paths. They are found by their type, so a kind only needs a key in ``Root``."""
     for section in keys_of(Root).values():
         if not section.is_list:
+            table = getattr(draft.root, section.attribute)
+            if isinstance(table, kind.spec):
+                yield table, (section.name,)
             continue
         for path, table in draft.tables(section.name):
             if isinstance(table, kind.spec):

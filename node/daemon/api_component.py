@@ -81,8 +81,6 @@ class ApiComponent:
         """Use other tokens and another certificate; the listening addresses stay."""
         file = self._context.file
         file.tokens = secrets.api.tokens
-        file.oidc = secrets.api.oidc
         file.config_hashes = secrets.api.config_hashes
-        self._context.status_page.services = config.api.status_page
         if self._certificate is not None and secrets.api_certificate is not None:
             self._certificate.reload(secrets.api_certificate)

@@ -229,8 +229,7 @@ def _api_settings(config: Config, environ: Mapping[str, str]) -> FileSettings:
     tokens = tuple(
         Token(table.name, _token_sha256(table, environ), tuple(table.scopes)) for table in api.tokens
     )
-    oidc = None if api.oidc is None else OidcSettings(api.oidc, api.oidc.client_secret.read_text(environ))
-    return FileSettings(tokens, oidc, config.shared_hashes)
+    return FileSettings(tokens, config.shared_hashes)
 
 
 def _token_sha256(table: TokenTable, environ: Mapping[str, str]) -> str:

@@ -226,7 +226,7 @@ class Kind(BaseKind[S]):
     deletion_text: str = ""
     """The text of the event, in place of the description."""
     in_file: bool = False
-    """``cluster.toml`` can define such objects; ``node.config.schema.Root`` has a list of them."""
+    """``cluster.toml`` can define such objects; ``node.config.schema.Root`` has a list of them, or the single one."""
 
     @property
     def plural(self) -> str:
@@ -261,6 +261,39 @@ class Kind(BaseKind[S]):
     def not_found(self, draft: Draft, key: Any) -> Refused:
         """Refuse a command about an unknown object."""
         return draft.refused("not-found", f"there is no {self.noun} {key_text(key)[:100]}", self.list_command)
+
+
+SINGLE_KEY = "cluster"
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class SingleKind(Kind[S]):
+    """A kind with at most one object, such as the status page. Its spec has no name, and its key is ``SINGLE_KEY``."""
+
+    key: Callable[[S], Any] = lambda _spec: SINGLE_KEY
+    count_max: int | None = 1
+
+    @property
+    def plural(self) -> str:
+        """The noun, as there are never several."""
+        return self.noun
+
+    def get(self, state: State) -> S | None:
+        """Return the spec, or None."""
+        return self.find(state, SINGLE_KEY)
+
+    def not_found(self, draft: Draft, _key: Any) -> Refused:
+        """Refuse to delete what does not exist."""
+        return draft.refused("not-found", f"this cluster has no {self.noun}")
+
+
+def store_setting(draft: Draft, edit: Edit[Any]) -> None:
+    """Do what ``store`` does, for a ``SingleKind``. All of these share one event."""
+    if edit.before == edit.after:
+        return
+    write_row(draft, edit)
+    text = "removed" if edit.after is None else edit.kind.describe(edit.after)
+    draft.add_event("settings.changed", edit.kind.noun, text)
 
 
 DECODING_ERRORS = (msgspec.DecodeError, ValueError, RecursionError)

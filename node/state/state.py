@@ -19,6 +19,8 @@ from node.state.model.class_types import ClassMap, ClassRRset, ClassState
 from node.state.model.command import Member, ZoneMetadata
 from node.state.model.command_types import ApiToken, RecordFailure, Row, SealedTable, Target
 from node.state.model.quota_types import Quota, QuotaKind
+from node.state.model.settings_types import ClusterSettings, Oidc
+from node.state.model.status_page_types import Incident, StatusPage
 from node.state.model.secondary_types import SecondaryState
 from node.state.shares import Shares
 from node.util.text import Glob
@@ -638,6 +640,12 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     tsig_keys: "Map[str, Row[SealedTable]]" = Map()
     push_tokens: "Map[str, Row[SealedTable]]" = Map()
     """These three tables are encrypted. They lack the receivers, keys and tokens of configuration files."""
+    settings: "Map[str, Row[ClusterSettings]]" = Map()
+    oidc: "Map[str, Row[Oidc]]" = Map()
+    oidc_secret: "Map[str, Row[SealedTable]]" = Map()
+    status_page: "Map[str, Row[StatusPage]]" = Map()
+    """These four tables have at most one row; see ``SingleKind``."""
+    incidents: "Map[str, Row[Incident]]" = Map()
 
     @property
     def whole(self) -> "State":

@@ -17,7 +17,9 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from node.api.auth.authentication import read_cookie
 from node.api.auth.confirmation import COOKIE_S, confirmation_cookie
-from node.api.context import ApiContext, OidcSettings
+from node.api.context import ApiContext
+from node.api.oidc_client import OidcClient, read_client
+from node.zone.keys import CannotDecrypt
 from node.api.dashboard.layout import render_problem_page
 from node.api.dashboard.login import OWN_PAGE, asked_page, count_attempt, is_https, login_cookie, start_session
 from node.api.http.http_types import Compute, Proposal, Request
@@ -60,7 +62,7 @@ def begin_login(context: ApiContext, request: Request) -> Compute:
     return Compute(partial(_begin, _admit(context, request), request), kind="oidc")
 
 
-def _begin(settings: OidcSettings, request: Request) -> Response:
+def _begin(settings: OidcClient, request: Request) -> Response:
     host = request.headers.get("host", "")
     redirect_uri = f"{'https' if is_https(request) else 'http'}://{host}{PATH}/callback"
     # With max_age, the provider must tell when the user has logged in (OpenID Connect Core section 3.1.2.1).
@@ -80,7 +82,7 @@ def finish_login(context: ApiContext, request: Request) -> Compute:
     return Compute(partial(_finish, context, _admit(context, request), request), kind="oidc")
 
 
-def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Proposal | Response:
+def _finish(context: ApiContext, settings: OidcClient, request: Request) -> Proposal | Response:
     login = dict(parse_qsl(read_cookie(request, COOKIE) or ""))
     # Only the browser that began the log-in has its state. So nobody can log a victim in to another account
     # with a link.
@@ -88,14 +90,14 @@ def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Pr
         raise Problem("forbidden", "this log-in was begun elsewhere or has taken too long", "log in again")
     if "error" in request.query:
         text = request.query.get("error_description") or request.query["error"]
-        raise Problem("forbidden", f"{settings.table.issuer} refused the log-in: {text[:200]}", "log in again")
+        raise Problem("forbidden", f"{settings.provider.issuer} refused the log-in: {text[:200]}", "log in again")
     claims = _ask_provider(partial(_read_claims, settings, login, request.query.get("code", "")))
     name, scopes = read_user(settings, claims)
     if any(name == token.name for token in context.file.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
     count_attempt(context, f"to log in as {name[:100]}")
     subject, keeps_administrator = (
-        f"{settings.table.issuer} {claims['sub']}",
+        f"{settings.provider.issuer} {claims['sub']}",
         has_no_other_way(context, request),
     )
     account = PutUser(name, scopes, subject=subject, keeps_administrator=keeps_administrator)
@@ -135,36 +137,39 @@ def _require_fresh_login(context: ApiContext, user: UserState, subject: str, cla
         raise Problem("forbidden", detail, "it must support prompt=login and max_age; or use a token")
 
 
-def read_user(settings: OidcSettings, claims: dict[str, Any]) -> tuple[str, tuple[str, ...]]:
+def read_user(settings: OidcClient, claims: dict[str, Any]) -> tuple[str, tuple[str, ...]]:
     """Return the name and scopes for the claims of an ID token. Raises ``Problem`` if they have none."""
     # At some providers, users can enter any address. An unverified one must give neither a name nor a role.
     if claims.get("email_verified") is not True:
         claims = {key: value for key, value in claims.items() if key != "email"}
-    name = claims.get(settings.table.user_claim)
+    name = claims.get(settings.provider.user_claim)
     if not isinstance(name, str):
         raise Problem(
             "forbidden",
-            f"{settings.table.issuer} sent no {settings.table.user_claim}",
-            "set [api.oidc] user_claim",
+            f"{settings.provider.issuer} sent no {settings.provider.user_claim}",
+            "qdns oidc set --user-claim CLAIM",
         )
     scopes: dict[str, None] = {}
-    for role in settings.table.roles:
+    for role in settings.provider.roles:
         values = claims.get(role.claim)
         texts = values if isinstance(values, list) else [values]
         if any(isinstance(text, str) and fnmatchcase(text, role.value) for text in texts):
             scopes |= dict.fromkeys(role.scopes)
     if not scopes:
         raise Problem(
-            "forbidden", f"{name[:100]} has no role here", "add one of the user's groups to [[api.oidc.roles]]"
+            "forbidden", f"{name[:100]} has no role here", "ask an administrator to give one of your groups a role"
         )
     return name, tuple(scopes)
 
 
-def _admit(context: ApiContext, request: Request) -> OidcSettings:
+def _admit(context: ApiContext, request: Request) -> OidcClient:
     """Count a request that makes this node call the provider, and return the settings. Raises ``Problem``."""
-    settings = context.file.oidc
+    try:
+        settings = read_client(context.state().whole, context.cluster.keyring)
+    except CannotDecrypt:
+        raise Problem("not_ready", "single sign-on has no usable client secret", "qdns oidc show") from None
     if settings is None:
-        raise Problem("not_found", "this node has no [api.oidc] in its configuration")
+        raise Problem("not_found", "this cluster has no single sign-on")
     count_attempt(context, f"of single sign-on from {request.network}", REQUESTS_MAX)
     return settings
 
@@ -180,7 +185,7 @@ def _ask_provider(ask: Callable[[], Any]) -> Any:
         ) from None
 
 
-def _client(settings: OidcSettings) -> Any:
+def _client(settings: OidcClient) -> Any:
     """Return a client with the provider's metadata. Authlib is imported by the first log-in."""
     from authlib.integrations.base_client import BaseApp, OAuth2Mixin, OpenIDMixin  # noqa: PLC0415
     from authlib.integrations.requests_client import OAuth2Session  # noqa: PLC0415
@@ -194,19 +199,19 @@ def _client(settings: OidcSettings) -> Any:
 
     client = Client(
         None,
-        client_id=settings.table.client_id,
-        client_secret=settings.client_secret,
-        server_metadata_url=f"{settings.table.issuer}/.well-known/openid-configuration",
+        client_id=settings.provider.client_id,
+        client_secret=settings.secret,
+        server_metadata_url=f"{settings.provider.issuer}/.well-known/openid-configuration",
         # With trust_env, requests would add credentials from ~/.netrc.
         client_kwargs={
-            "scope": settings.table.request_scope,
+            "scope": settings.provider.request_scope,
             "code_challenge_method": "S256",
             "trust_env": False,
         },
     )
     metadata = client.load_server_metadata()
-    if metadata["issuer"].rstrip("/") != settings.table.issuer:
-        raise ValueError(f"the provider calls itself {metadata['issuer']}, not {settings.table.issuer}")
+    if metadata["issuer"].rstrip("/") != settings.provider.issuer:
+        raise ValueError(f"the provider calls itself {metadata['issuer']}, not {settings.provider.issuer}")
     return client
 
 
@@ -219,7 +224,7 @@ def _send(request: requests.PreparedRequest) -> requests.Response:
     return fetch(request.method or "GET", request.url or "", LIMITS, headers=headers, body=body, tls=tls)
 
 
-def _read_claims(settings: OidcSettings, login: dict[str, str], code: str) -> dict[str, Any]:
+def _read_claims(settings: OidcClient, login: dict[str, str], code: str) -> dict[str, Any]:
     """Exchange the code for an ID token, verify it, and add what only the UserInfo endpoint tells."""
     client = _client(settings)
     token = client.fetch_access_token(login["redirect_uri"], code=code, code_verifier=login["code_verifier"])
@@ -228,7 +233,7 @@ def _read_claims(settings: OidcSettings, login: dict[str, str], code: str) -> di
     metadata["id_token_signing_alg_values_supported"] = _ALGORITHMS
     options = {
         "iss": {"essential": True, "value": metadata["issuer"]},
-        "aud": {"essential": True, "value": settings.table.client_id},
+        "aud": {"essential": True, "value": settings.provider.client_id},
         "nonce": {"essential": True, "value": login["nonce"]},
     }
     claims = dict(client.parse_id_token(token, login["nonce"], claims_options=options, leeway=CLOCK_SKEW_S))

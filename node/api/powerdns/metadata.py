@@ -31,7 +31,7 @@ _CDS_HINT = "a signed zone publishes CDS and CDNSKEY records by itself"
 _LUA_HINT = "the nodes do not run Lua"
 _HINTS = {
     "ALLOW-AXFR-FROM": "transfers are allowed for all zones or none: set allow_transfer in [dns] of cluster.toml",
-    "ALSO-NOTIFY": "secondaries are notified of all zones: set also_notify in [dns] of cluster.toml",
+    "ALSO-NOTIFY": "secondaries are notified of all zones: qdns settings set --also-notify ADDRESS",
     "TSIG-ALLOW-AXFR": TRANSFER_HINT,
     "ALLOW-DNSUPDATE-FROM": "updates need a TSIG key with a grant; allow_update in [dns] of cluster.toml limits addresses",
     "TSIG-ALLOW-DNSUPDATE": "a TSIG key is granted names, not zones: qdns tsig create NAME --grant GRANT",

@@ -46,7 +46,7 @@ def _show(row: Json, out: Printer) -> None:
         (
             ("zones", " ".join(row["zones"])),
             ("groups", " ".join(map("=".join, row["group"].items())) or None),
-            ("secondaries", " ".join(row["secondaries"]) or "only those of [dns] also_notify"),
+            ("secondaries", " ".join(row["secondaries"]) or "only those of also_notify"),
             ("members", first),
             *(("", member) for member in others),
         )

@@ -30,7 +30,7 @@ _FILE = click.option(
     help="Configuration file (as for --config).",
 )
 _PRUNE = click.option(
-    "--prune", is_flag=True, help="Delete zones, services, classes and push targets that are not in the file."
+    "--prune", is_flag=True, help="Delete zones, services, settings and other objects that are not in the file."
 )
 
 

@@ -47,7 +47,7 @@ def list_secondaries(session: Session, name: str | None) -> None:
     rows = list(session.client.items("/v1/secondaries", zone=name))
     session.out.rows(rows, COLUMNS, lambda row: str(row["secondary"]))
     if not rows:
-        click.echo("no secondaries: name them in a catalog, or in [dns] also_notify", err=True)
+        click.echo("no secondaries: name them in a catalog, or with qdns settings set --also-notify", err=True)
     warnings = list(dict.fromkeys(row["warning"] for row in rows if row["warning"]))
     for warning in warnings[:_WARNINGS_SHOWN_MAX]:
         click.echo(f"warning: {warning}", err=True)

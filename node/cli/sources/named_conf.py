@@ -39,7 +39,7 @@ _OTHER_TYPES = {
 """Types of zones that are skipped, and the reason."""
 _NOTES = {
     "allow-transfer": "allow-transfer is not taken over: set [dns] allow_transfer",
-    "also-notify": "also-notify is not taken over: set [dns] also_notify",
+    "also-notify": "also-notify is not taken over: use qdns settings set --also-notify",
     "allow-update": "allow-update is not taken over: give TSIG keys a grant",
     "update-policy": "update-policy is not taken over: give TSIG keys a grant",
     "blackhole": "blackhole is not taken over: block these clients in a firewall",

@@ -21,7 +21,7 @@ _DEFAULT_TTL_S = 3_600
 _ALL_CLIENTS = ("0.0.0.0/0", "::/0", "::0/0")
 _NOTES = {
     "provide-xfr": "provide-xfr is not taken over: set [dns] allow_transfer",
-    "notify": "notify is not taken over: set [dns] also_notify",
+    "notify": "notify is not taken over: use qdns settings set --also-notify",
 }
 
 

@@ -60,7 +60,7 @@ _LUA = "LUA records are not available: use a service or plain records"
 _METADATA_NOTES = {
     "ALLOW-AXFR-FROM": "ALLOW-AXFR-FROM is not taken over: set [dns] allow_transfer",
     "TSIG-ALLOW-AXFR": "TSIG-ALLOW-AXFR is not taken over: set [dns] allow_transfer",
-    "ALSO-NOTIFY": "ALSO-NOTIFY is not taken over: set [dns] also_notify",
+    "ALSO-NOTIFY": "ALSO-NOTIFY is not taken over: use qdns settings set --also-notify",
     "ALLOW-DNSUPDATE-FROM": "ALLOW-DNSUPDATE-FROM is not taken over: give TSIG keys a grant",
     "TSIG-ALLOW-DNSUPDATE": "TSIG-ALLOW-DNSUPDATE is not taken over: give TSIG keys a grant",
 }

@@ -84,7 +84,7 @@ class _ZoneReader:
             self._add_loss(_RESTRICTED, "Query Access")
         if self._access() != _DENY:
             self._zone.notes.append(
-                "zone transfers are allowed there: see [dns] allow_transfer and also_notify"
+                "zone transfers are allowed there: see [dns] allow_transfer and [settings] also_notify"
             )
         for _ in range(self._number()):  # TSIG keys for transfers
             self._text()

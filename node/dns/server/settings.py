@@ -5,7 +5,7 @@ A new option needs no change here: the code that uses it reads ``settings.table`
 
 import base64
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from node.config.fields import Allowed
@@ -92,7 +92,7 @@ def dns_settings(
         RespondSettings(table, cookie_secrets, access=_access(table)),
         _cookie_master(config, secret),
         tls,
-        _notify(config, keys),
+        _notify(config),
     )
     return with_tsig_keys(settings, keys, config.tsig)
 
@@ -114,6 +114,16 @@ def with_tsig_keys(
     added = {from_text(name): _key(name, secret) for name, secret in keys.items()}
     respond = replace(settings.respond, keys={**settings.respond.keys, **added}, access=access)
     return replace(settings, respond=respond)
+
+
+def with_secondaries(settings: DnsComponentSettings, secondaries: Sequence[tuple[str, str]]) -> DnsComponentSettings:
+    """Set the secondaries of all zones: each has ``ip:port``, and the name of a TSIG key or an empty text."""
+    keys = settings.respond.keys
+    keys_by_address = {
+        read_address(address): keys[from_text(key)] for address, key in secondaries if key and from_text(key) in keys
+    }
+    also = tuple(address for address, _ in secondaries)
+    return replace(settings, notify=replace(settings.notify, also=also, keys=keys_by_address))
 
 
 def _key(name: str, secret: TsigSecret) -> Key:
@@ -153,20 +163,11 @@ def _cookie_master(config: Config, secret: bytes | None) -> bytes | None:
     return derive_key(secret, f"dns cookies {config.cluster.name}")
 
 
-def _notify(config: Config, keys: Mapping[str, TsigSecret]) -> NotifySettings:
-    secondaries = config.dns.also_notify
-    keys_by_address = {
-        read_address(secondary.address): _key(secondary.key, keys[secondary.key])
-        for secondary in secondaries
-        if secondary.key in keys
-    }
+def _notify(config: Config) -> NotifySettings:
     own_addresses: set[str] = set()
     for node in config.nodes:
         own_addresses.update(map(host_of, (node.raft, *node.dns)))
     for addresses in config.node_addresses().values():
         own_addresses.update(addresses)
-    also = tuple(secondary.address for secondary in secondaries)
     listen = tuple(map(read_address, config.node.dns))
-    return NotifySettings(
-        also=also, listen=listen, own_addresses=frozenset(own_addresses), keys=keys_by_address
-    )
+    return NotifySettings(listen=listen, own_addresses=frozenset(own_addresses))

@@ -65,6 +65,9 @@ def _apply_key(draft: Draft, edit: Edit[SealedTable]) -> Refused | None:
         if zones:
             detail = f"the secondary zone {plain(min(zones))} uses this key"
             return draft.refused("conflict", detail, "qdns zone list")
+        for row in state.settings.values():
+            if any(key == edit.key for _, key in row.spec.secondaries):
+                return draft.refused("conflict", "also_notify uses this key", "qdns settings show")
     store(draft, edit)
     return None
 
@@ -119,4 +122,4 @@ PUSH_TOKEN = Kind(
 )
 
 SEALED_KINDS: dict[SealedKind, Kind[SealedTable]] = {"receiver": RECEIVER, "tsig": TSIG_KEY, "push": PUSH_TOKEN}
-"""The kind for each value of ``SealedTable.kind``."""
+"""The kinds of sealed tables that a configuration file can have too, by ``SealedTable.kind``."""

@@ -147,13 +147,14 @@ class EndTokenSession(BaseCommand, frozen=True):
     sha256: bytes
 
 
-SealedKind = Literal["receiver", "tsig", "push"]
+SealedKind = Literal["receiver", "tsig", "push", "oidc"]
 
 
 class SealedTable(msgspec.Struct, frozen=True, omit_defaults=True):
     """A notification receiver or TSIG key: its table as in cluster.toml, encrypted with its secrets.
 
-    Of a push target it has the API token, with the type and URL that the token is for.
+    Of a push target it has the API token, with the type and URL that the token is for. Of single sign-on it has
+    the client secret.
     """
 
     kind: SealedKind

@@ -1,0 +1,91 @@
+"""Apply changes of the settings that the cluster stores once for all nodes."""
+
+import msgspec
+
+from node.state.apply.sealed_tables import table_problem
+from node.state.apply.tokens import has_administrator
+from node.state.draft import Draft
+from node.state.kinds import Edit, SingleKind, store_setting
+from node.state.model.command_types import SealedTable
+from node.state.model.settings_types import ClusterSettings, Oidc
+from node.state.state import Refused
+from node.util.fields import find_problem
+
+SETTINGS = SingleKind(
+    name="settings",
+    noun="cluster settings",
+    spec=ClusterSettings,
+    table="settings",
+    list_command="qdns settings show",
+    path="/v1/settings",
+    describe=lambda settings: f"also notify {', '.join(settings.also_notify) or 'nobody'}"[:200],
+    problem=find_problem,
+    apply=store_setting,
+    read_scope="read",
+    write_scope="cluster:admin",
+    in_file=True,
+)
+
+
+def _lockout(draft: Draft, edit: Edit[Oidc] | Edit[SealedTable]) -> Refused | None:
+    """Refuse to change single sign-on while it is the only way to log in: a typing error would shut everybody out."""
+    state = draft.state
+    if edit.force or edit.before in (None, edit.after) or has_administrator(state):
+        return None
+    if not any(user.subject for user in state.users.values()):
+        return None
+    detail = "no administrator can log in without single sign-on, so a mistake would lock everybody out"
+    return draft.refused("conflict", detail, "first run: qdns token create NAME --scope admin")
+
+
+def _apply_oidc(draft: Draft, edit: Edit[Oidc]) -> Refused | None:
+    """Store the provider. The sessions that a former provider began end, and a deleted one takes its secret with it."""
+    if refusal := _lockout(draft, edit):
+        return refusal
+    store_setting(draft, edit)
+    if edit.after is None and edit.key in draft.state.oidc_secret:
+        draft.put_row(OIDC_SECRET.table, edit.key, None)
+    if edit.before is not None and (edit.after is None or edit.after.issuer != edit.before.issuer):
+        for name, user in sorted(draft.state.users.items()):
+            sessions = [row for row in user.tokens if not row.spec.scopes]
+            if user.subject and sessions:  # such a user has no tokens besides the sessions
+                draft.put_row("users", name, msgspec.structs.replace(user, tokens=()))
+    return None
+
+
+OIDC = SingleKind(
+    name="oidc",
+    noun="single sign-on",
+    spec=Oidc,
+    table="oidc",
+    list_command="qdns oidc show",
+    path="/v1/oidc",
+    describe=lambda oidc: oidc.issuer,
+    problem=find_problem,
+    apply=_apply_oidc,
+    read_scope="read",
+    write_scope="cluster:admin",
+    in_file=True,
+)
+
+
+def _apply_secret(draft: Draft, edit: Edit[SealedTable]) -> Refused | None:
+    if refusal := _lockout(draft, edit):
+        return refusal
+    store_setting(draft, edit)
+    return None
+
+
+OIDC_SECRET = SingleKind(
+    name="oidc-secret",
+    noun="client secret",
+    spec=SealedTable,
+    table="oidc_secret",
+    list_command="qdns oidc show",
+    describe=lambda _table: "for single sign-on",
+    problem=lambda table: table_problem("oidc", table),
+    apply=_apply_secret,
+    read_scope="cluster:admin",
+    write_scope="cluster:admin",
+    has_secret=True,
+)

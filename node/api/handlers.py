@@ -8,6 +8,8 @@ from starlette.responses import RedirectResponse, Response
 import node.api.dashboard.account
 import node.api.dashboard.audit
 import node.api.dashboard.classes
+import node.api.dashboard.cluster_settings
+import node.api.dashboard.home
 import node.api.dashboard.login
 import node.api.dashboard.new_zone
 import node.api.dashboard.oidc
@@ -16,9 +18,10 @@ import node.api.dashboard.receivers
 import node.api.dashboard.records
 import node.api.dashboard.secondaries
 import node.api.dashboard.service_edit
-import node.api.dashboard.services
+import node.api.dashboard.service_pages
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens
+import node.api.dashboard.traffic
 import node.api.dashboard.zone_edit
 import node.api.dashboard.zones
 import node.api.etcd.reads

@@ -129,11 +129,18 @@ class NotifyTable(Spec, frozen=True):
         Typed("URL"),
         Key(
             "URL of the webhook or chat service; in the file a reference to it, unless a webhook's has no secret",
+            hint="The URL of the webhook or chat service",
             example="https://dns.example.net",
         ),
     ] = None
     secret: Annotated[
-        SecretText | None, Key("secret that signs webhooks; in the file a reference to it", option=None)
+        SecretText | None,
+        Key(
+            "secret that signs webhooks; in the file a reference to it",
+            label="Signing secret",
+            hint="Lets the receiver verify that a webhook comes from this cluster",
+            option=None,
+        ),
     ] = None
     argv: Annotated[
         tuple[Annotated[str, Meta(min_length=1)], ...],
@@ -150,7 +157,12 @@ class NotifyTable(Spec, frozen=True):
     ] = "starttls"
     user: Annotated[str | None, Typed("NAME"), Key("user name at the mail server", public=True)] = None
     password: Annotated[
-        SecretText | None, Key("password at the mail server; in the file a reference to it", option=None)
+        SecretText | None,
+        Key(
+            "password at the mail server; in the file a reference to it",
+            hint="The password at the mail server",
+            option=None,
+        ),
     ] = None
     sender: Annotated[
         Mailbox | None, Typed("ADDRESS"), Key("sender address", public=True, example="dns@example.net")
@@ -257,6 +269,16 @@ class RateLimitTable(Table):
     )
 
 
+class DnstapTable(Table):
+    """``dnstap`` of [dns]: a receiver of queries and responses, with whole client addresses."""
+
+    socket: Annotated[FilePath | None, Key("Unix socket of the receiver")] = None
+    server: Annotated[BindAddress | None, Key("`ADDRESS:PORT` of a receiver over TCP, without encryption")] = (
+        None
+    )
+    sample: Annotated[int, Meta(ge=1, le=1_000_000), Key("send every Nth query and its response")] = 1
+
+
 _PRIVATE = ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "::1", "fc00::/7"]
 
 
@@ -297,6 +319,9 @@ class DnsTable(Table):
     rate_limit: Annotated[Off | RateLimitTable, Key("response rate limit over UDP; `false`: none")] = (
         default_text({})
     )
+    dnstap: Annotated[
+        DnstapTable | None, Key("receiver of all queries and responses; see [dnstap](statistics.md#dnstap)")
+    ] = None
     allow_transfer: Annotated[
         list[AllowedEntry], Listed, Key("networks and `key:NAME` that may transfer zones; one match is enough")
     ] = default_text(["127.0.0.0/8", "::1"])
@@ -559,7 +584,9 @@ class TsigTable(Spec, frozen=True, kw_only=True):
         Literal["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"],
         Key("HMAC algorithm", public=True),
     ] = "hmac-sha256"
-    secret: Annotated[SecretText, Key("secret in base64; in the file a reference to it", option=None)]
+    secret: Annotated[
+        SecretText, Key("secret in base64; in the file a reference to it", hint="In base64", option=None)
+    ]
     grant: Annotated[
         tuple[GrantEntry, ...],
         Listed,

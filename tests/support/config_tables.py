@@ -5,7 +5,9 @@ from typing import Any
 
 import msgspec
 
-from node.api.context import OidcSettings
+from node.api.oidc_client import seal_secret
+from node.state.apply.settings import OIDC, OIDC_SECRET
+from node.state.model.settings_types import Oidc
 from node.config.schema import DnsTable, OidcRoleTable, OidcTable, default_dns_table
 from node.util.addresses import Network
 
@@ -17,15 +19,7 @@ def dns_table(forward_for: Sequence[Network] = (), **keys: Any) -> DnsTable:
     return msgspec.structs.replace(default_dns_table(), **keys)
 
 
-def oidc_settings(
-    issuer: str,
-    client_id: str,
-    secret: str,
-    request_scope: str,
-    user_claim: str,
-    roles: Iterable[tuple[str, str, Sequence[str]]],
-) -> OidcSettings:
-    """Return [api.oidc] with its secret. A role is a claim, a pattern of its value, and scopes."""
-    role_tables = [OidcRoleTable(pattern, list(scopes), claim) for claim, pattern, scopes in roles]
-    reference: Any = "env:UNUSED"
-    return OidcSettings(OidcTable(issuer, client_id, reference, role_tables, user_claim, request_scope), secret)
+def turn_on_oidc(cluster: Any, provider: Oidc, secret: str = "secret") -> None:
+    """Store a provider and its client secret in a fake cluster."""
+    cluster.do(OIDC.put(provider))
+    cluster.do(OIDC_SECRET.put(seal_secret(cluster.keyring, provider, secret)))

@@ -20,16 +20,16 @@ from node.zone.catalog import Catalog
 from node.zone.name import plain
 
 
-@page("/secondaries")
+@page("/settings/secondaries")
 async def show_secondaries(context: ApiContext, request: Request) -> Response:
     """Show which serial each secondary has."""
     rows, after = await survey_page(context, request)
     return render_page(
-        "secondaries.html.j2", context, request, part="zones", command="qdns zone secondaries", rows=rows, after=after
+        "secondaries.html.j2", context, request, part="settings", command="qdns zone secondaries", rows=rows, after=after
     )  # fmt: skip
 
 
-@page("/catalogs")
+@page("/settings/catalogs")
 def show_catalogs(context: ApiContext, request: Request) -> Reply:
     """Show the catalogs, and the form to create or change one."""
     state = context.state()
@@ -38,14 +38,14 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
         rows = CATALOGS.show_all(context, state)
         name = request.form.get("edit") or request.query.get("edit")
         return render_page(
-            "catalogs.html.j2", context, request, part="zones", command="qdns catalog list", catalogs=rows,
+            "catalogs.html.j2", context, request, part="settings", command="qdns catalog list", catalogs=rows,
             edited=next((row for row in rows if row["name"] == name), None), catalog_keys=options(Catalog),
         )  # fmt: skip
 
     return compute_if_large(len(state.zones), show)
 
 
-@form("/catalogs", "cluster:admin", is_heavy=True)
+@form("/settings/catalogs", "cluster:admin", is_heavy=True)
 def post_catalog(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change of a catalog, or its deletion."""
     sent = request.form
@@ -57,7 +57,7 @@ def post_catalog(context: ApiContext, request: Request) -> Reply:
         proposal = call_api(CATALOGS.put, context, request, {"name": name}, body)
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Catalog {name}", command="qdns catalog list",
-        next_path="/catalogs",
+        next_path="/settings/catalogs",
     )  # fmt: skip
 
 

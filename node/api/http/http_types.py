@@ -175,6 +175,8 @@ class Request:
     """Who the client is. On a route without a scope, the dispatcher leaves this default: do not trust it there."""
     form: Mapping[str, str] = field(default_factory=dict)
     """Fields of a dashboard form, after its CSRF token was checked."""
+    form_lists: Mapping[str, list[str]] = field(default_factory=dict)
+    """All values of each field, for fields that a form sends several times."""
     form_problem: Problem | None = None
     """Why the form was rejected, when its page is shown again."""
     confirmation: str = field(default="", repr=False)
@@ -185,6 +187,8 @@ class Request:
     """Warnings about the commands that were accepted; the response has them in ``Qdns-Warning``."""
     missing_addresses: list[MissingAddresses] = field(default_factory=list)
     """The new host names of these commands whose first lookup failed or found nothing. They are warnings, too."""
+    changed_index: int = 0
+    """The log index of the last of these commands that made a difference; 0 if there is none."""
     is_tls: bool = False
     """Whether it came over TLS."""
     wait_disconnected: Callable[[], Awaitable[object]] = wait_forever
@@ -205,6 +209,11 @@ class Request:
     def is_write(self) -> bool:
         """Whether it may change something."""
         return self.method not in SAFE_METHODS
+
+    @property
+    def is_dry_run(self) -> bool:
+        """Whether the client only asks what a write would change."""
+        return self.is_write and self.query.get("dry_run") == "true"
 
     @property
     def reason(self) -> str:

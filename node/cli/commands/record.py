@@ -2,6 +2,7 @@
 
 import math
 import shlex
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import chain
@@ -12,10 +13,15 @@ import click
 from node.cli.api_address import segment
 from node.cli.commands.bulk import replace_records, set_ttl
 from node.cli.errors import ExitCode, Failure, usage
+from node.cli.last_queried import iter_last_queried, remark_last_query
 from node.cli.main import Command, Group
-from node.cli.options import Duration, client_options, complete_classes, complete_zones, reason_option
+from node.cli.options import Duration, client_options, complete_classes, complete_zones
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
+from node.cli.writes import write_options
+from node.stats.database import NAME_DAYS
+from node.stats.samples import DAY_S
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -99,18 +105,48 @@ def record() -> None:
 @click.argument("zone", required=False, shell_complete=complete_zones)
 @click.option("--name", metavar="PATTERN", help="Name pattern; * matches anything.")
 @click.option("--type", "type_", metavar="TYPE", help="Record type.")
+@click.option("--unused", type=Duration(), metavar="TIME", help="Only names not queried in this time.")
 @_FOR
 @client_options
 def list_records(
-    session: Session, zone: str | None, name: str | None, type_: str | None, class_name: str | None
-) -> None:
+    session: Session,
+    zone: str | None,
+    name: str | None,
+    type_: str | None,
+    unused: float | None,
+    class_name: str | None,
+) -> int | None:
     """List records."""
+    if unused is not None and (zone is None or not 0 < unused <= NAME_DAYS * DAY_S):
+        raise usage(
+            f"--unused needs a zone, and a time of up to {NAME_DAYS}d",
+            "qdns record list example.org --unused 30d",
+        )
     client = session.client
     zones = [zone] if zone else [row["zone"] for row in client.items("/v1/zones")]
     # Both are lazy, so the ordinary records are not fetched for a class.
     ordinary = chain.from_iterable(_iter_rrsets(client, zone_name, name, type_) for zone_name in zones)
     for_classes = client.items("/v1/class-rrsets", zone=zone, name=name, type=type_, class_name=class_name)
-    write_rrsets(session.out, for_classes if class_name else chain(ordinary, for_classes))
+    rrsets = for_classes if class_name else chain(ordinary, for_classes)
+    if zone is not None and unused is not None:
+        return _list_unused(session, zone, list(rrsets), unused)
+    write_rrsets(session.out, rrsets)
+    return None
+
+
+def _list_unused(session: Session, zone: str, rrsets: list[Json], period_s: float) -> int:
+    """Print the records whose names were certainly not queried, and warn of those about which nobody knows."""
+    names = list(dict.fromkeys(rrset["name"] for rrset in rrsets))
+    unused_names, doubts = set(), Counter[str]()
+    for row in iter_last_queried(session.client, zone, names):
+        if row["unused_s"] >= period_s:
+            unused_names.add(_dotted(row["name"]))
+        elif row["reason"] and (row["days_ago"] is None or row["days_ago"] * DAY_S > period_s):
+            doubts[row["reason"]] += 1
+    write_rrsets(session.out, [rrset for rrset in rrsets if rrset["name"] in unused_names])
+    for reason, count in doubts.items():
+        click.echo(f"warning: unknown for {pluralize(count, 'name')}: {reason}", err=True)
+    return ExitCode.DEGRADED if doubts else ExitCode.DONE
 
 
 @record.command("get", example="qdns record get www.example.org")
@@ -148,8 +184,7 @@ def get_record(
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
 @_FOR
-@reason_option
-@client_options
+@write_options
 def set_record(
     session: Session,
     name: str,
@@ -162,7 +197,6 @@ def set_record(
     lease: float | None,
     zone: str | None,
     class_name: str | None,
-    reason: str,
 ) -> None:
     """Replace all records of a name and type.
 
@@ -184,7 +218,7 @@ def set_record(
         if chosen_ttl is not None:  # for the output only: the node limits the TTL to half of the lease
             chosen_ttl = min(chosen_ttl, max(1, math.ceil(lease) // 2))
     path = _path(zone, name, type_, class_name) + ("?replace=true" if replace else "")
-    reply = session.client.write("PUT", path, body, reason=reason)
+    reply = session.client.write("PUT", path, body)
     ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
@@ -218,8 +252,7 @@ def _text_note(type_: str, values: tuple[str, ...]) -> str:
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
 @_FOR
-@reason_option
-@client_options
+@write_options
 def add_record(
     session: Session,
     name: str,
@@ -229,7 +262,6 @@ def add_record(
     lease: float | None,
     zone: str | None,
     class_name: str | None,
-    reason: str,
 ) -> None:
     """Add records to a name and type.
 
@@ -240,7 +272,7 @@ def add_record(
         body["ttl"] = int(ttl)
     if lease is not None:
         body["lease_s"] = math.ceil(lease)
-    reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body, reason=reason)
+    reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body)
     shown = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}"
     report(session.out, "added", shown, reply, note=_text_note(type_, values))
 
@@ -251,8 +283,7 @@ def add_record(
 @click.argument("values", nargs=-1)
 @_ZONE
 @_FOR
-@reason_option
-@client_options
+@write_options
 def remove_record(
     session: Session,
     name: str,
@@ -260,19 +291,19 @@ def remove_record(
     values: tuple[str, ...],
     zone: str | None,
     class_name: str | None,
-    reason: str,
 ) -> None:
     """Remove records of a name and type.
 
     Without VALUES all records of the type are removed.
     """
     path = _path(zone, name, type_, class_name)
+    remark_last_query(session, name, zone)
     if values:
-        reply = session.client.write("PATCH", path, {"remove": _records(type_, values)}, reason=reason)
+        reply = session.client.write("PATCH", path, {"remove": _records(type_, values)})
     else:
-        reply = session.client.write("DELETE", path, reason=reason)
+        reply = session.client.write("DELETE", path)
     what = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}".strip()
-    report(session.out, "removed", what, reply, can_undo=True)
+    report(session.out, "removed", what, reply)
 
 
 def _match_note(row: Json) -> str:

@@ -51,8 +51,6 @@ def _apply_incident(draft: Draft, edit: Edit[Incident]) -> Refused | None:
         store(draft, edit)
         return None
     page = STATUS_PAGE.get(draft.state)
-    if page is None:
-        return draft.refused("conflict", "there is no status page to show it", "qdns status-page set --title TITLE")
     allowed = {*_names(page), *(edit.before.services if edit.before else ())}
     for name in edit.after.services:
         if name not in allowed:

@@ -64,6 +64,10 @@ class PublicService(Spec, frozen=True):
         return {"title": title.strip(), "service": service.strip()}
 
 
+def _write_services(entries: list[dict[str, str]]) -> str:
+    return "\n".join(f"{entry['title']}={entry['service']}" for entry in entries)
+
+
 class StatusPage(Spec, frozen=True):
     """The public page ``/status``."""
 
@@ -71,7 +75,7 @@ class StatusPage(Spec, frozen=True):
     description: Annotated[str, Key("text below the heading", max_length=500, public=True)] = ""
     services: Annotated[
         tuple[PublicService, ...],
-        Typed("TITLE=NAME", split_lines),
+        Typed("TITLE=NAME", split_lines, _write_services),
         Key(
             "services in the order of the page: `TITLE=NAME`",
             max_length=SERVICES_MAX,

@@ -52,7 +52,7 @@ def _cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWithSe
     folder = tmp_path_factory.mktemp("secondaries")
     addresses = [Lab.extra(number) for number in (5, 6, 7)]
     listed = ", ".join(f'"{address}:{PORT}"' for address in addresses)
-    dns_lines = f'allow_transfer = ["key:{TSIG_NAME}"]\nalso_notify = [{listed}]\n'
+    dns_lines = f'allow_transfer = ["key:{TSIG_NAME}"]\n[settings]\nalso_notify = [{listed}]\n'
     grant = '"**.dyn.example.org", "_acme-challenge.*.example.org TXT", "*.host.example.org A"'
     with three_nodes(folder, dns=dns_lines, grant=grant) as nodes:
         primaries = [(Lab.address(number), DNS_PORT) for number in nodes.numbers]

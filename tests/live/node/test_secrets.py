@@ -31,6 +31,8 @@ tls_listen = ["127.0.0.1:{tls_port}"]
 tls = { cert = "cert.pem", key = "file:key.pem" }
 cookie_secret = ["file:cookie"]
 allow_transfer = ["key:push"]
+
+[settings]
 also_notify = ["127.0.0.1:9 key:push"]
 
 [health]

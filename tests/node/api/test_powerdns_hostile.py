@@ -187,7 +187,7 @@ def test_metadata_changes_the_settings_of_the_zone(api: Api) -> None:
     ("kind", "reason"),
     [
         ("ALLOW-AXFR-FROM", "allow_transfer"),
-        ("ALSO-NOTIFY", "also_notify"),
+        ("ALSO-NOTIFY", "--also-notify"),
         ("TSIG-ALLOW-AXFR", "--transfer"),
         ("TSIG-ALLOW-DNSUPDATE", "--grant"),
         ("ALLOW-DNSUPDATE-FROM", "allow_update"),

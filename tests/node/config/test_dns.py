@@ -30,19 +30,19 @@ BROKEN = {
         'there is no [[tsig]] key named "xfr"',
     ),
     "an unknown key to notify with": (
-        '[dns]\nalso_notify = ["192.0.2.1 key:xfr"]\n',
+        '[settings]\nalso_notify = ["192.0.2.1 key:xfr"]\n',
         2,
         16,
         'there is no [[tsig]] key named "xfr"',
     ),
     "a secondary with a word behind": (
-        '[dns]\nalso_notify = ["192.0.2.1 xfr"]\n',
+        '[settings]\nalso_notify = ["192.0.2.1 xfr"]\n',
         2,
         16,
         "'xfr' is not \"key:NAME\"",
     ),
     "a secondary by name": (
-        '[dns]\nalso_notify = ["ns.example"]\n',
+        '[settings]\nalso_notify = ["ns.example"]\n',
         2,
         16,
         "'ns.example' is not an address",
@@ -72,6 +72,13 @@ BROKEN = {
         "TXTT",
     ),
     "a grant without a name": (f'{KEY}grant = ["  "]\n', 4, 10, "a grant has a name"),
+    "dnstap without a receiver": ("[dns]\ndnstap = { sample = 10 }\n", 2, 10, "either socket or server"),
+    "dnstap with two receivers": (
+        '[dns]\ndnstap = { socket = "tap", server = "192.0.2.5:6000" }\n',
+        2,
+        10,
+        "either socket or server",
+    ),
     "TLS without a certificate": (
         '[dns]\ntls_listen = ["127.0.0.1:853"]\n',
         2,

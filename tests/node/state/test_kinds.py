@@ -183,7 +183,7 @@ def test_refusal_without_the_scope(kind: Kind[Any]) -> None:
     for command in (*commands, BatchCommand(commands)):
         require_allowed(Identity("ci", (kind.write_scope,)), command, EMPTY)
         with pytest.raises(Problem, match="lacks the scope"):
-            require_allowed(Identity("ci", ("read", "write")), command, EMPTY)
+            require_allowed(Identity("ci", ("read", "write" if kind.write_scope == "cluster:admin" else "records:write")), command, EMPTY)
     assert "put" in kind.needs_confirmation or not kind.has_secret
 
 

@@ -13,6 +13,7 @@ from node.daemon.settings import StartError, node_settings
 from node.dns.access import LOOPBACK
 from node.dns.server import component
 from node.dns.server.settings import DnsComponentSettings
+from node.dns.server.settings import with_secondaries
 from node.dns.sockets import ListenAddress
 from node.dns.worker import udp_workers
 from node.util.faults import faults
@@ -61,9 +62,8 @@ def test_allow_transfer() -> None:
 
 
 def test_also_notify() -> None:
-    notify = settings_of(
-        'also_notify = ["192.0.2.1", "192.0.2.2:5353 key:xfr"]', KEYS + NODES, node="ns1"
-    ).notify
+    settings = settings_of("", KEYS + NODES, node="ns1")
+    notify = with_secondaries(settings, [("192.0.2.1:53", ""), ("192.0.2.2:5353", "xfr")]).notify
     assert ("192.0.2.1:53", "192.0.2.2:5353") == notify.also
     assert [ListenAddress("192.0.2.2", 5353)] == list(notify.keys)
     assert XFR == notify.keys[ListenAddress("192.0.2.2", 5353)].name

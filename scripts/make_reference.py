@@ -13,9 +13,9 @@ from node.health.flap_damping import FlapLimit
 from node.health.service import Endpoint, HealthSettings, Service
 from node.state.model.class_types import ClientClass
 from node.state.model.command_types import Target
+from node.state.model.secondary_types import SecondaryZone
 from node.state.model.settings_types import ClusterSettings, Oidc, OidcRole
 from node.state.model.status_page_types import PublicService, StatusPage
-from node.state.model.secondary_types import SecondaryZone
 from node.util.fields import json_schemas, reference
 from node.util.validation import Model
 from node.zone.catalog import Catalog

@@ -15,6 +15,7 @@ import structlog
 
 from node.api.http.body_data import read_data
 from node.api.http.problem_details import Problem, invalid_body
+from node.api.oidc_client import secret_problem
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import Secret, SecretError
@@ -28,10 +29,9 @@ from node.push.pusher import Pusher
 from node.push.settings import PusherSettings, token_key
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX, SEALED_KINDS
-from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
-from node.api.oidc_client import secret_problem
 from node.state.apply.settings import OIDC, OIDC_SECRET, SETTINGS
 from node.state.kinds import Kind
+from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import State
 from node.util.tls import client_context
@@ -145,7 +145,9 @@ class ClusterTables:
         secondaries = (SETTINGS.get(self._seen) or ClusterSettings()).secondaries
         for address, key_name in secondaries:
             if key_name and key_name not in keys and key_name not in own.push.tsig:
-                unreadable["setting", "also_notify"] = f"it lacks the TSIG key {key_name}, so NOTIFY to {address} is unsigned"
+                unreadable["setting", "also_notify"] = (
+                    f"it lacks the TSIG key {key_name}, so NOTIFY to {address} is unsigned"
+                )
         if problem := secret_problem(self._seen, self._cluster.keyring):
             unreadable["setting", "oidc"] = problem
         self.unreadable = unreadable

@@ -27,7 +27,6 @@ from node.api.name_order import NameOrder
 from node.api.peers import PeerDirectory, Peers
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
-from node.config.schema import OidcTable
 from node.dns.server.component import DnsComponent
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.notify.alarms import Alarms
@@ -38,7 +37,6 @@ from node.push.pusher import Pusher
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command import FORMAT
-from node.state.model.command_types import SealedKind
 from node.state.state import State, TokenSession
 from node.zone.name import Name
 

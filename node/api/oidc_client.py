@@ -38,7 +38,9 @@ def read_client(state: State, keyring: Keyring) -> OidcClient | None:
     try:
         return OidcClient(provider, keyring.decrypt(_purpose(provider), table.sealed).decode())
     except CannotDecrypt:
-        reason = "the client secret is for another issuer or client ID, or this node lacks its [encryption] secret"
+        reason = (
+            "the client secret is for another issuer or client ID, or this node lacks its [encryption] secret"
+        )
         raise CannotDecrypt(f"{reason}; run: {SECRET_COMMAND}") from None
 
 

@@ -5,20 +5,16 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
-from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct, field
 
 from node.config.secret import Secret, parse_secret
-from node.state.model.token_scopes import read_scope
 from node.util.addresses import (
     Network,
-    is_loopback,
     join,
     parse_api_url,
     parse_endpoint,
     parse_node_address,
-    parse_server,
     parse_url,
 )
 from node.util.validation import Model, Parse, Require

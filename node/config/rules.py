@@ -11,11 +11,11 @@ from node.config.nodes import answers_at
 from node.config.parse import Draft
 from node.config.schema import LOCAL_TABLES, CertificateTable, TsigTable, ZoneTable
 from node.config.secret import NODE_PLACEHOLDER, Secret, SecretError
-from node.state.model.settings_types import ClusterSettings
 from node.config.seed import BuiltZone, check_key, report_record
 from node.config.toml import Path as KeyPath
 from node.health.service import Service
 from node.state.model.command_types import Target
+from node.state.model.settings_types import ClusterSettings
 from node.util.addresses import host_of, is_any, is_loopback
 from node.util.tls import BadCertificate, load_key_pair
 from node.zone.name import to_text

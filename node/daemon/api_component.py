@@ -76,7 +76,7 @@ class ApiComponent:
             context.replication_history.record(context.cluster.status(), context.cluster.now_ms())
             await next_period(RECORD_INTERVAL_S)
 
-    def reload(self, config: Config, secrets: Secrets) -> None:
+    def reload(self, secrets: Secrets) -> None:
         """Use other tokens and another certificate; the listening addresses stay."""
         file = self._context.file
         file.tokens = secrets.api.tokens

@@ -15,7 +15,7 @@ from pathlib import Path
 import structlog
 
 from node.api.cluster_tables import FileTables
-from node.api.context import FileSettings, OidcSettings, Token
+from node.api.context import FileSettings, Token
 from node.cluster.restore import BackupFile
 from node.config.model import Config
 from node.config.nodes import is_own_address

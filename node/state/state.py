@@ -19,9 +19,9 @@ from node.state.model.class_types import ClassMap, ClassRRset, ClassState
 from node.state.model.command import Member, ZoneMetadata
 from node.state.model.command_types import ApiToken, RecordFailure, Row, SealedTable, Target
 from node.state.model.quota_types import Quota, QuotaKind
+from node.state.model.secondary_types import SecondaryState
 from node.state.model.settings_types import ClusterSettings, Oidc
 from node.state.model.status_page_types import Incident, StatusPage
-from node.state.model.secondary_types import SecondaryState
 from node.state.shares import Shares
 from node.util.text import Glob
 from node.util.times import is_in_future

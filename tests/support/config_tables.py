@@ -1,15 +1,16 @@
 """Tables of cluster.toml for components under test."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
 
 from node.api.oidc_client import seal_secret
+from node.config.schema import DnsTable, default_dns_table
 from node.state.apply.settings import OIDC, OIDC_SECRET
 from node.state.model.settings_types import Oidc
-from node.config.schema import DnsTable, OidcRoleTable, OidcTable, default_dns_table
 from node.util.addresses import Network
+from node.zone.keys import Keyring
 
 
 def dns_table(forward_for: Sequence[Network] = (), **keys: Any) -> DnsTable:
@@ -19,7 +20,7 @@ def dns_table(forward_for: Sequence[Network] = (), **keys: Any) -> DnsTable:
     return msgspec.structs.replace(default_dns_table(), **keys)
 
 
-def turn_on_oidc(cluster: Any, provider: Oidc, secret: str = "secret") -> None:
+def turn_on_oidc(cluster: Any, keyring: Keyring, provider: Oidc, secret: str = "secret") -> None:
     """Store a provider and its client secret in a fake cluster."""
     cluster.do(OIDC.put(provider))
-    cluster.do(OIDC_SECRET.put(seal_secret(cluster.keyring, provider, secret)))
+    cluster.do(OIDC_SECRET.put(seal_secret(keyring, provider, secret)))

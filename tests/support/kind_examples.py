@@ -55,9 +55,13 @@ EXAMPLES = {
         {"impact": "outage"},
         lacks=("write commands",),  # the options add an update, and cannot give its time
     ),
-    "oidc": Example(Oidc("https://id.test", "qdns", (OidcRole("dns", ("read",)),)), {"user_claim": "sub"}, lacks=BY_HAND),
+    "oidc": Example(
+        Oidc("https://id.test", "qdns", (OidcRole("dns", ("read",)),)), {"user_claim": "sub"}, lacks=BY_HAND
+    ),
     "oidc-secret": Example(SealedTable("oidc", "cluster", b"one"), {"sealed": b"two"}, lacks=BY_HAND),
-    "settings": Example(ClusterSettings(("192.0.2.53:53",)), {"also_notify": ("192.0.2.54:53",)}, lacks=BY_HAND),
+    "settings": Example(
+        ClusterSettings(("192.0.2.53:53",)), {"also_notify": ("192.0.2.54:53",)}, lacks=BY_HAND
+    ),
     "status-page": Example(StatusPage("Status"), {"description": "Our services"}, lacks=BY_HAND),
     "push-token": Example(
         SealedTable("push", "cloud", b"one"),

@@ -44,5 +44,7 @@ def post_cluster_settings(context: ApiContext, request: Request) -> Proposal:
             body = read_fields(sent, Oidc, {}) | {"client_secret": sent.get("secret") or None}
             return redirect_after(call_api(put_oidc, context, request, {}, body), PATH, "Single sign-on saved.")
         case "no-oidc":
-            return redirect_after(call_api(delete_oidc, context, request, {}), PATH, "Single sign-on turned off.")
+            return redirect_after(
+                call_api(delete_oidc, context, request, {}), PATH, "Single sign-on turned off."
+            )
     raise Problem("bad_request", "this is not a form of the cluster settings")

@@ -18,18 +18,18 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from node.api.auth.authentication import read_cookie
 from node.api.auth.confirmation import COOKIE_S, confirmation_cookie
 from node.api.context import ApiContext
-from node.api.oidc_client import OidcClient, read_client
-from node.zone.keys import CannotDecrypt
 from node.api.dashboard.layout import render_problem_page
 from node.api.dashboard.login import OWN_PAGE, asked_page, count_attempt, is_https, login_cookie, start_session
 from node.api.http.http_types import Compute, Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
+from node.api.oidc_client import OidcClient, read_client
 from node.api.v1.tokens import has_no_other_way
 from node.state.model.command_types import PutUser
 from node.state.state import UserState
 from node.util.http_client import Limits, fetch
 from node.util.tls import trusting_context
+from node.zone.keys import CannotDecrypt
 
 PATH = "/login/oidc"
 COOKIE = "qdns_oidc"
@@ -90,7 +90,9 @@ def _finish(context: ApiContext, settings: OidcClient, request: Request) -> Prop
         raise Problem("forbidden", "this log-in was begun elsewhere or has taken too long", "log in again")
     if "error" in request.query:
         text = request.query.get("error_description") or request.query["error"]
-        raise Problem("forbidden", f"{settings.provider.issuer} refused the log-in: {text[:200]}", "log in again")
+        raise Problem(
+            "forbidden", f"{settings.provider.issuer} refused the log-in: {text[:200]}", "log in again"
+        )
     claims = _ask_provider(partial(_read_claims, settings, login, request.query.get("code", "")))
     name, scopes = read_user(settings, claims)
     if any(name == token.name for token in context.file.tokens):
@@ -157,7 +159,9 @@ def read_user(settings: OidcClient, claims: dict[str, Any]) -> tuple[str, tuple[
             scopes |= dict.fromkeys(role.scopes)
     if not scopes:
         raise Problem(
-            "forbidden", f"{name[:100]} has no role here", "ask an administrator to give one of your groups a role"
+            "forbidden",
+            f"{name[:100]} has no role here",
+            "ask an administrator to give one of your groups a role",
         )
     return name, tuple(scopes)
 

@@ -7,7 +7,14 @@ from secrets import token_hex
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.dashboard.layout import form, page, redirect_after, render_page, render_problem_page, render_template
+from node.api.dashboard.layout import (
+    form,
+    page,
+    redirect_after,
+    render_page,
+    render_problem_page,
+    render_template,
+)
 from node.api.dashboard.preview import call_api, read_fields
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem

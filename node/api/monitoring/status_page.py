@@ -47,7 +47,9 @@ class PublicStatus:
     past: list[Incident]
 
 
-def public_status(state: State, page: StatusPage, days_of: Callable[[Name], Sequence[Bar]], now_ms: int) -> PublicStatus:
+def public_status(
+    state: State, page: StatusPage, days_of: Callable[[Name], Sequence[Bar]], now_ms: int
+) -> PublicStatus:
     """Combine the health checks with the incidents that people have reported."""
     current, planned, past = [], [], []
     for incident in sorted((row.spec for row in state.incidents.values()), key=lambda spec: -spec.began_ms):
@@ -63,7 +65,9 @@ def public_status(state: State, page: StatusPage, days_of: Callable[[Name], Sequ
         reported = [incident.impact for incident in current if entry.service in incident.services]
         condition = _worst([_checked_condition(state, entry.service), *reported])
         bars = days_of(entry.service)
-        services.append(ServiceStatus(entry.title, condition, uptime_percent(bars), [_day(bar) for bar in bars]))
+        services.append(
+            ServiceStatus(entry.title, condition, uptime_percent(bars), [_day(bar) for bar in bars])
+        )
     overall = _worst([*(service.condition for service in services), *(incident.impact for incident in current)])
     return PublicStatus(overall, services, current, planned[::-1], past[:PAST_INCIDENTS_MAX])
 

@@ -78,7 +78,9 @@ def show_oidc(context: ApiContext, state: State) -> Row | None:
 
 def _respond(kind: SingleKind[Any], row: Row | None, state: State) -> Response:
     if row is None:
-        raise Problem("not_found", f"this cluster has no {kind.noun}", kind.list_command.replace("show", "set --help"))
+        raise Problem(
+            "not_found", f"this cluster has no {kind.noun}", kind.list_command.replace("show", "set --help")
+        )
     return live_object_response(row, row["index"], state.index)
 
 
@@ -141,7 +143,9 @@ def put_oidc(context: ApiContext, request: Request) -> Proposal:
 @Route("DELETE", OIDC.path, OIDC.write_scope)
 def delete_oidc(context: ApiContext, request: Request) -> Proposal:
     """Turn off single sign-on, and end the sessions of its users."""
-    return _propose(context, request, OIDC, OIDC.delete(SINGLE_KEY, force=not has_no_other_way(context, request)))
+    return _propose(
+        context, request, OIDC, OIDC.delete(SINGLE_KEY, force=not has_no_other_way(context, request))
+    )
 
 
 @Route("GET", STATUS_PAGE.path, STATUS_PAGE.read_scope, returns=StatusPageRow)

@@ -91,7 +91,9 @@ oidc = _single_group(
     ),
 )
 _add_delete(oidc, OIDC, "Turn off single sign-on.\n\nThe sessions of its users end.")
-status_page = _single_group(STATUS_PAGE, "Manage the public status page.", "--service 'Web shop=www.example.org'")
+status_page = _single_group(
+    STATUS_PAGE, "Manage the public status page.", "--service 'Web shop=www.example.org'"
+)
 _add_delete(status_page, STATUS_PAGE, "Take the status page offline.\n\nIts incidents stay.")
 
 
@@ -104,7 +106,12 @@ def _write_incident(row: Json, out: Printer) -> None:
 
 incident = command_group(
     INCIDENT,
-    (Column("NAME", "name"), Column("IMPACT", "impact"), Column("STATUS", "status"), Column("TITLE", "title", flexible=True)),
+    (
+        Column("NAME", "name"),
+        Column("IMPACT", "impact"),
+        Column("STATUS", "status"),
+        Column("TITLE", "title", flexible=True),
+    ),
     about="Manage incidents on the status page.",
     example="checkout --title 'Checkout is slow' --message 'We are looking into it.'",
     notes={"create": "With --impact maintenance, --start and --end, it announces planned maintenance."},

@@ -116,11 +116,15 @@ def with_tsig_keys(
     return replace(settings, respond=respond)
 
 
-def with_secondaries(settings: DnsComponentSettings, secondaries: Sequence[tuple[str, str]]) -> DnsComponentSettings:
+def with_secondaries(
+    settings: DnsComponentSettings, secondaries: Sequence[tuple[str, str]]
+) -> DnsComponentSettings:
     """Set the secondaries of all zones: each has ``ip:port``, and the name of a TSIG key or an empty text."""
     keys = settings.respond.keys
     keys_by_address = {
-        read_address(address): keys[from_text(key)] for address, key in secondaries if key and from_text(key) in keys
+        read_address(address): keys[from_text(key)]
+        for address, key in secondaries
+        if key and from_text(key) in keys
     }
     also = tuple(address for address, _ in secondaries)
     return replace(settings, notify=replace(settings.notify, also=also, keys=keys_by_address))

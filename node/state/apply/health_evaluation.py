@@ -86,7 +86,10 @@ def _format_value(value: Any) -> str:
     if isinstance(value, tuple):
         return " ".join(map(_format_value, value)) or "-"
     if isinstance(value, msgspec.Struct):
-        return "/".join(_format_value(field) if isinstance(field, bytes | tuple) else str(field) for field in msgspec.structs.astuple(value))
+        return "/".join(
+            _format_value(field) if isinstance(field, bytes | tuple) else str(field)
+            for field in msgspec.structs.astuple(value)
+        )
     return "-" if value is None or value == "" else str(value)
 
 

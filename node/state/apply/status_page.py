@@ -54,11 +54,14 @@ def _apply_incident(draft: Draft, edit: Edit[Incident]) -> Refused | None:
     allowed = {*_names(page), *(edit.before.services if edit.before else ())}
     for name in edit.after.services:
         if name not in allowed:
-            return draft.refused("invalid", f"{plain(name)} is not on the status page", STATUS_PAGE.list_command)
+            return draft.refused(
+                "invalid", f"{plain(name)} is not on the status page", STATUS_PAGE.list_command
+            )
     if edit.before is None and (refusal := _make_room(draft)):
         return refusal
     updates = tuple(
-        msgspec.structs.replace(update, at_ms=update.at_ms or draft.entry.at_ms) for update in edit.after.updates
+        msgspec.structs.replace(update, at_ms=update.at_ms or draft.entry.at_ms)
+        for update in edit.after.updates
     )
     store(draft, replace(edit, after=msgspec.structs.replace(edit.after, updates=updates)))
     return None

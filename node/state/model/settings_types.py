@@ -80,7 +80,8 @@ class OidcRole(Spec, frozen=True):
     """Scopes for the users who have a claim."""
 
     value: Annotated[
-        str, Key("value of the claim, with the wildcards `*` and `?`", min_length=1, max_length=255, public=True)
+        str,
+        Key("value of the claim, with the wildcards `*` and `?`", min_length=1, max_length=255, public=True),
     ]
     scopes: Annotated[
         tuple[ScopeText, ...],
@@ -88,7 +89,8 @@ class OidcRole(Spec, frozen=True):
         Key("permissions; see [HTTP API](api.md)", min_length=1, max_length=SCOPES_MAX, public=True),
     ]
     claim: Annotated[
-        str, Key("name of the claim, for example `groups` or `email`", min_length=1, max_length=255, public=True)
+        str,
+        Key("name of the claim, for example `groups` or `email`", min_length=1, max_length=255, public=True),
     ] = "groups"
 
 
@@ -97,6 +99,8 @@ def _typed_roles(text: str) -> list[dict[str, Any]]:
     roles = []
     for line in split_lines(text):
         condition, colon, scopes = line.rpartition(": ")  # scopes have colons, but never before a space
+        if not colon:
+            condition, colon, scopes = line.partition(":")
         claim, sign, value = condition.partition("=")
         if not (colon and sign):
             raise ValueError(f"{line[:80]!r} is not a role; write 'groups=dns-admins: admin'")
@@ -134,7 +138,10 @@ class Oidc(Spec, frozen=True):
         str, Key("claim with the name of the user", min_length=1, max_length=255, public=True)
     ] = "preferred_username"
     request_scope: Annotated[
-        str, Key("scopes to request from the provider; some need one more for groups", max_length=1_000, public=True)
+        str,
+        Key(
+            "scopes to request from the provider; some need one more for groups", max_length=1_000, public=True
+        ),
     ] = "openid profile email"
     client_secret: ClassVar[
         Annotated[str, Key(f"secret of the client; not in the file, but by `{SECRET_COMMAND}`", option=None)]

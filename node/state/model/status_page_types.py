@@ -96,7 +96,9 @@ class IncidentUpdate(Spec, frozen=True):
     """A message to the visitors about an incident."""
 
     status: Annotated[Progress, Key("progress at that time", public=True)]
-    message: Annotated[str, Key("text for visitors", min_length=1, max_length=MESSAGE_CHARACTERS_MAX, public=True)]
+    message: Annotated[
+        str, Key("text for visitors", min_length=1, max_length=MESSAGE_CHARACTERS_MAX, public=True)
+    ]
     at_ms: Annotated[
         Time, Key("time of the update; by default now", name="at", ge=0, le=_YEAR_3000_MS, public=True)
     ] = 0
@@ -120,11 +122,14 @@ class Incident(Spec, frozen=True):
         Time, Key("end of a maintenance, in UTC", name="end", ge=0, le=_YEAR_3000_MS, public=True)
     ] = 0
     message: ClassVar[
-        Annotated[str, Key("text of a new update", min_length=1, max_length=MESSAGE_CHARACTERS_MAX, public=True)]
+        Annotated[
+            str, Key("text of a new update", min_length=1, max_length=MESSAGE_CHARACTERS_MAX, public=True)
+        ]
     ]
     status: ClassVar[Annotated[Progress, Key("progress; a change needs a message", public=True)]]
     updates: Annotated[
-        tuple[IncidentUpdate, ...], Key("updates, oldest first", max_length=UPDATES_MAX, option=None, public=True)
+        tuple[IncidentUpdate, ...],
+        Key("updates, oldest first", max_length=UPDATES_MAX, option=None, public=True),
     ] = ()
 
     @classmethod

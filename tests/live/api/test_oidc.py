@@ -10,10 +10,10 @@ import pytest
 from node.api.server import ApiServer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
-from tests.node.api.conftest import SEED, FakeCluster
+from node.state.model.settings_types import Oidc, OidcRole
+from tests.node.api.conftest import KEYRING, SEED, FakeCluster
 from tests.support.browser import CHROMIUM, page_of, run_in_thread
 from tests.support.config_tables import turn_on_oidc
-from node.state.model.settings_types import Oidc, OidcRole
 from tests.support.ports import free_ports
 
 FOLDER = Path(__file__).parent.parent.parent.parent / ".ci" / "oidc"
@@ -50,7 +50,7 @@ def test_log_in() -> None:
     cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
     issuer = f"http://localhost:{free_ports(1)[0]}"
     roles = (OidcRole("dns*", ("records:write zone=example.org",)),)
-    turn_on_oidc(cluster, Oidc(issuer, "quorumdns", roles, request_scope="openid profile"), SECRET)
+    turn_on_oidc(cluster, KEYRING, Oidc(issuer, "quorumdns", roles, request_scope="openid profile"), SECRET)
     assert NODE is not None
     provider = subprocess.Popen(
         [NODE, "--input-type=module", "-e", PROVIDER],

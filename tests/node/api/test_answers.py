@@ -16,6 +16,8 @@ from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
 from node.probe.history import Cell
 from node.push.delivery import Replacement
+from node.state.all_kinds import KINDS
+from tests.support.kind_examples import EXAMPLES
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.notification_progress import ReceiverStatus
@@ -81,6 +83,7 @@ def _full() -> Api:
         HoldPush("knot", "ns1", 1, ZONE, 7, 8),
         TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))),
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
+    *(KINDS[name].put(EXAMPLES[name].spec) for name in ("oidc", "status-page", "incident")),
         PutUser("alice", ("read",)),
     ):
         cluster.do(command)

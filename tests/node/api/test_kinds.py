@@ -66,7 +66,11 @@ def test_put_and_delete(api: Any, kind: Kind[Any]) -> None:
 def test_refusal_without_the_scope(api: Any, name: str) -> None:
     kind = KINDS[name]
     api.cluster.do(put(kind, EXAMPLES[name].spec))
-    below = {"read": "heartbeat", "cluster:admin": "write", "services:write": "read"}  # scopes that are not enough
+    below = {
+        "read": "heartbeat",
+        "cluster:admin": "write",
+        "services:write": "read",
+    }  # scopes that are not enough
     reader, writer = (log_in(api, below[scope]) for scope in (kind.read_scope, kind.write_scope))
     before = api.cluster.state
     routes = [

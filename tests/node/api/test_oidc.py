@@ -14,13 +14,13 @@ from joserfc import jwk, jwt
 
 from node.api.dashboard.oidc import REQUESTS_MAX, read_user
 from node.api.http.problem_details import Problem
-from node.state.apply.tokens import TOKEN
-from node.state.model.command_types import ApiToken, PutUser
-from tests.node.api.conftest import Api, FakeCluster
-from tests.support.config_tables import turn_on_oidc
-from node.state.model.settings_types import Oidc, OidcRole
 from node.api.oidc_client import OidcClient
 from node.state.apply.settings import OIDC
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken, PutUser
+from node.state.model.settings_types import Oidc, OidcRole
+from tests.node.api.conftest import KEYRING, Api, FakeCluster
+from tests.support.config_tables import turn_on_oidc
 
 KEY = jwk.ECKey.generate_key("P-256", {"kid": "1"})
 ROLES = (OidcRole("dns-*", ("write",)), OidcRole("*@example.org", ("read",), "email"))
@@ -82,7 +82,7 @@ def _provider() -> Iterator[Provider]:
 def _api(cluster: FakeCluster, provider: Provider) -> Api:
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
     cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
-    turn_on_oidc(cluster, Oidc(provider.issuer, "qdns", ROLES))
+    turn_on_oidc(cluster, KEYRING, Oidc(provider.issuer, "qdns", ROLES))
     return Api(cluster)
 
 
@@ -138,13 +138,13 @@ def test_wrong_signatures(api: Api, provider: Provider, algorithm: str) -> None:
 
 
 def test_unreachable_provider(cluster: FakeCluster) -> None:
-    turn_on_oidc(cluster, Oidc("http://127.0.0.1:1", "qdns", ROLES))
+    turn_on_oidc(cluster, KEYRING, Oidc("http://127.0.0.1:1", "qdns", ROLES))
     assert 502 == Api(cluster).get("/login/oidc").status_code
 
 
 def test_first_user(provider: Provider, cluster: FakeCluster) -> None:
     """Without any token or user, everybody on this machine is an administrator. The first user would end that."""
-    turn_on_oidc(cluster, Oidc(provider.issuer, "qdns", ROLES))
+    turn_on_oidc(cluster, KEYRING, Oidc(provider.issuer, "qdns", ROLES))
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
     api = Api(cluster)
     refused = log_in(api, provider)

@@ -1,15 +1,16 @@
 """The settings of the cluster and the status page."""
 
+import re
 from typing import Any
 
 from node.api.oidc_client import read_client
 from node.state.apply.settings import OIDC, SETTINGS
+from node.state.machine import apply_entry
+from node.state.model.command import Entry
 from node.state.model.command_types import PutUser
 from node.state.model.settings_types import Oidc, OidcRole
 from node.state.state import Refused
-from node.state.machine import apply_entry
-from node.state.model.command import Entry
-from tests.node.api.conftest import Api, FakeCluster
+from tests.node.api.conftest import KEYRING, Api, FakeCluster
 
 PROVIDER = {"issuer": "https://id.test", "client_id": "qdns", "roles": [{"value": "dns", "scopes": ["admin"]}]}
 
@@ -17,7 +18,7 @@ PROVIDER = {"issuer": "https://id.test", "client_id": "qdns", "roles": [{"value"
 def test_secret_stays_with_its_issuer(api: Api, cluster: FakeCluster) -> None:
     assert 200 == api.put("/v1/oidc", json=PROVIDER | {"client_secret": "s3cret"}).status_code
     assert 200 == api.put("/v1/oidc", json=PROVIDER | {"user_claim": "email"}).status_code
-    client = read_client(cluster.state, cluster.keyring)
+    client = read_client(cluster.state, KEYRING)
     assert client is not None
     assert ("email", "s3cret") == (client.provider.user_claim, client.secret)
     assert "s3cret" not in api.get("/v1/oidc").text + api.get("/settings/cluster").text + repr(cluster.entries)
@@ -69,3 +70,20 @@ def test_status_page(api: Api, cluster: FakeCluster) -> None:
     for address in ("192.0.2.10", "2001:db8::12"):
         cluster.vote(address, False)
     assert "Some systems are down" in shown()
+
+
+def test_forms(api: Api, cluster: FakeCluster) -> None:
+    def send(path: str, **fields: str) -> None:
+        token = re.findall(r'name="form_token" value="(\w+)"', api.get(path).text)[0]
+        response = api.call("POST", path, data={"form_token": token, **fields})
+        assert 303 == response.status_code, response.text
+
+    editor = "/settings/status-page"
+    send(editor, action="save", index="0", title="Acme", services="Web shop = www.example.org")
+    send(editor, action="report", index="0", title="Slow", message="Looking", services="www.example.org")
+    [name] = cluster.state.incidents
+    send(editor, action="update", name=name, status="resolved", message="Fixed")
+    assert all(text in api.get("/status").text for text in ("Acme", "Affects Web shop", "Looking", "Fixed"))
+    send("/settings/cluster", action="settings", also_notify="192.0.2.1\r\n192.0.2.2")
+    send("/settings/cluster", action="oidc", issuer="https://id.test", client_id="a", secret="b", roles="groups=x: read")
+    assert all(text in api.get("/settings/cluster").text for text in ("192.0.2.2:53", "groups=x: read"))

@@ -7,7 +7,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.config.fields import Secondary
 from node.config.reader import load
 from node.config.schema import ApiTlsTable, ZoneDnssecTable
 from node.config.secret import Secret
@@ -180,7 +179,9 @@ def test_dns_access_lists(complete):
         (each.key, each.network and str(each.network)) for each in dns.allow_transfer
     ]
     assert ["certbot", ""] == [each.key for each in dns.allow_update]
-    assert ("203.0.113.53:53", "[2001:db8::53]:5353 key:ns-xfr") == config.specs["cluster settings"][0].also_notify
+    assert ("203.0.113.53:53", "[2001:db8::53]:5353 key:ns-xfr") == config.specs["cluster settings"][
+        0
+    ].also_notify
     assert (["192.0.2.53:53"], 2, 86_400_000) == (dns.forward, len(dns.forward_for), dns.serve_stale_for)
     assert (20, 3, 25, 48, 1) == (
         dns.rate_limit.responses_per_second,

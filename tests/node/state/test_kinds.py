@@ -113,7 +113,9 @@ def test_conditions(kind: Kind[Any]) -> None:
 @for_all_kinds
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x80", b"\xa1\xff", b"\xc4\x03\x05ab", b"\x91" * 5_000])
 def test_invalid_bytes_are_refused(kind: Kind[Any], data: bytes) -> None:
-    assert "invalid" == refusal(EMPTY, Put(kind.name, data))
+    has_only_defaults = not any(field.required for field in msgspec.structs.fields(kind.spec))
+    if not (has_only_defaults and data == b"\x80"):  # an empty map
+        assert "invalid" == refusal(EMPTY, Put(kind.name, data))
     assert refusal(EMPTY, Delete(kind.name, data)) in ("invalid", "not-found")
 
 
@@ -183,7 +185,11 @@ def test_refusal_without_the_scope(kind: Kind[Any]) -> None:
     for command in (*commands, BatchCommand(commands)):
         require_allowed(Identity("ci", (kind.write_scope,)), command, EMPTY)
         with pytest.raises(Problem, match="lacks the scope"):
-            require_allowed(Identity("ci", ("read", "write" if kind.write_scope == "cluster:admin" else "records:write")), command, EMPTY)
+            require_allowed(
+                Identity("ci", ("read", "write" if kind.write_scope == "cluster:admin" else "records:write")),
+                command,
+                EMPTY,
+            )
     assert "put" in kind.needs_confirmation or not kind.has_secret
 
 

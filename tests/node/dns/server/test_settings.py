@@ -12,8 +12,7 @@ from node.config.reader import loads
 from node.daemon.settings import StartError, node_settings
 from node.dns.access import LOOPBACK
 from node.dns.server import component
-from node.dns.server.settings import DnsComponentSettings
-from node.dns.server.settings import with_secondaries
+from node.dns.server.settings import DnsComponentSettings, with_secondaries
 from node.dns.sockets import ListenAddress
 from node.dns.worker import udp_workers
 from node.util.faults import faults

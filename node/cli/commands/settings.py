@@ -5,13 +5,13 @@ from typing import Any
 
 import click
 
-from node.cli.errors import ExitCode, Failure, usage
+from node.cli.errors import ExitCode, Failure
 from node.cli.kind_commands import changed_spec, command_group
 from node.cli.main import Group
 from node.cli.options import SECRET_FILE, client_options, read_secret
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
-from node.cli.spec_options import given_keys, make_options
+from node.cli.spec_options import given_keys, make_options, require_changes
 from node.cli.writes import write_options
 from node.state.apply.settings import OIDC, SETTINGS
 from node.state.apply.status_page import INCIDENT, STATUS_PAGE
@@ -43,7 +43,7 @@ def _single_group(kind: SingleKind[Any], about: str, example: str, *more_options
     @group.command(
         "set",
         help=f"Change the {kind.noun}.\n\nA repeatable option replaces its whole list; '' clears it.",
-        params=[*make_options(fields.options(kind.spec), show_defaults=False), *more_options],
+        params=[*make_options(fields.options(kind.spec), is_change=True), *more_options],
         example=f"qdns {name} set {example}",
     )
     @write_options
@@ -51,8 +51,7 @@ def _single_group(kind: SingleKind[Any], about: str, example: str, *more_options
         keys = given_keys(options)
         if client_secret_file is not None:
             keys["client_secret"] = read_secret(client_secret_file, "--client-secret-file", "Client secret")
-        if not keys:
-            raise usage("give at least one option", f"qdns {name} set --help")
+        require_changes(keys)
         row = _read_present(session, kind)
         body = changed_spec(kind, row, keys)
         reply = session.client.write("PUT", kind.path, body, unchanged_since=row.get("index") or None)

@@ -113,6 +113,6 @@ incident = command_group(
     ),
     about="Manage incidents on the status page.",
     example="checkout --title 'Checkout is slow' --message 'We are looking into it.'",
-    notes={"create": "With --impact maintenance, --start and --end, it announces planned maintenance."},
+    notes={"create": "With --impact maintenance, --starts-at and --ends-at, it announces planned maintenance."},
     write=_write_incident,
 )

@@ -116,10 +116,21 @@ class Incident(Spec, frozen=True):
         Key("affected services of the status page", max_length=SERVICES_MAX, option="--service", public=True),
     ] = ()
     start_ms: Annotated[
-        Time, Key("start of a maintenance, in UTC", name="start", option="--starts-at", ge=0, le=_YEAR_3000_MS, public=True)
+        Time,
+        Key(
+            "start of a maintenance, in UTC",
+            name="start",
+            option="--starts-at",
+            ge=0,
+            le=_YEAR_3000_MS,
+            public=True,
+        ),
     ] = 0
     end_ms: Annotated[
-        Time, Key("end of a maintenance, in UTC", name="end", option="--ends-at", ge=0, le=_YEAR_3000_MS, public=True)
+        Time,
+        Key(
+            "end of a maintenance, in UTC", name="end", option="--ends-at", ge=0, le=_YEAR_3000_MS, public=True
+        ),
     ] = 0
     message: ClassVar[
         Annotated[

@@ -17,7 +17,6 @@ from node.health.flap_damping import FlapLimit
 from node.probe.history import Cell
 from node.push.delivery import Replacement
 from node.state.all_kinds import KINDS
-from tests.support.kind_examples import EXAMPLES
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.notification_progress import ReceiverStatus
@@ -50,6 +49,7 @@ from tests.node.api.conftest import SEED, WWW, ZONE, Api, FakeCluster, service
 from tests.node.api.described import Description
 from tests.support.api.classes import map_body
 from tests.support.api.paths import filled
+from tests.support.kind_examples import EXAMPLES
 from tests.support.process import Process
 from tests.support.state.classes import put_map
 from tests.support.state.records import record
@@ -83,7 +83,7 @@ def _full() -> Api:
         HoldPush("knot", "ns1", 1, ZONE, 7, 8),
         TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))),
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
-    *(KINDS[name].put(EXAMPLES[name].spec) for name in ("oidc", "status-page", "incident")),
+        *(KINDS[name].put(EXAMPLES[name].spec) for name in ("oidc", "status-page", "incident")),
         PutUser("alice", ("read",)),
     ):
         cluster.do(command)

@@ -85,5 +85,12 @@ def test_forms(api: Api, cluster: FakeCluster) -> None:
     send(editor, action="update", name=name, status="resolved", message="Fixed")
     assert all(text in api.get("/status").text for text in ("Acme", "Affects Web shop", "Looking", "Fixed"))
     send("/settings/cluster", action="settings", also_notify="192.0.2.1\r\n192.0.2.2")
-    send("/settings/cluster", action="oidc", issuer="https://id.test", client_id="a", secret="b", roles="groups=x: read")
+    send(
+        "/settings/cluster",
+        action="oidc",
+        issuer="https://id.test",
+        client_id="a",
+        secret="b",
+        roles="groups=x: read",
+    )
     assert all(text in api.get("/settings/cluster").text for text in ("192.0.2.2:53", "groups=x: read"))

@@ -12,6 +12,7 @@ NAMES = {
     "notify": "ops",
     "tsig": "push",
     "catalogs": "catalog.invalid",
+    "incidents": "slow",
 }
 QUERIES = {
     "/v1/search": "?q=example",

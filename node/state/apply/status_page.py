@@ -57,7 +57,7 @@ def _apply_incident(draft: Draft, edit: Edit[Incident]) -> Refused | None:
             return draft.refused(
                 "invalid", f"{plain(name)} is not on the status page", STATUS_PAGE.list_command
             )
-    if edit.before is None and (refusal := _make_room(draft)):
+    if edit.before is None and (refusal := _drop_oldest(draft)):
         return refusal
     updates = tuple(
         msgspec.structs.replace(update, at_ms=update.at_ms or draft.entry.at_ms)
@@ -67,7 +67,7 @@ def _apply_incident(draft: Draft, edit: Edit[Incident]) -> Refused | None:
     return None
 
 
-def _make_room(draft: Draft) -> Refused | None:
+def _drop_oldest(draft: Draft) -> Refused | None:
     """At the limit, drop the incident that ended first. Nobody should have to tidy up during an outage."""
     if len(draft.state.incidents) < INCIDENTS_MAX:
         return None

@@ -151,7 +151,7 @@ class Incident(Spec, frozen=True):
         last_status = updates[-1].status if updates else first_status
         status = values.pop("status", last_status)
         if message:
-            # Without room, the oldest update after the first gives way: an incident can always be resolved.
+            # At the limit, the oldest update after the first gives way: an incident can always be resolved.
             kept = updates if len(updates) < UPDATES_MAX else (updates[0], *updates[2:])
             updates = (*kept, IncidentUpdate(status, message))
         elif status != last_status:
@@ -159,8 +159,9 @@ class Incident(Spec, frozen=True):
         return cls(**values, updates=updates)
 
     def to_keys(self) -> dict[str, Any]:
-        """Add the status of the last update."""
-        return super().to_keys() | {"status": self.updates[-1].status}
+        """Add the status of the last update, and leave out the times that only a maintenance has."""
+        values = {name: value for name, value in super().to_keys().items() if value != 0}
+        return values | {"status": self.updates[-1].status}
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check that there is an update, and that only a maintenance has times."""

@@ -98,7 +98,7 @@ _add_delete(status_page, STATUS_PAGE, "Take the status page offline.\n\nIts inci
 
 def _write_incident(row: Json, out: Printer) -> None:
     out.heading(f"{row['name']}   {row['title']}")
-    times = [(key, row[key]) for key in ("start", "end")]
+    times = [(key, row.get(key)) for key in ("start", "end")]
     out.fields([("impact", row["impact"]), ("services", " ".join(row["services"]) or None), *times])
     out.fields([(update["at"], f"{update['status']}: {update['message']}") for update in row["updates"]])
 

@@ -96,6 +96,7 @@ def _stub_components() -> dict[str, Any]:
             is_in_file=lambda _kind, _name: False,
             unreadable={},
             seal=None,
+            change=None,
             push_target=None,
         ),
         "liveness": SimpleNamespace(check=returning({"raft": "", "dns": "", "probes": ""})),

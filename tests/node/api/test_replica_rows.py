@@ -46,7 +46,7 @@ def test_requests_to_replicas(
 ) -> None:
     asked = set()
 
-    def ask(_self: Peers, url: str, _path: str, _token: str) -> PeerAnswer:
+    def ask(_self: Peers, url: str, _path: str, _token: str, _deadline_s: float) -> PeerAnswer:
         asked.add(url)
         return PeerAnswer(error="refused")
 

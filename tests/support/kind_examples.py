@@ -15,6 +15,8 @@ from node.state.model.command import (
 from node.state.model.command_types import ApiToken, PutUser, SealedTable, Target
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import SecondaryZone
+from node.state.model.settings_types import ClusterSettings, Oidc, OidcRole
+from node.state.model.status_page_types import Incident, IncidentUpdate, StatusPage
 from node.state.state import User
 from node.zone.catalog import Catalog
 from node.zone.name import from_text
@@ -48,6 +50,19 @@ EXAMPLES = {
     "class": Example(
         ClientClass("office", ("10.0.0.0/8",)), {"sites": ("fra",)}, is_hidden=False, lacks=("write commands",)
     ),
+    "incident": Example(
+        Incident("slow", "Slow", updates=(IncidentUpdate("investigating", "Looking", 1_000),)),
+        {"impact": "outage"},
+        lacks=("write commands",),  # the options add an update, and cannot give its time
+    ),
+    "oidc": Example(
+        Oidc("https://id.test", "qdns", (OidcRole("dns", ("read",)),)), {"user_claim": "sub"}, lacks=BY_HAND
+    ),
+    "oidc-secret": Example(SealedTable("oidc", "cluster", b"one"), {"sealed": b"two"}, lacks=BY_HAND),
+    "settings": Example(
+        ClusterSettings(("192.0.2.53:53",)), {"also_notify": ("192.0.2.54:53",)}, lacks=BY_HAND
+    ),
+    "status-page": Example(StatusPage("Status"), {"description": "Our services"}, lacks=BY_HAND),
     "push-token": Example(
         SealedTable("push", "cloud", b"one"),
         {"sealed": b"two"},

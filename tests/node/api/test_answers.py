@@ -16,6 +16,7 @@ from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
 from node.probe.history import Cell
 from node.push.delivery import Replacement
+from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.notification_progress import ReceiverStatus
@@ -48,6 +49,7 @@ from tests.node.api.conftest import SEED, WWW, ZONE, Api, FakeCluster, service
 from tests.node.api.described import Description
 from tests.support.api.classes import map_body
 from tests.support.api.paths import filled
+from tests.support.kind_examples import EXAMPLES
 from tests.support.process import Process
 from tests.support.state.classes import put_map
 from tests.support.state.records import record
@@ -81,6 +83,7 @@ def _full() -> Api:
         HoldPush("knot", "ns1", 1, ZONE, 7, 8),
         TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))),
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
+        *(KINDS[name].put(EXAMPLES[name].spec) for name in ("oidc", "status-page", "incident")),
         PutUser("alice", ("read",)),
     ):
         cluster.do(command)
@@ -217,6 +220,13 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("PUT", "/v1/notify/{name}", {"json": {"type": "webhook", "url": "https://chat.test"}}),
     ("PATCH", "/v1/notify/{name}", {"json": {"severity": "critical"}}),
     ("DELETE", "/v1/notify/{name}", {}),
+    ("PUT", "/v1/settings", {"json": {"also_notify": ["192.0.2.53"]}}),
+    ("PUT", "/v1/oidc", {"json": {"issuer": "https://id.test", "client_id": "a", "client_secret": "b", "roles": [{"value": "*", "scopes": "read"}]}}),
+    ("DELETE", "/v1/oidc", {}),
+    ("PUT", "/v1/status-page", {"json": {"title": "Acme"}}),
+    ("DELETE", "/v1/status-page", {}),
+    ("PUT", "/v1/incidents/{name}", {"json": {"title": "Slow", "message": "Looking"}}),
+    ("DELETE", "/v1/incidents/{name}", {}),
     ("PUT", "/v1/catalogs/{name}", {"json": {"zones": ["*"]}}),
     ("DELETE", "/v1/catalogs/{name}?force=true", {}),
     ("PUT", "/v1/tsig/{name}", {"json": {"secret": "c2VjcmV0"}}),

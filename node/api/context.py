@@ -22,14 +22,13 @@ from node.api.monitoring.last_query_cache import LastQueryCache
 from node.api.monitoring.liveness import LivenessChecks
 from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.replication_history import ReplicationHistory
-from node.api.monitoring.status_page import StatusPage
+from node.api.monitoring.status_page import PageCache
 from node.api.monitoring.zone_problems import ZoneChecks
 from node.api.name_order import NameOrder
 from node.api.peers import PeerDirectory, Peers
 from node.api.record_index import RecordIndexes
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
-from node.config.schema import OidcTable
 from node.dns.server.component import DnsComponent
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.notify.alarms import Alarms
@@ -40,7 +39,6 @@ from node.push.pusher import Pusher
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command import FORMAT
-from node.state.model.command_types import SealedKind
 from node.state.state import State, TokenSession
 from node.zone.name import Name
 
@@ -67,14 +65,6 @@ class Token:
     name: str
     sha256: str
     scopes: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class OidcSettings:
-    """The table [api.oidc], with the secret that was read for it."""
-
-    table: OidcTable
-    client_secret: str = field(repr=False)
 
 
 class RequestSlots:
@@ -140,7 +130,6 @@ class FileSettings:
 
     tokens: Sequence[Token] = field(default=(), repr=False)
     """The tokens of the cluster are in the State instead."""
-    oidc: OidcSettings | None = None
     config_hashes: Mapping[str, str] = field(default_factory=dict)
     """Hashes of the settings that must be equal on all nodes; empty without a file."""
 
@@ -229,7 +218,7 @@ class ApiContext:
     requests: RequestCounts = field(default_factory=RequestCounts)
     last_queries: LastQueryCache = field(default_factory=LastQueryCache)
     replication_history: ReplicationHistory = field(default_factory=ReplicationHistory)
-    status_page: StatusPage = field(default_factory=StatusPage)
+    status_page: PageCache = field(default_factory=PageCache)
     form_key: bytes = field(default_factory=lambda: secrets.token_bytes(32))
     """Key for the CSRF tokens of the dashboard."""
 
@@ -249,8 +238,8 @@ class ApiContext:
         """Return the TSIG keys that this node knows."""
         return () if self.is_limited else self.tables.tsig_keys()
 
-    def unreadable(self) -> Mapping[tuple[SealedKind, str], str]:
-        """Return the receivers and TSIG keys of the cluster that this node cannot use, and why."""
+    def unreadable(self) -> Mapping[tuple[str, str], str]:
+        """Return the receivers, TSIG keys and settings of the cluster that this node cannot use, and why."""
         return {} if self.is_limited else self.tables.unreadable
 
     def probes(self) -> ProbeSummary:

@@ -1,18 +1,102 @@
-"""The public status page."""
+"""The public status page, and the page on which operators edit it."""
+
+from datetime import UTC, datetime
+from functools import partial
+from secrets import token_hex
 
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.dashboard.layout import format_duration, render_problem_page, render_template
-from node.api.http.http_types import Request
+from node.api.dashboard.layout import (
+    form,
+    page,
+    redirect_after,
+    render_page,
+    render_problem_page,
+    render_template,
+)
+from node.api.dashboard.preview import call_api, read_fields
+from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
+from node.api.monitoring.status_page import public_status
+from node.api.v1.settings import INCIDENTS, delete_page_definition, put_page_definition, show_single
+from node.state.apply.status_page import INCIDENT, STATUS_PAGE
+from node.state.kinds import SINGLE_KEY
+from node.state.model.status_page_types import Incident, StatusPage
+from node.util.fields import to_data
+
+PATH = "/settings/status-page"
+CACHE_MS = 5_000
+
+
+def _format_time(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(time_ms / 1000, UTC):%-d %b %Y, %H:%M} UTC"
 
 
 @Route("GET", "/status", None, render_problem=render_problem_page, documented=False)
 def get_status_page(context: ApiContext, _request: Request) -> Response:
     """Show the state of chosen services to anybody, without names and addresses."""
-    if not context.status_page.services:
+    state, now_ms, cache = context.state().whole, context.cluster.now_ms(), context.status_page
+    definition = STATUS_PAGE.get(state)
+    if definition is None:
         raise Problem("not_found", "this cluster has no public status page")
-    rows = context.status_page.rows(context.state(), context.cluster.now_ms())
-    return render_template("status_page.html.j2", services=rows, format_duration=format_duration)
+    # Edits show at once, changes of health within CACHE_MS.
+    key = (now_ms // CACHE_MS, STATUS_PAGE.index_of(state, SINGLE_KEY), state.incidents)
+    if cache.key != key:
+        days_of = partial(context.prober.history.availability, span="90d")
+        rendered = render_template(
+            "status_page.html.j2",
+            definition=definition,
+            status=public_status(state, definition, days_of, now_ms),
+            now_ms=now_ms,
+            format_time=_format_time,
+        )
+        cache.key, cache.body, cache.headers = key, bytes(rendered.body), tuple(rendered.headers.items())
+    return Response(cache.body, headers=dict(cache.headers))
+
+
+@page(PATH)
+def get_editor(context: ApiContext, request: Request) -> Response:
+    """Show the definition of the status page, and its incidents."""
+    state, now_ms = context.state(), context.cluster.now_ms()
+    incidents = [(row.spec, row.index) for row in state.incidents.values()]
+    incidents.sort(key=lambda pair: (pair[0].ended_ms(now_ms) is not None, -pair[0].began_ms))
+    return render_page(
+        "status_page_editor.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="status-page",
+        command=STATUS_PAGE.list_command,
+        definition=show_single(STATUS_PAGE, state),
+        incidents=incidents,
+        format_time=_format_time,
+    )
+
+
+@form(PATH, INCIDENT.write_scope)
+def post_editor(context: ApiContext, request: Request) -> Proposal:
+    """Change the status page or an incident. The dispatcher checks the scope of the resulting command."""
+    sent, state = request.form, context.state()
+    match sent.get("action"):
+        case "save":
+            proposal = call_api(put_page_definition, context, request, {}, read_fields(sent, StatusPage, {}))
+            return redirect_after(proposal, PATH, "Status page saved.")
+        case "unpublish":
+            proposal = call_api(delete_page_definition, context, request, {})
+            return redirect_after(proposal, PATH, "Status page taken offline.")
+        case "report":
+            name = f"{datetime.fromtimestamp(context.cluster.now_ms() / 1000, UTC):%Y-%m-%d}-{token_hex(3)}"
+            body = read_fields(sent, Incident, {}) | {"services": list(request.form_lists.get("services", ()))}
+            proposal = call_api(INCIDENTS.put, context, request, {"name": name}, body)
+            return redirect_after(proposal, PATH, "Published on the status page.")
+        case "update":
+            name = INCIDENTS.find_key(context, state, sent.get("name", ""))
+            body = read_fields(sent, Incident, to_data(state.incidents[name].spec))
+            proposal = call_api(INCIDENTS.put, context, request, {"name": name}, body)
+            return redirect_after(proposal, PATH, "Update published.")
+        case "delete":
+            proposal = call_api(INCIDENTS.delete, context, request, {"name": sent.get("name", "")})
+            return redirect_after(proposal, PATH, "Incident deleted.")
+    raise Problem("bad_request", "this is not a form of the status page")

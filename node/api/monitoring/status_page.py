@@ -1,104 +1,101 @@
-"""What the public status page shows of the services that the configuration names."""
+"""What the public status page shows. None of it has the name of a service, an address or a node."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
-from itertools import takewhile
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Literal
 
-from node.state.state import Event, ServiceState, State, events_since_ms, is_service, newest_events
-from node.zone.name import Name, to_text
+from node.probe.history import Bar, uptime_percent
+from node.state.model.status_page_types import Incident, StatusPage
+from node.state.state import State, is_service
+from node.zone.name import Name
 
-SPAN_MS = 30 * 86_400_000
-CACHE_MS = 5_000
-"""Anybody may read the page, so its content is reused for this many milliseconds."""
-_KINDS = ("service.created", "service.down", "service.up", "verdict.changed")
+PAST_MS = 90 * 86_400_000
+PAST_INCIDENTS_MAX = 20
+
+Condition = Literal["up", "maintenance", "unknown", "degraded", "outage"]
+_BEST_FIRST: tuple[Condition, ...] = ("up", "maintenance", "unknown", "degraded", "outage")
+
+
+@dataclass(slots=True)
+class PageCache:
+    """The last rendered page. Anybody may ask for it, so most requests must cost no more than a copy."""
+
+    key: object = None
+    body: bytes = b""
+    headers: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceStatus:
+    """A service as visitors see it. ``days`` has the condition and a caption for each day, oldest first."""
+
+    title: str
+    condition: Condition
+    percent: float | None
+    days: list[tuple[Condition, str]]
 
 
 @dataclass(frozen=True, slots=True)
 class PublicStatus:
-    """The state of a service, without names and addresses."""
+    """The contents of the page."""
 
-    title: str
-    word: str
-    """The state in a word: up, degraded, down, maintenance or unknown."""
-    percent: float | None
-    """Share of ``known_ms`` in which an endpoint was up."""
-    known_ms: int
-    """The part of the last 30 days in which the service existed and its state is known."""
+    condition: Condition
+    services: list[ServiceStatus]
+    current: list[Incident]
+    planned: list[Incident]
+    past: list[Incident]
 
 
-@dataclass(slots=True)
-class StatusPage:
-    """The services by their public titles; without any there is no page."""
-
-    services: Mapping[str, Name] = field(default_factory=dict)
-    _rows: list[PublicStatus] = field(default_factory=list)
-    _made_at_ms: int = 0
-
-    def rows(self, state: State, now_ms: int) -> list[PublicStatus]:
-        """Return the state of each service."""
-        if not 0 <= now_ms - self._made_at_ms < CACHE_MS:
-            self._rows, self._made_at_ms = _statuses(state, self.services, now_ms), now_ms
-        return self._rows
-
-
-def _statuses(state: State, services: Mapping[str, Name], now_ms: int) -> list[PublicStatus]:
-    since_ms = max(now_ms - SPAN_MS, events_since_ms(state) or now_ms)
-    events = _events_by_service(state, set(map(to_text, services.values())), since_ms)
-    rows = []
-    for title, fqdn in services.items():
-        stored = state.services[fqdn] if is_service(state, fqdn) else None
-        if stored is None or _is_undecided(stored):
-            rows.append(PublicStatus(title, "unknown" if stored is None else _word(stored), None, 0))
-            continue
-        up_ms, known_ms = _up_and_known_ms(stored, events[to_text(fqdn)], since_ms, now_ms)
-        rows.append(PublicStatus(title, _word(stored), 100 * up_ms / known_ms if known_ms else None, known_ms))
-    return rows
+def public_status(
+    state: State, page: StatusPage, days_of: Callable[[Name], Sequence[Bar]], now_ms: int
+) -> PublicStatus:
+    """Combine the health checks with the incidents that people have reported."""
+    current, planned, past = [], [], []
+    for incident in sorted((row.spec for row in state.incidents.values()), key=lambda spec: -spec.began_ms):
+        ended_ms = incident.ended_ms(now_ms)
+        if ended_ms is None and incident.start_ms > now_ms:
+            planned.append(incident)
+        elif ended_ms is None:
+            current.append(incident)
+        elif ended_ms > now_ms - PAST_MS:
+            past.append(incident)
+    services = []
+    for entry in page.services:
+        reported = [incident.impact for incident in current if entry.service in incident.services]
+        condition = _worst([_checked_condition(state, entry.service), *reported])
+        bars = days_of(entry.service)
+        services.append(
+            ServiceStatus(entry.title, condition, uptime_percent(bars), [_day(bar) for bar in bars])
+        )
+    overall = _worst([*(service.condition for service in services), *(incident.impact for incident in current)])
+    return PublicStatus(overall, services, current, planned[::-1], past[:PAST_INCIDENTS_MAX])
 
 
-def _is_undecided(stored: ServiceState) -> bool:
-    """Return whether nothing is known yet: no endpoint has a verdict or an override."""
-    has_verdict = any(endpoint.verdict != "undecided" for _, endpoint in stored.endpoints)
-    return not (has_verdict or stored.overrides or stored.is_down)
+def _worst(conditions: Sequence[Condition]) -> Condition:
+    return max(conditions, key=_BEST_FIRST.index, default="up")
 
 
-def _word(stored: ServiceState) -> str:
+def _checked_condition(state: State, fqdn: Name) -> Condition:
+    """Return what users notice: a failed endpoint does not count while another one serves them."""
+    if not is_service(state, fqdn):
+        return "unknown"
+    stored = state.services[fqdn]
     if stored.maintenance is not None and stored.maintenance.active:
         return "maintenance"
     if stored.is_down:
-        return "down"
-    if _is_undecided(stored):
-        return "unknown"
-    return "degraded" if any(endpoint.verdict == "down" for _, endpoint in stored.endpoints) else "up"
+        return "outage"
+    has_verdict = any(endpoint.verdict != "undecided" for _, endpoint in stored.endpoints)
+    return "up" if has_verdict or stored.overrides else "unknown"
 
 
-def _events_by_service(state: State, fqdns: set[str], since_ms: int) -> dict[str, list[Event]]:
-    """Return the events of some services since a time, newest first."""
-    events: dict[str, list[Event]] = {fqdn: [] for fqdn in fqdns}
-    for event in newest_events(state):
-        if event.at_ms < since_ms:
-            break
-        if event.kind in _KINDS and event.data["service"] in events:
-            events[event.data["service"]].append(event)
-    return events
-
-
-def _up_and_known_ms(stored: ServiceState, events: list[Event], since_ms: int, now_ms: int) -> tuple[int, int]:
-    """Return for how long a service was up, and for how long its state was known.
-
-    The time before its creation does not count. Nor does the time after it, until an endpoint is up or all are down.
-    """
-    changes = list(takewhile(lambda event: event.kind != "service.created", events))
-    if len(changes) < len(events):  # the service was created within the span
-        decided = [
-            event for event in changes if event.kind == "service.down" or event.data.get("after") == "up"
-        ]
-        since_ms = decided[-1].at_ms if decided else now_ms
-    # Go back from now: before a "service.up" the service was down, and before a "service.down" it was up.
-    up_ms, until_ms, is_down = 0, now_ms, stored.is_down
-    for event in changes:
-        if event.kind in ("service.down", "service.up"):
-            at_ms = min(max(event.at_ms, since_ms), until_ms)  # the clocks of nodes differ
-            up_ms += 0 if is_down else until_ms - at_ms
-            until_ms, is_down = at_ms, event.kind == "service.up"
-    up_ms += 0 if is_down else max(0, until_ms - since_ms)
-    return up_ms, max(0, now_ms - since_ms)
+def _day(bar: Bar) -> tuple[Condition, str]:
+    date = f"{datetime.fromtimestamp(bar.start_s, UTC):%-d %b %Y}"
+    if bar.down_s:
+        minutes = -(-bar.down_s // 60)
+        return "outage" if minutes >= 60 else "degraded", f"{date}: down for {minutes} min"
+    if bar.maintenance_s:
+        return "maintenance", f"{date}: maintenance"
+    if bar.up_s or bar.degraded_s:
+        return "up", f"{date}: no downtime recorded"
+    return "unknown", f"{date}: no data"

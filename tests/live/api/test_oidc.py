@@ -10,9 +10,10 @@ import pytest
 from node.api.server import ApiServer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
-from tests.node.api.conftest import SEED, FakeCluster
+from node.state.model.settings_types import Oidc, OidcRole
+from tests.node.api.conftest import KEYRING, SEED, FakeCluster
 from tests.support.browser import CHROMIUM, page_of, run_in_thread
-from tests.support.config_tables import oidc_settings
+from tests.support.config_tables import turn_on_oidc
 from tests.support.ports import free_ports
 
 FOLDER = Path(__file__).parent.parent.parent.parent / ".ci" / "oidc"
@@ -48,8 +49,8 @@ def test_log_in() -> None:
     cluster.do(SEED)
     cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
     issuer = f"http://localhost:{free_ports(1)[0]}"
-    roles = (("groups", "dns*", ("records:write zone=example.org",)),)
-    settings = oidc_settings(issuer, "quorumdns", SECRET, "openid profile", "preferred_username", roles)
+    roles = (OidcRole("dns*", ("records:write zone=example.org",)),)
+    turn_on_oidc(cluster, KEYRING, Oidc(issuer, "quorumdns", roles, request_scope="openid profile"), SECRET)
     assert NODE is not None
     provider = subprocess.Popen(
         [NODE, "--input-type=module", "-e", PROVIDER],
@@ -79,7 +80,7 @@ def test_log_in() -> None:
     try:
         assert provider.stdout is not None
         assert b"ready\n" == provider.stdout.readline()
-        run_in_thread(cluster, log_in, file__oidc=settings)
+        run_in_thread(cluster, log_in)
     finally:
         provider.kill()
         provider.wait()

@@ -91,7 +91,7 @@ def _world(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequ
     secret.chmod(0o600)
     addresses = [Lab.extra(number) for number in (5, 6, 7)]
     listed = ", ".join(f'"{address}:{PORT}"' for address in addresses)
-    dns_lines = f'allow_transfer = ["key:{TSIG_NAME}"]\nalso_notify = [{listed}]\n'
+    dns_lines = f'allow_transfer = ["key:{TSIG_NAME}"]\n[settings]\nalso_notify = [{listed}]\n'
     more = f'[encryption]\nsecret = "file:{secret}"\n'
     with three_nodes(folder, f"snapshot_every = {SNAPSHOT_ENTRIES}", dns=dns_lines, more=more) as nodes:
         signed = nodes.api("PUT", 1, f"{PATH}/dnssec", json={"nsec3": request.param})

@@ -16,6 +16,7 @@ from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
 from node.probe.history import Cell
 from node.push.delivery import Replacement
+from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.notification_progress import ReceiverStatus
@@ -48,6 +49,7 @@ from tests.node.api.conftest import SEED, WWW, ZONE, Api, FakeCluster, service
 from tests.node.api.described import Description
 from tests.support.api.classes import map_body
 from tests.support.api.paths import filled
+from tests.support.kind_examples import EXAMPLES
 from tests.support.process import Process
 from tests.support.state.classes import put_map
 from tests.support.state.records import record
@@ -81,6 +83,7 @@ def _full() -> Api:
         HoldPush("knot", "ns1", 1, ZONE, 7, 8),
         TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))),
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
+        *(KINDS[name].put(EXAMPLES[name].spec) for name in ("oidc", "status-page", "incident")),
         PutUser("alice", ("read",)),
     ):
         cluster.do(command)
@@ -93,6 +96,7 @@ def _full() -> Api:
     api = Api(
         cluster,
         tables__seal=lambda kind, data: SealedTable(kind, data["name"], b"encrypted"),
+        tables__change=lambda sealed, _changes: sealed,
         tables__push_target=lambda data: (Target(data["name"], "rfc2136"), None),
         tables__tsig_keys=lambda: [TsigKey("push", "hmac-sha256", ("**.example.org A",), transfer=True)],
         notifier__status=lambda: [
@@ -197,6 +201,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("PUT", "/v1/services/{fqdn}", {"json": {"healthcheck": "push://60s", "endpoints": ["192.0.2.10"]}}),
     ("POST", f"{ENDPOINT}/heartbeat", {}),
     ("PUT", "/v1/nodes/{name}", {"json": {"raft": "192.0.2.4:7300"}}),
+    ("PATCH", "/v1/nodes/{name}", {"json": {"site": "ams"}}),
     ("POST", "/v1/nodes/{name}/replace", {}),
     ("POST", "/v1/nodes/{name}/transfer-leader", {}),
     ("DELETE", "/v1/nodes/{name}", {}),
@@ -205,6 +210,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/notify/{name}/test", {}),
     ("POST", "/v1/batch", {"json": {"operations": [{"method": "DELETE", "path": "/v1/zones/example.org/rrsets/b.example.org/A"}]}}),
     ("PUT", "/v1/tokens/{name}", {"json": {"sha256": "ab" * 32, "scopes": ["admin"]}}),
+    ("PATCH", "/v1/tokens/{name}", {"json": {"expires_in_s": 600}}),
     ("PUT", "/v1/users/{name}", {"json": {"scopes": ["write"]}}),
     ("DELETE", "/v1/users/{name}/sessions", {}),
     ("DELETE", "/v1/users/{name}", {}),
@@ -212,10 +218,19 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("DELETE", "/v1/services/{fqdn}", {}),
     ("DELETE", "/v1/tokens/{name}", {}),
     ("PUT", "/v1/notify/{name}", {"json": {"type": "webhook", "url": "https://chat.test"}}),
+    ("PATCH", "/v1/notify/{name}", {"json": {"severity": "critical"}}),
     ("DELETE", "/v1/notify/{name}", {}),
+    ("PUT", "/v1/settings", {"json": {"also_notify": ["192.0.2.53"]}}),
+    ("PUT", "/v1/oidc", {"json": {"issuer": "https://id.test", "client_id": "a", "client_secret": "b", "roles": [{"value": "*", "scopes": "read"}]}}),
+    ("DELETE", "/v1/oidc", {}),
+    ("PUT", "/v1/status-page", {"json": {"title": "Acme"}}),
+    ("DELETE", "/v1/status-page", {}),
+    ("PUT", "/v1/incidents/{name}", {"json": {"title": "Slow", "message": "Looking"}}),
+    ("DELETE", "/v1/incidents/{name}", {}),
     ("PUT", "/v1/catalogs/{name}", {"json": {"zones": ["*"]}}),
     ("DELETE", "/v1/catalogs/{name}?force=true", {}),
     ("PUT", "/v1/tsig/{name}", {"json": {"secret": "c2VjcmV0"}}),
+    ("PATCH", "/v1/tsig/{name}", {"json": {"transfer": True}}),
     ("POST", "/v1/tsig/{name}/test", {}),
     ("DELETE", "/v1/tsig/{name}", {}),
     ("POST", "/v1/audit/{index}/undo", {"json": {}}),

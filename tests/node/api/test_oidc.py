@@ -14,13 +14,16 @@ from joserfc import jwk, jwt
 
 from node.api.dashboard.oidc import REQUESTS_MAX, read_user
 from node.api.http.problem_details import Problem
+from node.api.oidc_client import OidcClient
+from node.state.apply.settings import OIDC
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken, PutUser
-from tests.node.api.conftest import Api, FakeCluster
-from tests.support.config_tables import oidc_settings
+from node.state.model.settings_types import Oidc, OidcRole
+from tests.node.api.conftest import KEYRING, Api, FakeCluster
+from tests.support.config_tables import turn_on_oidc
 
 KEY = jwk.ECKey.generate_key("P-256", {"kid": "1"})
-ROLES = (("groups", "dns-*", ("write",)), ("email", "*@example.org", ("read",)))
+ROLES = (OidcRole("dns-*", ("write",)), OidcRole("*@example.org", ("read",), "email"))
 
 
 class Provider:
@@ -79,8 +82,8 @@ def _provider() -> Iterator[Provider]:
 def _api(cluster: FakeCluster, provider: Provider) -> Api:
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
     cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
-    settings = oidc_settings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
-    return Api(cluster, file__oidc=settings)
+    turn_on_oidc(cluster, KEYRING, Oidc(provider.issuer, "qdns", ROLES))
+    return Api(cluster)
 
 
 def log_in(
@@ -135,18 +138,25 @@ def test_wrong_signatures(api: Api, provider: Provider, algorithm: str) -> None:
 
 
 def test_unreachable_provider(cluster: FakeCluster) -> None:
-    settings = oidc_settings("http://127.0.0.1:1", "qdns", "secret", "openid", "sub", ROLES)
-    assert 502 == Api(cluster, file__oidc=settings).get("/login/oidc").status_code
+    turn_on_oidc(cluster, KEYRING, Oidc("http://127.0.0.1:1", "qdns", ROLES))
+    assert 502 == Api(cluster).get("/login/oidc").status_code
 
 
 def test_first_user(provider: Provider, cluster: FakeCluster) -> None:
     """Without any token or user, everybody on this machine is an administrator. The first user would end that."""
-    settings = oidc_settings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
+    turn_on_oidc(cluster, KEYRING, Oidc(provider.issuer, "qdns", ROLES))
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
-    api = Api(cluster, file__oidc=settings)
+    api = Api(cluster)
     refused = log_in(api, provider)
     assert (409, True) == (refused.status_code, "qdns token create admin" in refused.text)
     assert 200 == api.get("/v1/tokens").status_code
+
+
+def test_sessions_end_with_their_provider(api: Api, provider: Provider) -> None:
+    log_in(api, provider)
+    assert api.cluster.state.users["alice"].tokens
+    api.cluster.do(OIDC.put(Oidc("https://other.test", "qdns", ROLES)))
+    assert not api.cluster.state.users["alice"].tokens
 
 
 def test_another_state(api: Api, provider: Provider) -> None:
@@ -169,7 +179,7 @@ def test_name_of_another_user(api: Api, provider: Provider) -> None:
     [{}, {"groups": "other"}, {"email": "a@example.org"}, {"email": "a@example.org", "email_verified": False}],
 )
 def test_no_role(claims: Mapping[str, Any]) -> None:
-    settings = oidc_settings("https://id", "qdns", "", "openid", "sub", ROLES)
+    settings = OidcClient(Oidc("https://id", "qdns", ROLES, "sub"), "")
     with pytest.raises(Problem, match="no role"):
         read_user(settings, {"sub": "1", **claims})
 

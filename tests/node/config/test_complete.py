@@ -7,7 +7,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.config.fields import Secondary
 from node.config.reader import load
 from node.config.schema import ApiTlsTable, ZoneDnssecTable
 from node.config.secret import Secret
@@ -180,7 +179,9 @@ def test_dns_access_lists(complete):
         (each.key, each.network and str(each.network)) for each in dns.allow_transfer
     ]
     assert ["certbot", ""] == [each.key for each in dns.allow_update]
-    assert [Secondary("203.0.113.53:53"), Secondary("[2001:db8::53]:5353", "ns-xfr")] == dns.also_notify
+    assert ("203.0.113.53:53", "[2001:db8::53]:5353 key:ns-xfr") == config.specs["cluster settings"][
+        0
+    ].also_notify
     assert (["192.0.2.53:53"], 2, 86_400_000) == (dns.forward, len(dns.forward_for), dns.serve_stale_for)
     assert (20, 3, 25, 48, 1) == (
         dns.rate_limit.responses_per_second,
@@ -208,7 +209,7 @@ def test_dns_defaults_are_restrictive():
     )
     assert ["127.0.0.0/8", "::1/128"] == [str(each) for each in dns.rate_limit.exempt]
     assert ["127.0.0.0/8", "::1/128"] == [str(each.network) for each in dns.allow_transfer]
-    assert ([], [], "", "node1", True) == (dns.forward, dns.also_notify, dns.version, dns.nsid, dns.cookies)
+    assert ([], "", "node1", True) == (dns.forward, dns.version, dns.nsid, dns.cookies)
     assert (None, None) == (dns.allow_update, dns.serve_stale_for)
     assert accepted("[dns]\nrate_limit = false\n").dns.rate_limit is None
 

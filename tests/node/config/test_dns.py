@@ -30,19 +30,19 @@ BROKEN = {
         'there is no [[tsig]] key named "xfr"',
     ),
     "an unknown key to notify with": (
-        '[dns]\nalso_notify = ["192.0.2.1 key:xfr"]\n',
+        '[settings]\nalso_notify = ["192.0.2.1 key:xfr"]\n',
         2,
         16,
         'there is no [[tsig]] key named "xfr"',
     ),
     "a secondary with a word behind": (
-        '[dns]\nalso_notify = ["192.0.2.1 xfr"]\n',
+        '[settings]\nalso_notify = ["192.0.2.1 xfr"]\n',
         2,
         16,
         "'xfr' is not \"key:NAME\"",
     ),
     "a secondary by name": (
-        '[dns]\nalso_notify = ["ns.example"]\n',
+        '[settings]\nalso_notify = ["ns.example"]\n',
         2,
         16,
         "'ns.example' is not an address",

@@ -1,0 +1,118 @@
+"""The commands ``qdns settings``, ``qdns oidc``, ``qdns status-page`` and ``qdns incident``."""
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from node.cli.errors import ExitCode, Failure
+from node.cli.kind_commands import changed_spec, command_group
+from node.cli.main import Group
+from node.cli.options import SECRET_FILE, client_options, read_secret
+from node.cli.output import Column, Json, Printer, report
+from node.cli.session import Session
+from node.cli.spec_options import given_keys, make_options, require_changes
+from node.cli.writes import write_options
+from node.state.apply.settings import OIDC, SETTINGS
+from node.state.apply.status_page import INCIDENT, STATUS_PAGE
+from node.state.kinds import SingleKind
+from node.util import fields
+
+
+def _write_value(field: fields.Field, value: Any) -> list[str]:
+    return field.write_typed(value).splitlines() or ["-"]
+
+
+def _single_group(kind: SingleKind[Any], about: str, example: str, *more_options: click.Option) -> Group:
+    """Return a group with ``show`` and ``set`` for a kind that has one object."""
+    _, name, _ = kind.list_command.split()
+    group = Group(name, help=about, example=kind.list_command)
+
+    def write(row: Json, out: Printer) -> None:
+        lines = []
+        for field in fields.options(kind.spec):
+            first, *others = _write_value(field, row[field.name])
+            lines += [(field.name.replace("_", " "), first), *(("", line) for line in others)]
+        out.fields([*lines, ("problem", row.get("problem") or None)])
+
+    @group.command("show", help=f"Show the {kind.noun}.", example=kind.list_command)
+    @client_options
+    def show(session: Session) -> None:
+        session.out.show(session.client.get(kind.path), write)
+
+    @group.command(
+        "set",
+        help=f"Change the {kind.noun}.\n\nA repeatable option replaces its whole list; '' clears it.",
+        params=[*make_options(fields.options(kind.spec), is_change=True), *more_options],
+        example=f"qdns {name} set {example}",
+    )
+    @write_options
+    def set_keys(session: Session, client_secret_file: Path | None = None, **options: Any) -> None:
+        keys = given_keys(options)
+        if client_secret_file is not None:
+            keys["client_secret"] = read_secret(client_secret_file, "--client-secret-file", "Client secret")
+        require_changes(keys)
+        row = _read_present(session, kind)
+        body = changed_spec(kind, row, keys)
+        reply = session.client.write("PUT", kind.path, body, unchanged_since=row.get("index") or None)
+        report(session.out, "changed", kind.noun, reply)
+
+    return group
+
+
+def _read_present(session: Session, kind: SingleKind[Any]) -> Json:
+    try:
+        return dict(session.client.get(kind.path))
+    except Failure as failure:
+        if failure.code is not ExitCode.NOT_FOUND:
+            raise
+        return {}
+
+
+def _add_delete(group: Group, kind: SingleKind[Any], help_text: str) -> None:
+    @group.command("delete", help=help_text, example=f"qdns {group.name} delete --yes")
+    @write_options
+    def delete(session: Session) -> None:
+        session.confirm("delete", str(group.name))
+        report(session.out, "deleted", kind.noun, session.client.write("DELETE", kind.path))
+
+
+settings = _single_group(SETTINGS, "Manage the settings of all nodes.", "--also-notify 203.0.113.53")
+oidc = _single_group(
+    OIDC,
+    "Manage single sign-on (OpenID Connect).",
+    "--role 'groups=dns-admins: admin'",
+    click.Option(
+        ["--client-secret-file"],
+        type=SECRET_FILE,
+        metavar="FILE",
+        help="Client secret; required for a new issuer or client ID.",
+    ),
+)
+_add_delete(oidc, OIDC, "Turn off single sign-on.\n\nThe sessions of its users end.")
+status_page = _single_group(
+    STATUS_PAGE, "Manage the public status page.", "--service 'Web shop=www.example.org'"
+)
+_add_delete(status_page, STATUS_PAGE, "Take the status page offline.\n\nIts incidents stay.")
+
+
+def _write_incident(row: Json, out: Printer) -> None:
+    out.heading(f"{row['name']}   {row['title']}")
+    times = [(key, row.get(key)) for key in ("start", "end")]
+    out.fields([("impact", row["impact"]), ("services", " ".join(row["services"]) or None), *times])
+    out.fields([(update["at"], f"{update['status']}: {update['message']}") for update in row["updates"]])
+
+
+incident = command_group(
+    INCIDENT,
+    (
+        Column("NAME", "name"),
+        Column("IMPACT", "impact"),
+        Column("STATUS", "status"),
+        Column("TITLE", "title", flexible=True),
+    ),
+    about="Manage incidents on the status page.",
+    example="checkout --title 'Checkout is slow' --message 'We are looking into it.'",
+    notes={"create": "With --impact maintenance, --starts-at and --ends-at, it announces planned maintenance."},
+    write=_write_incident,
+)

@@ -18,6 +18,7 @@ import dns.rdataclass
 import dns.rdatatype
 import dns.rdtypes.ANY.LOC
 import dns.tokenizer
+import dns.ttl
 import msgspec
 
 from node.zone import address_hints
@@ -380,6 +381,17 @@ def _ttl_problem(ttl: int) -> str | None:
     if 0 <= ttl <= TTL_MAX:
         return None
     return f"the ttl {ttl} is not between 0 and {TTL_MAX} (RFC 2181 section 8)"
+
+
+def ttl_from_text(text: str) -> int | None:
+    """Parse seconds as zone files write them, such as ``300`` or ``1h30m``; None if the text is no valid TTL."""
+    if not text.isascii() or len(text) > 20:
+        return None
+    try:
+        seconds = dns.ttl.from_text(text)
+    except dns.exception.DNSException:
+        return None
+    return seconds if seconds <= TTL_MAX else None
 
 
 def hashing_problem(parameters: bytes) -> str | None:

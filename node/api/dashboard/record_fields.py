@@ -5,15 +5,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-import dns.exception
-import dns.ttl
-
 from node.api.http.names import read_host, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import data_text
 from node.util.field_types import write_duration
 from node.zone.name import BadName, Name, from_text, is_within, plain, to_text
-from node.zone.rrset import CAA, SOA, TTL_MAX, TXT, BadRdata, rdata_from_input, type_to_text
+from node.zone.rrset import CAA, SOA, TXT, BadRdata, rdata_from_input, ttl_from_text, type_to_text
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,11 +144,8 @@ def read_seconds(sent: Mapping[str, str], field: str) -> int | None:
     text = sent.get(field, "").replace(" ", "")
     if not text:
         return None
-    try:
-        seconds = dns.ttl.from_text(text) if text.isascii() and len(text) <= 20 else None
-    except dns.exception.DNSException:
-        seconds = None
-    if seconds is None or seconds > TTL_MAX:
+    seconds = ttl_from_text(text)
+    if seconds is None:
         raise invalid_body([(f"/{field}", "enter a time such as 300, 5m, 1h or 1d")])
     return seconds
 

@@ -81,7 +81,7 @@ class _GroupBuilder:
             session.show_list(self.kind.path, self.columns, "name")
 
     def add_show(self, write: Writer) -> None:
-        @self._command("show", f"Show a {self.kind.noun}.", self._example_name(), [self._name_argument()])
+        @self._command("show", f"Show {self._one()}.", self._example_name(), [self._name_argument()])
         @client_options
         def show_object(session: Session, name: str) -> None:
             session.out.show(session.client.get(object_path(self.kind, name)), write)
@@ -90,7 +90,7 @@ class _GroupBuilder:
         kind = self.kind
         options = make_options(fields.options(kind.spec)) + _force_option(kind.force_put)
 
-        @self._command("create", f"Create a {kind.noun}.", self.example, [click.Argument(["name"]), *options])
+        @self._command("create", f"Create {self._one()}.", self.example, [click.Argument(["name"]), *options])
         @write_options
         def create_object(session: Session, name: str, **given: Any) -> None:
             hint = f"qdns {self.group.name} show {name}"
@@ -101,7 +101,7 @@ class _GroupBuilder:
         kind = self.kind
         options = make_options(fields.options(kind.spec), is_change=True) + _force_option(kind.force_put)
 
-        @self._command("set", f"Change a {kind.noun}.", self.example, [self._name_argument(), *options])
+        @self._command("set", f"Change {self._one()}.", self.example, [self._name_argument(), *options])
         @write_options
         def set_object(session: Session, name: str, **given: Any) -> None:
             path, keys = object_path(kind, name), require_changes(given_keys(given))
@@ -114,7 +114,7 @@ class _GroupBuilder:
         kind = self.kind
         params = [self._name_argument(), *_force_option(kind.force_delete)]
 
-        @self._command("delete", f"Delete a {kind.noun}.", f"{self._example_name()} --yes", params)
+        @self._command("delete", f"Delete {self._one()}.", f"{self._example_name()} --yes", params)
         @write_options
         def delete_object(session: Session, name: str, force: bool = False) -> None:
             session.confirm(f"delete {kind.noun}", name)
@@ -129,6 +129,10 @@ class _GroupBuilder:
         help_text = f"{summary}\n\n{self.notes.get(verb, '')}".rstrip()
         example = f"qdns {self.group.name} {verb} {example_arguments}".rstrip()
         return self.group.command(verb, help=help_text, params=params, example=example)
+
+    def _one(self) -> str:
+        """Return the noun with its article: ``a catalog``, ``an incident``, but ``a user``."""
+        return f"{'an' if self.kind.noun[0] in 'aeio' else 'a'} {self.kind.noun}"
 
     def _name_argument(self) -> click.Parameter:
         completer = make_completer(self.kind.path, "name")

@@ -54,7 +54,10 @@ class Command(click.Command):
         super().format_epilog(ctx, formatter)
         if self.example:
             formatter.write_paragraph()
-            formatter.write("Example:\n" + "".join(f"  {line}\n" for line in self.example.split("\n")))
+            formatter.write("Example:\n")
+            screen = terminal.detect(sys.stdout, {})
+            for example in self.example.split("\n"):
+                formatter.write("".join(f"{line}\n" for line in screen.lines(f"  {example}")))
 
 
 class Group(Command, click.Group):
@@ -335,7 +338,7 @@ def _bug(error: Exception, session: Session) -> int:
 def _print_error(text: str, session: Session) -> None:
     _, stream = terminal.standard_streams()
     screen = terminal.detect(stream, session.environ, no_color=session.settings.no_color)
-    safe = "\n".join(terminal.printable(screen.symbols(line)) for line in text.split("\n"))
+    safe = "\n".join(chain.from_iterable(map(screen.lines, text.split("\n"))))
     if screen.colour and safe.startswith("error:"):
         safe = "\x1b[1;31merror:\x1b[0m" + safe.removeprefix("error:")
     print(safe, file=stream, flush=True)

@@ -133,7 +133,7 @@ CONFIG = _common(
     metavar="FILE",
     help="Configuration file (CONF, ./cluster.toml, /etc/quorumdns/cluster.toml).",
 )
-VERBOSE = _common("-v", "--verbose", is_flag=True, help="Show a traceback for internal errors.")
+VERBOSE = _common("-v", "--verbose", is_flag=True, help="Show details, and tracebacks of internal errors.")
 NO_COLOR = _common("--no-color", is_flag=True, help="Disable colours.")
 _CLIENT = (
     _common(

@@ -1,7 +1,7 @@
-"""Tables, JSON, CSV, progress, confirmation.
+"""Tables, JSON, CSV and lines of text.
 
 In a pipe, columns are never cut and have no colour. On a terminal that is too narrow, the flexible column is cut first,
-then columns are dropped from the right.
+then columns are dropped from the right. Lines of text are wrapped.
 """
 
 import csv
@@ -10,14 +10,13 @@ import json
 import os
 import re
 import sys
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TextIO
+from typing import Any
 
 import click
 
-from node.cli.terminal import Terminal, columns_of, printable
+from node.cli.terminal import Terminal, columns_of, detect, printable
 from node.cli.times import ago
 
 FORMATS = ("table", "wide", "json", "jsonl", "csv", "name")
@@ -87,7 +86,7 @@ def _fitted(widths: list[int], columns: Sequence[Column], limit: int | None) -> 
             if narrowed >= min(FLEXIBLE_COLUMNS_MIN, widths[flexible]):
                 return [*widths[:flexible], narrowed, *widths[flexible + 1 :]]
         widths = widths[:-1]
-    return widths
+    return [min(width, limit) for width in widths]
 
 
 def _total(widths: Sequence[int]) -> int:
@@ -153,8 +152,13 @@ class Printer:
         return self.format in ("table", "wide")
 
     def line(self, text: str = "") -> None:
-        """Write a line of text with coloured symbols and escaped control characters."""
-        self.write(self.terminal.paint(printable(self.terminal.symbols(text))))
+        """Write a line of text, wrapped, with coloured symbols and escaped control characters."""
+        for line in self.terminal.lines(text):
+            self.write(self.terminal.paint(line))
+
+    def verbatim(self, text: str) -> None:
+        """Write a line that programs read, such as a DS record or a key, without wrapping it."""
+        self.write(printable(text))
 
     def commands(self, text: str) -> str:
         """Add the connection options to the ``qdns`` commands of a text."""
@@ -162,7 +166,8 @@ class Printer:
 
     def heading(self, text: str) -> None:
         """Write a heading."""
-        self.write(self.terminal.head(printable(self.terminal.symbols(text))))
+        for line in self.terminal.lines(text):
+            self.write(self.terminal.head(line))
 
     def flush(self) -> None:
         """Flush standard output."""
@@ -230,57 +235,21 @@ def _csv(rows: Iterable[Any], columns: Sequence[Column], *, headers: bool) -> st
 Json = dict[str, Any]
 
 
-def tail(reply: Json) -> str:
-    """Return the serial and log index of a change: ``serial 2026112208   index 48240``."""
-    parts = []
-    if reply.get("serial") is not None:
-        parts.append(f"serial {reply['serial']}")
-    if reply.get("index") is not None:
-        parts.append(f"index {reply['index']}")
-    return "   ".join(parts)
-
-
-def report(out: Printer, verb: str, what: str, reply: Json, *, note: str = "") -> None:
-    """Print the result of a write."""
+def report(out: Printer, verb: str, what: str, reply: Json, *, detail: str = "", note: str = "") -> None:
+    """Print the result of a write, such as ``Zone example.org created``. ``what`` starts with a noun, not a name."""
     if not out.is_for_people:
         out.document(reply)
         return
-    word = verb if reply.get("changed", True) else "unchanged"
-    out.line("   ".join(part for part in (f"{word}  {what}", note, tail(reply)) if part))
+    outcome = verb if reply.get("changed", True) else "unchanged"
+    sentence = f"{what[0].upper()}{what[1:]} {outcome}" + (f": {detail}" if detail else "")
+    out.line(f"{sentence} ({note})" if note else sentence)
 
 
-FIRST_S = 0.5
-"""Seconds before progress is shown, so that a short transfer shows none."""
-PERIOD_S = 0.1
-"""Minimum seconds between two updates of the progress."""
-
-
-class Progress:
-    """Shows the number of transferred bytes on a terminal."""
-
-    def __init__(self, what: str, stream: TextIO, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        self._what = what
-        self._stream = stream
-        self._monotonic_s = monotonic_s
-        self._due_s = monotonic_s() + FIRST_S
-        self._shown = False
-        self._is_terminal = stream.isatty()
-        self._bytes = 0
-
-    def add(self, count: int) -> None:
-        """Add transferred bytes."""
-        self._bytes += count
-        if self._is_terminal and self._monotonic_s() >= self._due_s:
-            self._due_s = self._monotonic_s() + PERIOD_S
-            self._shown = True
-            self._stream.write(f"\r{self._what}  {size(self._bytes)}\x1b[K")
-            self._stream.flush()
-
-    def end(self) -> None:
-        """Clear the line."""
-        if self._shown:
-            self._stream.write("\r\x1b[K")
-            self._stream.flush()
+def write_stderr(text: str) -> None:
+    """Write a warning or a remark to standard error, wrapped and with escaped control characters."""
+    screen = detect(sys.stderr, os.environ, no_color=True)
+    for line in text.split("\n"):
+        print(*screen.lines(line), sep="\n", file=sys.stderr, flush=True)
 
 
 def size(count: int) -> str:

@@ -17,12 +17,11 @@ def show_overrides(out: Printer, word: str, reply: Json) -> None:
         out.document(reply)
         return
     endpoints = reply["endpoints"]
-    names = [f"{endpoint['service']} {endpoint['address']}" for endpoint in endpoints]
-    width = max(map(len, names), default=0)
+    names = [f"{endpoint['service']}/{endpoint['address']}" for endpoint in endpoints]
     verb = word if reply.get("changed", True) else f"already {word}"
     for position, (name, endpoint) in enumerate(zip(names, endpoints, strict=True)):
         dns_state = "in DNS" if endpoint["published"] else "out of DNS"
-        line = f"{verb}  {name.ljust(width)}   {dns_state} at index {reply['index']}"
+        line = f"Endpoint {name} {verb}: {dns_state}"
         if position == 0 and endpoint.get("ttl") is not None:
             line += f"; clients notice within about {endpoint['ttl']} s (TTL)"
         out.line(line)
@@ -41,12 +40,12 @@ def maintenance_line(reply: Json) -> str:
     maintenance, service = reply["maintenance"], reply["service"]
     dns_state = f"{reply['published']} of {reply['endpoints']} in DNS"
     if maintenance is None:
-        return f"{service}: maintenance ended ({dns_state})   index {reply['index']}"
+        return f"{service}: maintenance ended ({dns_state})"
     until = _until(maintenance)
     if not maintenance["active"]:
-        return f"{service}: maintenance scheduled from {clock(maintenance['from_at'])}{until}   index {reply['index']}"
+        return f"{service}: maintenance scheduled from {clock(maintenance['from_at'])}{until}"
     frozen = f"frozen in DNS ({dns_state}){until}"
-    return f"{service}: {frozen}; probes continue, no alerts, no pushes   index {reply['index']}"
+    return f"{service}: {frozen}; probes continue, no alerts, no pushes"
 
 
 def failover_line(reply: Json, fqdn: str, *, is_auto: bool) -> str:
@@ -54,12 +53,12 @@ def failover_line(reply: Json, fqdn: str, *, is_auto: bool) -> str:
     endpoints = reply["endpoints"]
     if is_auto:
         word = "failover ended" if endpoints else "no failover was active"
-        return f"{fqdn}: {word}   index {reply['index']}"
+        return f"{fqdn}: {word}"
     published = ", ".join(row["address"] for row in endpoints if row["published"]) or "nothing"
     withdrawn = ", ".join(row["address"] for row in endpoints if not row["published"]) or "nothing"
     until = _override_end(endpoints)
-    ends = f"   until {clock(until)}" if until else ""
-    return f"{fqdn}: {published} published, {withdrawn} withdrawn   index {reply['index']}{ends}"
+    ends = f" until {clock(until)}" if until else ""
+    return f"{fqdn}: {published} published, {withdrawn} withdrawn{ends}"
 
 
 OVERRIDES = {"drain": "◌ drained", "up": "⚑ forced up", "down": "⚑ forced down"}

@@ -13,7 +13,7 @@ import click
 
 from node.cli import terminal, times
 from node.cli.errors import usage
-from node.cli.output import FORMATS, Column, Printer
+from node.cli.output import FORMATS, Column, Printer, write_stderr
 from node.cli.write_state import Writes
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ class Session:
     def remark(self, text: str) -> None:
         """Print a line for people after the result; nothing if the output is for programs."""
         if self.out.is_for_people and self.prints_secret:
-            click.echo(self.out.commands(text), err=True)
+            write_stderr(self.out.commands(text))
         elif self.out.is_for_people:
             self.out.line(self.out.commands(text))
 

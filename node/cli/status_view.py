@@ -200,19 +200,14 @@ def service_columns(pushes: Iterable[Json]) -> tuple[Column, ...]:
 
 
 def headline(status: Json) -> str:
-    """Return the state of the cluster in one line."""
-    nodes = running_text(status["nodes"])
+    """Return the state of the cluster in one sentence."""
+    cluster, nodes = status["cluster"], running_text(status["nodes"])
     if any(node["name"] == status["node"] and node["state"] == "halted" for node in status["nodes"]):
-        answering = f"DNS answers from log index {grouped(status['applied_index'])}"
-        if not status["zones"]:
-            answering = "it has no zones to answer from"
-        return "   ".join((status["cluster"], "THIS NODE HAS HALTED", nodes, answering))
+        answers = "answers DNS queries from old data" if status["zones"] else "has no zones to answer from"
+        return f"This node ({status['node']}) has halted and {answers}."
     if not status["quorum"]:
-        answering = f"DNS answers from log index {grouped(status['commit_index'])}, writes refused"
-        return "   ".join((status["cluster"], "NO QUORUM", "no leader", nodes, answering))
-    leader = f"leader {status['leader']} (term {status['term']})" if status["leader"] else "no leader yet"
-    committed = f"{grouped(status['commit_index'])} committed"
-    return "   ".join((status["cluster"], status["health"], leader, f"{nodes}, quorum ok", committed))
+        return f"Cluster {cluster} has no quorum and refuses changes: {nodes} running."
+    return f"Cluster {cluster} is {status['health']}: {nodes} running."
 
 
 def problem_lines(problems: Iterable[Json], out: Printer) -> list[str]:
@@ -233,9 +228,21 @@ def problem_lines(problems: Iterable[Json], out: Printer) -> list[str]:
     return lines
 
 
-def show(status: Json, out: Printer) -> None:
-    """Print the whole status."""
+def show(status: Json, out: Printer, *, has_details: bool = True) -> None:
+    """Print one sentence and the problems; the details are the tables of nodes and services."""
     out.heading(headline(status))
+    if has_details:
+        _show_details(status, out)
+    if status["problems"]:
+        out.line()
+        out.heading("# Problems")
+        for line in problem_lines(status["problems"], out):
+            out.line(line)
+
+
+def _show_details(status: Json, out: Printer) -> None:
+    leader = f"Leader {status['leader']}" if status["leader"] else "No leader"
+    out.line(f"{leader}, term {status['term']}, commit index {grouped(status['commit_index'])}")
     out.line()
     others, replicas = split_replicas(status["nodes"])
     if len(replicas) <= REPLICA_ROWS_MAX:
@@ -249,11 +256,6 @@ def show(status: Json, out: Printer) -> None:
     if status["services"]:
         out.line()
         out.table(status["services"], service_columns(status["pushes"]))
-    if status["problems"]:
-        out.line()
-        out.heading("# Problems")
-        for line in problem_lines(status["problems"], out):
-            out.line(line)
 
 
 def parts(status: Json) -> dict[str, str]:

@@ -15,6 +15,11 @@ _COLOURS = {"●": "32", "▲": "32", "✕": "31", "▼": "31", "◐": "33", "�
 # A state symbol and its words, up to the gap before the next column: "● 2 up" in "● 2 up  ✕ 1 down".
 _MARKED = re.compile(r"(?:(?<=\s)|^)([●▲✕▼◐⚑◌!])( [^●▲✕▼◐⚑◌]*?)?(?=  |$)")
 _BOLD = "1"
+_COMMAND = re.compile(r"[#\s]*(?:-> |\w+: )?qdns (?!.*  )")
+"""A line that has only a command, perhaps after a label. Two spaces would start a remark behind it."""
+_WORD = re.compile(r"\s*\S+")
+_SHELL_WORD = re.compile(r"""\s*(?:'[^']*'|"[^"]*"|\S)+""")
+_MARGIN = re.compile(r"#?\s*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +45,30 @@ class Terminal:
     def symbols(self, text: str) -> str:
         """Replace the symbols where only ASCII can be shown."""
         return text.translate(_ASCII) if self.ascii_only else text
+
+    def lines(self, text: str) -> list[str]:
+        """Return a line of text as printable lines that fit the width.
+
+        Text stays usable when it is copied: a command continues with a backslash, and a word that is longer than a
+        line, such as a key, stays whole.
+        """
+        text = printable(self.symbols(text))
+        if self.width is None or columns_of(text) <= self.width:
+            return [text]
+        margin = _MARGIN.match(text)
+        assert margin is not None
+        if _COMMAND.match(text):
+            words, ending, indent = _SHELL_WORD.findall(text), " \\", " " * (margin.end() + 2)
+        else:
+            words, ending, indent = _WORD.findall(text), "", margin[0] + "  "
+        lines = words[:1]
+        for word in words[1:]:
+            if columns_of(lines[-1] + word + ending) <= self.width:
+                lines[-1] += word
+            else:
+                lines[-1] += ending
+                lines.append(indent + word.lstrip())
+        return lines
 
 
 def detect(stream: TextIO, environ: Mapping[str, str], *, no_color: bool = False) -> Terminal:

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from node.cli import terminal
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, os_reason, usage
-from node.cli.output import Json, Progress, report
+from node.cli.output import Json, report
 from node.cli.session import Session
+from node.util.progress import show_progress
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ def import_text(session: Session, zone: str, path: Path, text: str) -> None:
         reply = _put(session, zone, path, content, {})
         if session.out.is_for_people:
             _show(session, zone, reply)
-        report(session.out, "imported", f"{zone}  {pluralize(reply['records'], 'record')}", reply)
+        report(session.out, "imported", f"zone {zone}", reply, detail=pluralize(reply["records"], "record"))
         return
     plan = _put(session, zone, path, content, {"dry_run": "true"})
     changes = plan["rrsets_added"] + plan["rrsets_changed"] + plan["rrsets_removed"]
@@ -145,7 +145,7 @@ def import_text(session: Session, zone: str, path: Path, text: str) -> None:
     # With the serial of the preview, the node refuses the import if the zone has changed since.
     condition = {} if plan["base_serial"] is None else {"if_serial": str(plan["base_serial"])}
     reply = _put(session, zone, path, content, condition)
-    report(session.out, "imported", f"{zone}  {pluralize(plan['records'], 'record')}", reply)
+    report(session.out, "imported", f"zone {zone}", reply, detail=pluralize(plan["records"], "record"))
 
 
 def _ask(zone: str) -> None:
@@ -172,19 +172,16 @@ def _show(session: Session, zone: str, plan: Json) -> None:
 
 
 def _put(session: Session, zone: str, path: Path, content: bytes, params: dict[str, str]) -> dict[str, Any]:
-    _, stream = terminal.standard_streams()
-    progress = Progress("sending" if "dry_run" in params else "importing", stream)
     try:
-        return session.client.upload(
-            f"/v1/zones/{segment(zone)}/file",
-            content,
-            ZONE_FILE_TYPE,
-            params=params,
-            sent=progress.add,
-        )
+        with show_progress(f"{'Comparing' if 'dry_run' in params else 'Importing'} {zone}") as progress:
+            return session.client.upload(
+                f"/v1/zones/{segment(zone)}/file",
+                content,
+                ZONE_FILE_TYPE,
+                params=params,
+                sent=progress.add_bytes,
+            )
     except Failure as failure:
         if failure.code is ExitCode.CONFIG:
             raise bad_lines(path, [f"{path}:{line}" for line in failure.facts]) from None
         raise
-    finally:
-        progress.end()

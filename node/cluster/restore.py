@@ -22,6 +22,7 @@ from node.state.model.command import Command, Member, RestorePieces, StartRestor
 from node.state.node_tags import decode
 from node.state.snapshot import BadState
 from node.state.state import Refused, State
+from node.util.progress import show_progress
 from node.zone.keys import NO_KEYRING, CannotSign, Keyring
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
@@ -38,6 +39,7 @@ STALLED_S = 2.0
 """Seconds without progress after which any node with the file proposes."""
 SERIALS_PER_S = 100
 SERIAL_STEP_MIN = 65_536
+LOG_INTERVAL_S = 1.0
 
 
 class CannotRestore(Exception):
@@ -66,7 +68,7 @@ def read_backup(path: Path, cluster: str, of: str | None, keyring: Keyring = NO_
     """
     logger.info("restore.checking", file=str(path))
     try:
-        with path.open("rb") as file:
+        with path.open("rb") as file, show_progress("Verifying the backup"):
             reader = BackupReader(file)
             _require_cluster(path, reader.header.cluster, cluster, of)
             for signing in reader.survey().state.signing.values():
@@ -149,6 +151,7 @@ class Restorer:
         self._parts = _Parts(backup)
         # -1 means that the restore has not started. This value differs, so the first step restarts the timer.
         self._position = -2
+        self._log_at_s = time.monotonic() + LOG_INTERVAL_S
         self._progress_at_s = monotonic_s()
 
     async def run(self) -> None:
@@ -156,6 +159,7 @@ class Restorer:
         logger.info("restore.waiting", source=self._backup.source, file=str(self._backup.path))
         try:
             while not self._cluster.state.seeded:
+                self._log_progress()
                 if not await self._step():
                     await self._sleep(PAUSE_S)
         finally:
@@ -166,6 +170,14 @@ class Restorer:
                 "directories, and start this one with qdns restore first, or all of them."
             )
         logger.info("restore.finished", source=self._backup.source)
+
+    def _log_progress(self) -> None:
+        """The terminal of ``qdns restore`` shows the node's log, so the progress goes there."""
+        restoring = self._cluster.state.restoring
+        if restoring is not None and time.monotonic() >= self._log_at_s:
+            self._log_at_s = time.monotonic() + LOG_INTERVAL_S
+            zones = f"{len(restoring.content.zones)} of {self._backup.header.zones}"
+            logger.info("restore.progress", zones=zones, parts=restoring.next)
 
     async def _step(self) -> bool:
         """Propose the next part if it is this node's turn; return False to wait before the next step."""

@@ -21,9 +21,10 @@ from node.cli.atomic_files import PRIVATE, is_special, is_standard_output, repla
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.main import Group
 from node.cli.options import client_options, output_options
-from node.cli.output import Printer, Progress, size
+from node.cli.output import Printer, size
 from node.cli.session import Session
 from node.cli.times import grouped
+from node.util.progress import show_progress
 
 if TYPE_CHECKING:
     from node.state.backup import BackupHeader, BackupReader
@@ -95,8 +96,9 @@ def _fetch_verified(file: BinaryIO, fetch: Fetch) -> "tuple[BackupHeader, Snapsh
     file.flush()
     file.seek(0)
     try:
-        reader = BackupReader(file)
-        return reader.header, reader.survey(), reader.size
+        with show_progress("Verifying the backup"):
+            reader = BackupReader(file)
+            return reader.header, reader.survey(), reader.size
     except BadBackup as error:
         message = f"the node sent an invalid backup: {error}"
         raise Failure(message, ExitCode.UNREACHABLE, hint="try again, or use another node: --api URL") from None
@@ -154,9 +156,9 @@ def verify_backup(session: Session, file: Path) -> None:
 
     This needs no running node.
     """
-    with open_backup(file) as reader:
+    with open_backup(file) as reader, show_progress("Verifying the backup"):
         survey = reader.survey()
-        show(session.out, str(file), reader.header, survey, reader.size)
+    show(session.out, str(file), reader.header, survey, reader.size)
 
 
 def backup_fetch(session: Session, node: str | None, *, stale: bool) -> Fetch:
@@ -164,16 +166,13 @@ def backup_fetch(session: Session, node: str | None, *, stale: bool) -> Fetch:
     client = session.client if node is None else session.client.at(_api_url(session, node))
 
     def fetch(write: Callable[[bytes], object]) -> None:
-        progress = Progress("fetching", terminal.standard_streams()[1])
+        with show_progress("Downloading the backup") as progress:
 
-        def take(piece: bytes) -> None:
-            write(piece)
-            progress.add(len(piece))
+            def take(piece: bytes) -> None:
+                write(piece)
+                progress.add_bytes(len(piece))
 
-        try:
             client.download("/v1/backup", take, consistency=None if stale else "leader")
-        finally:
-            progress.end()
 
     return fetch
 
@@ -264,7 +263,7 @@ def diff_backup(session: Session, file: Path, lines: int, node: str | None, stal
 
     Exit code 12 if they differ.
     """
-    with open_backup(file) as reader:
+    with open_backup(file) as reader, show_progress("Verifying the backup"):
         header, survey = reader.header, reader.survey()
     with fetch_temporary(backup_fetch(session, node, stale=stale)) as current:
         return _compare(session, file, header, survey.state, current, lines)
@@ -276,11 +275,11 @@ def _compare(
     from node.state.backup import BackupReader
     from node.state.changes.comparison import compare
 
-    running = BackupReader(current)
-    present = running.survey().state
-    # Each backup is read twice: the survey gives its state, and the pieces its records.
-    current.seek(0)
-    with open_backup(file) as backup:
+    with open_backup(file) as backup, show_progress("Comparing the backup with the cluster"):
+        running = BackupReader(current)
+        present = running.survey().state
+        # Each backup is read twice: the survey gives its state, and the pieces its records.
+        current.seek(0)
         differences = compare(present, saved, BackupReader(current).pieces(), backup.pieces())
         shown = list(islice(differences, lines))
         counts: Counter[tuple[str, str]] = Counter((difference.kind, difference.change) for difference in shown)

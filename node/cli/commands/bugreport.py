@@ -15,6 +15,7 @@ from node.cli.commands.doctor import run_checks
 from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.main import Command
 from node.cli.options import client_options
+from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.times import now_s, utc_now
 
@@ -72,7 +73,7 @@ def bugreport(session: Session, out: Path | None) -> None:
         session.out.document({"file": str(path), "parts": [name for name, _ in parts]})
         return
     session.out.line(f"{path}   {', '.join(name for name, _ in parts)}")
-    click.echo("contains names, addresses and records: review it before you send it", err=True)
+    write_stderr("contains names, addresses and records: review it before you send it")
 
 
 def _pack(file: Any, parts: list[tuple[str, bytes]]) -> None:

@@ -116,7 +116,7 @@ def _make_changes(session: Session, plan: Json, path: str, body: Json) -> int:
         _confirm(count)
     # "plan" identifies the changes that were shown. The node refuses the write if they would differ now.
     reply = session.client.write("POST", path, body | {"plan": plan["plan"]})
-    out.result(reply, f"changed, index {reply['index']}")
+    out.result(reply, f"{pluralize(count, 'change')} applied")
     return ExitCode.DONE
 
 

@@ -13,7 +13,7 @@ from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.kind_commands import changed_spec, command_group, object_path
 from node.cli.options import client_options, complete_zones
-from node.cli.output import Column, Json, Printer, report
+from node.cli.output import Column, Json, Printer, report, write_stderr
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
 from node.cli.writes import write_options
@@ -96,7 +96,7 @@ def move_zone(session: Session, zone: str, name: str) -> None:
             }
         )
     reply = session.client.write("POST", "/v1/batch", {"operations": operations})
-    report(session.out, "moved", f"zone {zone} to {name}", reply)
+    report(session.out, f"moved to {name}", f"zone {zone}", reply)
 
 
 @catalog.command("config", example="qdns catalog config catalog.invalid --software bind --key ns-xfr.key")
@@ -149,7 +149,7 @@ def print_config(
     text = _render(server, values)
     session.out.show({"config": text}, lambda _, out: out.write(text))
     if key is None:
-        click.echo("without --key, [dns] allow_transfer must list the address of the secondary", err=True)
+        write_stderr("without --key, [dns] allow_transfer must list the address of the secondary")
 
 
 def _render(server: str, values: Json) -> str:

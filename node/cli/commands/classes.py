@@ -10,11 +10,12 @@ from node.cli.commands.record import write_rrsets
 from node.cli.errors import os_reason, usage
 from node.cli.kind_commands import command_group, create, object_path
 from node.cli.options import client_options, combine_options, complete_classes
-from node.cli.output import Column, Json, Printer, report
+from node.cli.output import Column, Json, Printer, report, write_stderr
 from node.cli.session import Session
 from node.cli.times import grouped
 from node.cli.writes import write_options
 from node.state.apply.classes import CLASS
+from node.util.progress import show_progress
 from node.util.text import split_list
 
 COLUMNS = (
@@ -110,9 +111,9 @@ def set_class(
         "sites": before["sites"] if sites is None else split_list(sites),
     }
     replaced = [f"{key} were: {' '.join(before[key])}" for key in body if before[key] not in ([], body[key])]
-    note = f"({'; '.join(replaced)})" if replaced else ""
+    note = "; ".join(replaced)
     reply = session.client.write("PUT", path, body)
-    report(session.out, "set", f"class {name}", reply, note=note)
+    report(session.out, "saved", f"class {name}", reply, note=note)
 
 
 @class_.command("delete", example="qdns class delete office")
@@ -152,7 +153,8 @@ def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str
     from node.cli.class_sources import compile_map
 
     try:
-        compiled = compile_map(file, by, groups)
+        with show_progress(f"Reading {file.name}"):
+            compiled = compile_map(file, by, groups)
     except OSError as error:
         raise usage(f"cannot read {file}: {os_reason(error)}") from None
     except ValueError as error:
@@ -162,7 +164,8 @@ def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str
         "data": base64.b64encode(compiled.data).decode(),
         "source": f"{file.name[:200]} by {by}",
     }
-    reply = session.client.write("PUT", f"/v1/class-maps/{segment(name)}", body)
+    with show_progress(f"Loading the map {name}"):
+        reply = session.client.write("PUT", f"/v1/class-maps/{segment(name)}", body)
     note = f"ranges: {grouped(compiled.ranges)}, classes: {len(compiled.classes)}"
     report(session.out, "loaded", f"map {name}", reply, note=note)
     if compiled.unused_members:
@@ -170,7 +173,7 @@ def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str
         advice = "check the codes" + (
             ", and that no group has a larger region around them" if by == "region" else ""
         )
-        click.echo(f"warning: these places got no networks: {places}; {advice}", err=True)
+        write_stderr(f"warning: these places got no networks: {places}; {advice}")
 
 
 @class_.command("maps", example="qdns class maps")

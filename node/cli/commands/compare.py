@@ -30,6 +30,7 @@ from node.cli.terminal import Terminal, columns_of
 from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
+from node.util.progress import show_progress
 from node.util.text import pluralize
 from node.zone.name import ROOT, Name, from_text
 from node.zone.rrset import (
@@ -195,30 +196,33 @@ def compare(
     rows: list[Json] = []
     untransferred, question_count = [], 0
     services = _read_variations(session)
-    for zone in zone_names:
-        apex = dns.name.from_text(zone)
-        theirs = _answer(asyncio.run(other.ask([(apex, SOA)]))[0], (apex, SOA))
-        if theirs == _NO_RESPONSE:
-            hint = "check the address and port: qdns compare 192.0.2.53:5353"
-            raise Failure(f"{server} does not answer DNS queries", ExitCode.UNREACHABLE, hint=hint)
-        if not theirs.has_soa:
-            rows.append(
-                {"name": str(apex), "type": "zone", "theirs": f"missing ({theirs.rcode})", "ours": "exists"}
-            )
-            continue
-        asked, aliases, reason = _questions(session, address, zone, tsig)
-        variations = services | {
-            name: services[target] for name, target in aliases.items() if target in services
-        }
-        if reason:
-            untransferred.append(f"{zone}: {reason}")
-        zone_questions = [(name, type_) for name, type_ in asked if type_ not in left_out]
-        zone_questions.sort(key=lambda question: question[0].labels)  # for the cache of ``_parse_answer``
-        question_count += len(zone_questions)
-        for start in range(0, len(zone_questions), QUESTIONS_MAX):
-            rows += asyncio.run(
-                _compare(other, node, zone_questions[start : start + QUESTIONS_MAX], variations)
-            )
+    with show_progress("Comparing") as progress:
+        for number, zone in enumerate(zone_names, 1):
+            progress.detail = position = f"{zone}, zone {number} of {len(zone_names)}"
+            apex = dns.name.from_text(zone)
+            theirs = _answer(asyncio.run(other.ask([(apex, SOA)]))[0], (apex, SOA))
+            if theirs == _NO_RESPONSE:
+                hint = "check the address and port: qdns compare 192.0.2.53:5353"
+                raise Failure(f"{server} does not answer DNS queries", ExitCode.UNREACHABLE, hint=hint)
+            if not theirs.has_soa:
+                rows.append(
+                    {"name": str(apex), "type": "zone", "theirs": f"missing ({theirs.rcode})", "ours": "exists"}
+                )
+                continue
+            asked, aliases, reason = _questions(session, address, zone, tsig)
+            variations = services | {
+                name: services[target] for name, target in aliases.items() if target in services
+            }
+            if reason:
+                untransferred.append(f"{zone}: {reason}")
+            zone_questions = [(name, type_) for name, type_ in asked if type_ not in left_out]
+            zone_questions.sort(key=lambda question: question[0].labels)  # for the cache of ``_parse_answer``
+            question_count += len(zone_questions)
+            for start in range(0, len(zone_questions), QUESTIONS_MAX):
+                progress.detail = f"{position}, {grouped(start)} of {grouped(len(zone_questions))} queries"
+                rows += asyncio.run(
+                    _compare(other, node, zone_questions[start : start + QUESTIONS_MAX], variations)
+                )
     rows.sort(key=lambda row: (dns.name.from_text(row["name"]), row["type"]))
     _show(session, rows, untransferred)
     if session.out.is_for_people:

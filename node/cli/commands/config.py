@@ -12,7 +12,7 @@ from node.cli.certificate_check import certificate_problems
 from node.cli.errors import ConfigFailure, ExitCode, Failure, os_reason, usage
 from node.cli.main import Group
 from node.cli.options import CONFIG, output_options
-from node.cli.output import Column
+from node.cli.output import Column, write_stderr
 from node.cli.session import Session
 from node.util.text import pluralize
 
@@ -162,18 +162,15 @@ def import_(session: Session, file: Path, credentials: Path | None) -> None:
         raise ConfigFailure(error.render()) from None
     if converted.credentials is not None:
         _write_secret(secret_path, converted.credentials)
-        click.echo(f"the credentials are in {secret_path}; keep this file next to cluster.toml", err=True)
+        write_stderr(f"the credentials are in {secret_path}; keep this file next to cluster.toml")
     elif credentials is not None:
         raise usage(f"--credentials-file has no effect: {file} has no update_credentials", "remove the option")
     session.out.write(converted.text.rstrip("\n"))
     if converted.local_node:
-        click.echo(
-            f"set this environment variable on this machine: LOCAL_NODE={converted.local_node}", err=True
-        )
+        write_stderr(f"set this environment variable on this machine: LOCAL_NODE={converted.local_node}")
     for name in converted.to_provide:
-        click.echo(
-            f"set the environment variable {name} on all machines; openssl rand -hex 32 makes a good value",
-            err=True,
+        write_stderr(
+            f"set the environment variable {name} on all machines; openssl rand -hex 32 makes a good value"
         )
 
 

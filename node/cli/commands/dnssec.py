@@ -1,5 +1,7 @@
 """The command ``qdns dnssec``."""
 
+import sys
+import time
 from pathlib import Path
 
 import click
@@ -9,10 +11,11 @@ from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.errors import os_reason, usage
 from node.cli.main import Group
 from node.cli.options import client_options, complete_signed_zones, complete_zones
-from node.cli.output import Column, Json, Printer, report
+from node.cli.output import Column, Json, Printer, report, write_stderr
 from node.cli.session import Session
 from node.cli.times import until, utc_minute
 from node.cli.writes import write_options, yes_option
+from node.util.progress import show_progress
 
 KEY_BYTES_MAX = 10_000
 _PUBLIC_SUFFIX, _PRIVATE_SUFFIX = ".key", ".private"
@@ -42,6 +45,8 @@ COLUMNS = (
     Column("STATE", "text", flexible=True),
 )
 
+POLL_S = 0.3
+
 
 def _path(zone: str) -> str:
     return f"/v1/zones/{segment(zone)}/dnssec"
@@ -62,14 +67,24 @@ def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -
     body: Json = {"nsec3": nsec3}
     if algorithm:
         body["algorithm"] = algorithm
-    reply = session.client.write("PUT", _path(zone), body)
-    _report_signed(session, f"zone {zone}", reply)
+    with show_progress(f"Signing {zone}"):
+        reply = session.client.write("PUT", _path(zone), body)
     session.undo_command = f"qdns dnssec unsign {zone}"
+    _report_signed(session, zone, reply)
     session.remark(f"next: qdns dnssec ds {zone}   shows the DS record for the registrar")
 
 
-def _report_signed(session: Session, what: str, reply: Json) -> None:
-    report(session.out, "signed", what, reply)
+def _report_signed(session: Session, zone: str, reply: Json, key_files: str = "") -> None:
+    """Print the result. The nodes sign in the background; only a person at a terminal waits for that."""
+    row = reply
+    if row["step"] == "signing" and sys.stderr.isatty():
+        with show_progress(f"Signing {zone} (Ctrl-C stops waiting)") as progress:
+            while row["step"] == "signing":
+                progress.detail = row["text"].rpartition(": ")[2]
+                time.sleep(POLL_S)
+                row = session.client.get(_path(zone))
+    verb = "is being signed" if row["step"] == "signing" else "signed"
+    report(session.out, verb, f"zone {zone}", reply, note=key_files and f"with {key_files}")
     _warn(reply)
 
 
@@ -79,7 +94,7 @@ def _warn(*rows: Json) -> None:
     for row in rows:
         warnings += row.get("warnings", ())
     for text in dict.fromkeys(warnings):
-        click.echo(f"warning: {text}", err=True)
+        write_stderr(f"warning: {text}")
 
 
 @dnssec.command("status", example="qdns dnssec status")
@@ -151,9 +166,9 @@ def show_ds(session: Session, zone: str) -> None:
         when = "yet" if row["step"] == "signing" else "now"
         raise usage(f"{row['zone']} should have no DS {when}: {row['text']}", f"qdns dnssec status {zone}")
     if row["step"] == "signed" and row["next_at"] and not row["ds_seen"]:
-        click.echo(f"warning: {row['zone']} is {row['text']}; {_UNSIGNED}", err=True)
+        write_stderr(f"warning: {row['zone']} is {row['text']}; {_UNSIGNED}")
     for text in row["ds"]:
-        session.out.line(f"{row['zone'].removesuffix('.')}. IN DS {text}")
+        session.out.verbatim(f"{row['zone'].removesuffix('.')}. IN DS {text}")
 
 
 @dnssec.command("ds-seen", example="qdns dnssec ds-seen example.org 12345")
@@ -193,13 +208,13 @@ def roll_key(session: Session, zone: str, emergency: bool, algorithm: str | None
     This takes days and needs one action: replace the DS at the registrar when qdns dnssec status asks for it.
     """
     if emergency:
-        click.echo(f"warning: {_EMERGENCY}", err=True)
+        write_stderr(f"warning: {_EMERGENCY}")
         session.confirm("replace the key of", zone)
     body: Json = {"emergency": emergency}
     if algorithm:
         body["algorithm"] = algorithm
     reply = session.client.write("POST", f"{_path(zone)}/roll", body)
-    report(session.out, "started", f"new key of {zone}", reply)
+    report(session.out, "started", f"key rollover of {zone}", reply)
     session.remark(f"next: qdns dnssec status {zone}")
 
 
@@ -213,13 +228,13 @@ def unsign_zone(session: Session, zone: str, force: bool) -> None:
     Remove the DS at the registrar. The signatures are removed when resolvers have forgotten it.
     """
     if force:
-        click.echo("warning: resolvers refuse the zone as long as the parent zone has a DS", err=True)
+        write_stderr("warning: resolvers refuse the zone as long as the parent zone has a DS")
     session.confirm("stop signing", zone)
     reply = session.client.write("DELETE", _path(zone) + ("?force=true" if force else ""))
     if force:
         report(session.out, "removed", f"signatures of {zone}", reply)
     else:
-        report(session.out, "started", f"to unsign {zone}", reply)
+        report(session.out, "started", f"unsigning of {zone}", reply)
         session.remark(f"next: qdns dnssec status {zone}")
 
 
@@ -248,7 +263,7 @@ def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool
             }
         )
     reply = session.client.write("PUT", _path(zone), {"keys": keys, "nsec3": nsec3})
-    _report_signed(session, f"zone {zone} with {', '.join(path.name for path in paths)}", reply)
+    _report_signed(session, zone, reply, ", ".join(path.name for path in paths))
 
 
 def _is_public(path: Path) -> bool:
@@ -294,4 +309,4 @@ def export_keys(session: Session, zone: str, out: Path | None) -> None:
     else:
         for key in exported["keys"]:
             for line in f"; {key['name']}\n{key['public_key']}{key['private_key']}".splitlines():
-                session.out.line(line)
+                session.out.verbatim(line)

@@ -113,7 +113,7 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
         hint = f"qdns endpoint set {place}"
         raise Failure(f"{fqdn} has the endpoint {address} already", ExitCode.CONFLICT, hint=hint)
     reply = session.client.write("PUT", _path(fqdn, address), given_keys(options) or None)
-    report(session.out, "added", f"{fqdn} {address}", reply)
+    report(session.out, "added", f"endpoint {fqdn}/{address}", reply)
 
 
 @endpoint.command(
@@ -133,7 +133,7 @@ def set_endpoint(session: Session, /, place: str, **options: object) -> None:
     service, settings = _get(session, place)
     path = _path(service["fqdn"], settings["address"])
     reply = session.client.write("PUT", path, settings | changes, unchanged_since=service["index"])
-    report(session.out, "changed", f"{service['fqdn']} {settings['address']}", reply)
+    report(session.out, "changed", f"endpoint {service['fqdn']}/{settings['address']}", reply)
 
 
 @endpoint.command("delete", example="qdns endpoint delete www.example.org/192.0.2.12")
@@ -146,7 +146,7 @@ def delete_endpoint(session: Session, place: str) -> None:
     """
     service, settings = _get(session, place)
     reply = session.client.write("DELETE", _path(service["fqdn"], settings["address"]))
-    report(session.out, "removed", f"{service['fqdn']} {settings['address']}", reply)
+    report(session.out, "removed", f"endpoint {service['fqdn']}/{settings['address']}", reply)
 
 
 _DRAIN = "qdns endpoint drain 'www.example.org/192.0.2.1*' --for 30m --reason 'kernel update'"

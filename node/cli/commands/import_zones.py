@@ -8,18 +8,18 @@ from pathlib import Path
 
 import click
 
-from node.cli import terminal
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.import_preview import Preview, add_shadowed, read_zones, routing_of
 from node.cli.import_report import change_of, show_preview
 from node.cli.main import Command
-from node.cli.output import Json, Progress
+from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.sources import detect, geography
 from node.cli.sources.route53_checks import read_health_checks
 from node.cli.sources.source import SIGNED, Loss, Skipped, SourceOptions, plain_name
 from node.cli.sources.transfer import read_address
 from node.cli.writes import write_options
+from node.util.progress import show_progress
 from node.util.text import pluralize
 from node.zone.name import BadName, from_text
 
@@ -83,7 +83,8 @@ def import_(
     _check_nameservers(nameservers)
     checks = {} if health_checks is None else read_health_checks(health_checks)
     options = SourceOptions(root, view, _choose_zones(session, source, zones), key, checks)
-    preview = read_zones(detect.read_source(source, options), nameservers)
+    with show_progress("Reading the zones"):
+        preview = read_zones(detect.read_source(source, options), nameservers)
     has_route53 = any(zone.reads_health_checks for zone in preview.sources.values())
     if health_checks and preview.sources and not has_route53:
         raise usage("--health-checks is only for zones of Route 53", "remove the option")
@@ -260,7 +261,7 @@ def _commit(session: Session, preview: Preview, changed_count: int) -> list[Json
         return []
     reply = _send(session, preview, {}, conditions)
     if reply["changed"] and session.out.is_for_people:
-        session.out.line(f"imported {pluralize(changed_count, 'zone')}   index {reply['index']}")
+        session.out.line(f"{pluralize(changed_count, 'zone')} imported")
     missing: list[Json] = reply["missing_addresses"]
     if missing:
         lines = "".join(f"\n  {row['fqdn']}: {row['text']}" for row in missing)
@@ -284,14 +285,11 @@ def _send(
             row |= conditions[zone]
         lines.append(json.dumps(row, ensure_ascii=False).encode() + b"\n")
     content = b"".join(lines)
-    _, stream = terminal.standard_streams()
-    progress = Progress("comparing" if conditions is None else "importing", stream)
-    try:
+    activity = "Comparing" if conditions is None else "Importing"
+    with show_progress(f"{activity} {pluralize(len(lines), 'zone')}") as progress:
         return session.client.upload(
-            "/v1/zone-files", content, "application/jsonl", params=params, sent=progress.add
+            "/v1/zone-files", content, "application/jsonl", params=params, sent=progress.add_bytes
         )
-    finally:
-        progress.end()
 
 
 def _confirm(count: int) -> None:

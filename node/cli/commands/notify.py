@@ -14,7 +14,7 @@ from node.cli.options import (
     complete_receivers,
     read_secret,
 )
-from node.cli.output import Column, Json, age_column, report, state_column
+from node.cli.output import Column, Json, age_column, report, state_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
@@ -97,7 +97,7 @@ def create_receiver(session: Session, receiver: str, type_: str, **options: Any)
     reply = create(session, RECEIVER, receiver, body, hint=hint)
     report(session.out, "created", f"receiver {receiver}", reply)
     if session.out.is_for_people:
-        click.echo(f"test it: {session.out.commands(f'qdns notify test {receiver}')}", err=True)
+        write_stderr(f"test it: {session.out.commands(f'qdns notify test {receiver}')}")
 
 
 @notify.command(

@@ -11,7 +11,7 @@ from node.cli.api_address import load_config
 from node.cli.errors import ExitCode, usage
 from node.cli.main import Command
 from node.cli.options import client_options
-from node.cli.output import Json
+from node.cli.output import Json, write_stderr
 from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.times import grouped
@@ -86,7 +86,7 @@ def apply(session: Session, file: Path | None, prune: bool) -> None:
         _confirm(planned)
     reply = session.client.write("POST", "/v1/apply", _body(config, prune=prune, agreed=planned["plan"]))
     if session.out.is_for_people:
-        session.out.line(f"{summary(planned)}: applied, index {reply['index']}")
+        session.out.line(f"{summary(planned)}: applied")
     else:
         session.out.document(planned | reply)
 
@@ -101,7 +101,7 @@ def _load(session: Session, file: Path | None) -> "Config":
     # A plan shows records as they were read, and those of a new zone not at all. A missing final dot is easy to miss.
     for warning in config.warnings:
         if warning.code == "bad-record":
-            click.echo(printable(f"warning: {warning.file}:{warning.line}: {warning.message}"), err=True)
+            write_stderr(printable(f"warning: {warning.file}:{warning.line}: {warning.message}"))
     return config
 
 
@@ -123,7 +123,7 @@ def _show(session: Session, config: "Config", planned: Json) -> None:
     if not out.is_for_people:
         out.document(planned)
         return
-    out.line(f"{config.path} compared with the cluster at index {planned['index']}")
+    out.line(f"{config.path} compared with the cluster")
     for change in planned["changes"]:
         if change["change"] != "left":
             out.line(change_line(change))

@@ -192,7 +192,7 @@ def _add_action(action: str, verb: str, about: str, example: str, opposite: str 
     @write_options
     def send_action(session: Session, target: str) -> None:
         reply = session.client.write("POST", f"{object_path(TARGET, target)}/{action}")
-        report(session.out, verb, target, reply)
+        report(session.out, verb, f"push target {target}", reply)
         if opposite:
             session.undo_command = f"qdns push {opposite} {target}"
 

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import time
+from functools import partial
 
 import click
 import dns.flags
@@ -121,7 +122,7 @@ def query_nameservers(zone: str, timeout_s: float) -> set[str] | None:
 def explain(session: Session, name: str, type_: str | None, at: int | None, client: str | None) -> None:
     """Explain the answer to a DNS query.
 
-    Shows votes, rules, overrides, aliases, leases and pushes. With --at it explains an earlier state, as far back as the
+    -v adds the votes, rules and overrides of each endpoint. With --at it explains an earlier state, as far back as the
     nodes keep events: qdns event list shows the indexes.
     """
     fqdn, _, address = name.partition("/")
@@ -134,25 +135,30 @@ def explain(session: Session, name: str, type_: str | None, at: int | None, clie
             addresses = ", ".join(endpoint["address"] for endpoint in explanation["endpoints"]) or "none"
             raise usage(f"{fqdn} has no endpoint {address} of type {query_type}; it has {addresses}")
         explanation["endpoints"] = kept
-    session.out.show(explanation, show)
+    session.out.show(explanation, partial(show, has_details=session.settings.verbose))
 
 
-def show(explanation: Json, out: Printer) -> None:
-    """Print an explanation."""
+def show(explanation: Json, out: Printer, *, has_details: bool) -> None:
+    """Print an explanation; without details, each endpoint has one line."""
     head, *rest = explanation["lines"]
-    out.heading(f"{head['text']}   ({explanation['node']}, index {explanation['index']})")
+    out.heading(f"{head['text']}.")
     for record in explanation["records"]:
         out.line(f"  {record}")
     # Indented lines belong to the answer. The others are about the whole name and follow the endpoints.
     before = [line for line in rest if line["depth"]]
     _write(before, out)
-    for endpoint in explanation["endpoints"]:
-        out.line()
-        _write(endpoint["lines"], out)
+    for position, endpoint in enumerate(explanation["endpoints"]):
+        if has_details or position == 0:
+            out.line()
+        _write(endpoint["lines"] if has_details else endpoint["lines"][:1], out)
     after = [line for line in rest if not line["depth"]]
     if after:
         out.line()
         _write(after, out)
+    if has_details:
+        out.line(f"as seen by {explanation['node']}")
+    elif explanation["endpoints"]:
+        out.line("add -v to see the health checks and rules of each endpoint")
 
 
 def _write(lines: list[Json], out: Printer) -> None:

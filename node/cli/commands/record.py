@@ -22,7 +22,7 @@ from node.cli.options import (
     complete_classes,
     complete_zones,
 )
-from node.cli.output import Column, Json, Printer, report
+from node.cli.output import Column, Json, Printer, report, write_stderr
 from node.cli.session import Session
 from node.cli.writes import write_options
 from node.stats.database import NAME_DAYS
@@ -151,7 +151,7 @@ def _list_unused(session: Session, zone: str, rrsets: list[Json], period_s: floa
             doubts[row["reason"]] += 1
     write_rrsets(session.out, [rrset for rrset in rrsets if rrset["name"] in unused_names])
     for reason, count in doubts.items():
-        click.echo(f"warning: unknown for {pluralize(count, 'name')}: {reason}", err=True)
+        write_stderr(f"warning: unknown for {pluralize(count, 'name')}: {reason}")
     return ExitCode.DEGRADED if doubts else ExitCode.DONE
 
 
@@ -258,14 +258,20 @@ def _put_rrset(
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
     if before is not None and reply.get("changed", True):
-        notes.insert(0, f"(was: {', '.join(before['rdatas'])})")
+        notes.insert(0, f"was: {', '.join(before['rdatas'])}")
     report(
         session.out,
         "created" if is_new else "set",
-        " ".join(shown.split()),
+        _record_noun(type_, values),
         reply,
-        note="   ".join(filter(None, notes)),
+        detail=" ".join(shown.split()),
+        note="; ".join(filter(None, notes)),
     )
+
+
+def _record_noun(type_: str, values: tuple[str, ...]) -> str:
+    is_one = bool(values) and len(_records(type_, values)) == 1
+    return f"{type_.upper()} {'record' if is_one else 'records'}"
 
 
 def _lease_note(lease: int | None, before: Json | None) -> str:
@@ -315,7 +321,9 @@ def add_record(
         body["lease_s"] = lease
     reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body)
     shown = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}"
-    report(session.out, "added", shown, reply, note=_text_note(type_, values))
+    report(
+        session.out, "added", _record_noun(type_, values), reply, detail=shown, note=_text_note(type_, values)
+    )
 
 
 @record.command("delete", example="qdns record delete www.example.org A 192.0.2.2")
@@ -344,7 +352,7 @@ def delete_record(
     else:
         reply = session.client.write("DELETE", path)
     what = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}".strip()
-    report(session.out, "deleted", what, reply)
+    report(session.out, "deleted", _record_noun(type_, values), reply, detail=what)
 
 
 def _match_note(row: Json) -> str:
@@ -382,7 +390,7 @@ def find(session: Session, words: tuple[str, ...], limit: int) -> None:
         )
     session.out.rows(matches["items"], FIND_COLUMNS, lambda row: row["name"])
     if matches["more"]:
-        click.echo(f"only the first {limit} matches are shown: add a word, such as a type or a zone", err=True)
+        write_stderr(f"only the first {limit} matches are shown: add a word, such as a type or a zone")
 
 
 def _records(type_: str, values: tuple[str, ...]) -> list[str]:

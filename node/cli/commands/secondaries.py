@@ -11,7 +11,7 @@ from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure
 from node.cli.main import Command
 from node.cli.options import client_options, complete_tsig_keys, complete_zones
-from node.cli.output import Column, Json, report, state_column
+from node.cli.output import Column, Json, report, state_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.times import ago, span, until
@@ -48,10 +48,10 @@ def list_secondaries(session: Session, name: str | None) -> None:
     rows = list(session.client.items("/v1/secondaries", zone=name))
     session.out.rows(rows, COLUMNS, lambda row: str(row["secondary"]))
     if not rows:
-        click.echo("no secondaries: name them in a catalog, or with qdns settings set --also-notify", err=True)
+        write_stderr("no secondaries: name them in a catalog, or with qdns settings set --also-notify")
     warnings = list(dict.fromkeys(row["warning"] for row in rows if row["warning"]))
     for warning in warnings[:_WARNINGS_SHOWN_MAX]:
-        click.echo(f"warning: {warning}", err=True)
+        write_stderr(f"warning: {warning}")
     if warnings:
         raise click.exceptions.Exit(ExitCode.DEGRADED)
 
@@ -85,7 +85,7 @@ def _await_refresh(session: Session, name: str, index: int) -> None:
         if not source.get("is_pending"):
             break
         if time.monotonic() > end_s:
-            click.echo(f"the transfer continues: {hint}", err=True)
+            write_stderr(f"the transfer continues: {hint}")
             return
         time.sleep(0.1)
     if source.get("failures"):
@@ -96,9 +96,9 @@ def _await_refresh(session: Session, name: str, index: int) -> None:
             hint=hint,
         )
     if session.out.is_for_people:
-        session.out.line(f"loaded  zone {name}   serial {row['serial']}   {pluralize(row['rrsets'], 'RRset')}")
+        session.out.line(f"Loaded zone {name}   serial {row['serial']}   {pluralize(row['rrsets'], 'RRset')}")
     if source.get("problem"):
-        click.echo(f"warning: {source['problem']}", err=True)
+        write_stderr(f"warning: {source['problem']}")
 
 
 def _follow_options() -> list[click.Option]:
@@ -127,7 +127,7 @@ def follow_zone(session: Session, name: str, replace: bool, **given: object) -> 
     kept = {"tsig": present.get("tsig"), "tls": present.get("tls"), "catalog": present.get("is_catalog")}
     query = "?replace=true" if replace else ""
     reply = session.client.write("PUT", f"{path}/source{query}", kept | given_keys(given))
-    report(session.out, "following", f"zone {name}", reply)
+    report(session.out, "saved", f"secondary zone {name}", reply)
     _await_refresh(session, name, reply["index"])
 
 

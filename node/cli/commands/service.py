@@ -8,7 +8,7 @@ import click
 from node.cli import service_view, status_view, times
 from node.cli.api_address import segment
 from node.cli.commands.service_edit import edit
-from node.cli.errors import usage
+from node.cli.errors import ExitCode, usage
 from node.cli.last_queried import remark_last_query
 from node.cli.main import Command, Group
 from node.cli.options import (
@@ -27,6 +27,7 @@ from node.cli.status_view import split_replicas
 from node.cli.times import age_s, clock, parse, short_span
 from node.cli.watch import watch
 from node.cli.writes import write_options
+from node.util.progress import show_progress
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -112,6 +113,48 @@ def refresh(session: Session, fqdn: str) -> None:
     names = ", ".join(reply["targets"])
     line = f"{fqdn}: {names} will be checked and repaired; see qdns push list"
     session.out.result(reply, line if names else f"{fqdn}: no push target receives this service")
+
+
+_RESULTS = {"up": "● up", "down": "✕ down", "untested": "◌ untested"}
+_PROBE_COLUMNS = (
+    Column("ENDPOINT", "address"),
+    Column("NODE", "node"),
+    Column("RESULT", lambda row: _RESULTS.get(row["result"], row["result"]), raw=lambda row: row["result"]),
+    Column(
+        "LATENCY",
+        lambda row: f"{row['latency_ms']} ms" if row["result"] == "up" else "-",
+        right=True,
+        raw=lambda row: row["latency_ms"],
+    ),
+    Column("DETAIL", "evidence", flexible=True),
+)
+TEST_TIMEOUT_S = 120.0
+"""Default time to wait for a test: the checks have their own timeouts, which can be long."""
+
+
+@click.command("test", cls=Command, example="qdns service test www.example.org")
+@click.argument("fqdn", shell_complete=complete_services)
+@client_options
+def run_checks(session: Session, fqdn: str) -> int:
+    """Run the health check now, from all nodes.
+
+    The results do not change DNS. Exit code 10 if a check fails, or if a node cannot run it.
+    """
+    client = session.new_client(timeout_s=session.settings.timeout or TEST_TIMEOUT_S)
+    with show_progress(f"Testing {fqdn}"):
+        reply = client.write("POST", f"{_path(fqdn)}/test")
+    rows = []
+    for node in reply["nodes"]:
+        rows += [{"node": node["name"], **probe} for probe in node["probes"]]
+    rows.sort(key=lambda row: row["address"])
+    if session.out.format == "json":
+        session.out.document(reply)
+    else:
+        session.out.rows(rows, _PROBE_COLUMNS, lambda row: f"{row['address']} {row['node']}")
+    absent_nodes = [node for node in reply["nodes"] if node["error"]]
+    session.warnings += [f"{node['name']} did not run the test: {node['error']}" for node in absent_nodes]
+    has_passed = not absent_nodes and all(row["result"] == "up" for row in rows)
+    return ExitCode.DONE if has_passed else ExitCode.DEGRADED
 
 
 def _duration_field(for_s: float | None) -> Json:
@@ -287,7 +330,7 @@ def create_service(
     else:
         hint = f"qdns service show {fqdn}   or add --replace"
         reply = session.client.create(f"service {fqdn}", _path(fqdn), body, hint=hint)
-    report(session.out, "set" if replace else "created", f"service {fqdn}", reply)
+    report(session.out, "saved" if replace else "created", f"service {fqdn}", reply)
 
 
 @service.command(
@@ -339,10 +382,11 @@ def delete_service(session: Session, fqdn: str, keep_records: bool) -> None:
     session.confirm("delete service", fqdn)
     path = _path(fqdn) + ("?keep_records=true" if keep_records else "")
     reply = session.client.write("DELETE", path)
-    what = "; its addresses remain as records" if keep_records else " and its records"
-    report(session.out, "deleted", f"service {fqdn}{what}", reply)
+    note = "its addresses remain as records" if keep_records else "with its records"
+    report(session.out, "deleted", f"service {fqdn}", reply, note=note)
 
 
 service.add_command(maintenance)
 service.add_command(failover)
 service.add_command(refresh)
+service.add_command(run_checks)

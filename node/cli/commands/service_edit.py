@@ -188,7 +188,7 @@ def edit(session: Session, fqdn: str) -> None:
     draft.remove()
     if reply is None:
         reply = {"index": row["index"], "serial": None, "changed": False}
-    report(session.out, "set", f"service {row['fqdn']}", reply)
+    report(session.out, "changed", f"service {row['fqdn']}", reply)
 
 
 @dataclass
@@ -206,7 +206,7 @@ class _ServiceEdit:
     def comments(self, errors: tuple[str, ...] = ()) -> list[str]:
         """Return the lines above the text."""
         about = [
-            f"Service {self.row['fqdn']} as of index {self.row['index']}. Lines that start with # are ignored.",
+            f"Service {self.row['fqdn']}. Lines that start with # are ignored.",
             "Save without changes to cancel.",
         ]
         if not errors:

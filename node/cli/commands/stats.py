@@ -10,7 +10,7 @@ import click
 from node.cli.errors import ExitCode, usage
 from node.cli.main import Group
 from node.cli.options import Duration, client_options, complete_zones
-from node.cli.output import Column, Json, Printer
+from node.cli.output import Column, Json, Printer, write_stderr
 from node.cli.session import Session
 from node.stats.samples import DAY_S, RCODES
 
@@ -86,7 +86,7 @@ def _show_table(reply: Json, out: Printer, by: str) -> None:
 
 def _warn_of_missing(missing: Iterable[Json]) -> None:
     for row in missing:
-        click.echo(f"warning: queries to {row['node']} are missing: {row['reason']}", err=True)
+        write_stderr(f"warning: queries to {row['node']} are missing: {row['reason']}")
 
 
 @stats.command("follow", example="qdns stats follow --name '*.example.org'")
@@ -108,7 +108,7 @@ def follow(session: Session, name: str | None, zone: str | None, rcode: str | No
         _warn_of_missing(row for row in reply["missing"] if row["node"] not in missing_nodes)
         after, missing_nodes = reply["next"], {row["node"] for row in reply["missing"]}
         if reply["has_gap"]:
-            click.echo("warning: too many queries to show them all; narrow them down with --name", err=True)
+            write_stderr("warning: too many queries to show them all; narrow them down with --name")
         for row in reply["items"]:
             if out.is_for_people:
                 out.line(_query_line(row))

@@ -13,7 +13,7 @@ from node.cli.watch import watch
 _HEALTH_CODES = {"healthy": ExitCode.DONE, "degraded": ExitCode.DEGRADED, "critical": ExitCode.CRITICAL}
 
 
-@click.command(cls=Command, example="qdns status -w\nqdns status -q || page-somebody")
+@click.command(cls=Command, example="qdns status -v\nqdns status -w\nqdns status -q || page-somebody")
 @click.option("-q", "--quiet", is_flag=True, help="No output, only the exit code.")
 @click.option("--nagios", is_flag=True, help="One line for Nagios; exit code 0, 1, 2 or 3.")
 @watch_option
@@ -21,7 +21,9 @@ _HEALTH_CODES = {"healthy": ExitCode.DONE, "degraded": ExitCode.DEGRADED, "criti
 def status(session: Session, quiet: bool, nagios: bool, watch_s: float | None) -> int:
     """Show cluster health and problems.
 
-    The star marks the node that answered. LAG is the number of log entries behind the leader.
+    -v and --watch also list the nodes and services. The star marks the node that answered. LAG is the number of
+    log entries behind the leader.
+
     The exit code is 0 if the cluster is healthy, 10 if it is degraded, and 11 if it is critical.
     """
     if nagios and (quiet or watch_s is not None or session.settings.output):
@@ -39,13 +41,13 @@ def status(session: Session, quiet: bool, nagios: bool, watch_s: float | None) -
         watch(session.out, watch_s, fetch, status_view.show, status_view.parts, session.follow_events())
     value = fetch()
     if not quiet:
-        _write(value, session.out)
+        _write(value, session.out, is_verbose=session.settings.verbose)
     return _HEALTH_CODES.get(value["health"], ExitCode.CRITICAL)
 
 
-def _write(value: status_view.Json, out: Printer) -> None:
+def _write(value: status_view.Json, out: Printer, *, is_verbose: bool) -> None:
     if out.is_for_people:
-        status_view.show(value, out)
+        status_view.show(value, out, has_details=is_verbose or out.format == "wide")
     elif out.format in ("json", "jsonl"):
         out.document(value)
     else:
@@ -57,5 +59,5 @@ def _nagios(session: Session) -> int:
         text, code = status_view.nagios(session.client.get("/v1/status"))
     except Failure as failure:
         text, code = f"QDNS UNKNOWN - {'; '.join((failure.message, *failure.facts))}", 3
-    session.out.line(text)
+    session.out.verbatim(session.out.terminal.symbols(text))
     return code

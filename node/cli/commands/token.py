@@ -8,7 +8,7 @@ import click
 
 from node.cli.kind_commands import command_group, create, patch
 from node.cli.options import Duration, complete_tokens, for_option
-from node.cli.output import Column, Json, age_column
+from node.cli.output import Column, Json, age_column, write_stderr
 from node.cli.session import Session
 from node.cli.times import until
 from node.cli.writes import write_options
@@ -77,10 +77,9 @@ def create_token(session: Session, name: str, scopes: tuple[str, ...], for_s: fl
         return
     session.prints_secret = True
     session.out.line(secret)
-    click.echo(f"created  token {name}   index {reply['index']}", err=True)
-    click.echo(
-        "save it now, it is not shown again; use it with QDNS_TOKEN_FILE=FILE or Authorization: Bearer",
-        err=True,
+    write_stderr(f"Token {name} created")
+    write_stderr(
+        "save it now, it is not shown again; use it with QDNS_TOKEN_FILE=FILE or Authorization: Bearer"
     )
 
 

@@ -17,7 +17,7 @@ from node.cli.options import (
     complete_tsig_keys,
     read_secret,
 )
-from node.cli.output import Column, Json
+from node.cli.output import Column, Json, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
@@ -88,9 +88,9 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, **options
         session.out.document({"name": name, "algorithm": algorithm, "secret": secret, **reply})
         return
     session.prints_secret = True
-    session.out.line(f'key "{name}" {{ algorithm {algorithm}; secret "{secret}"; }};')
-    click.echo(f"created  TSIG key {name}   index {reply['index']}", err=True)
-    click.echo("save it now, it is not shown again", err=True)
+    session.out.verbatim(f'key "{name}" {{ algorithm {algorithm}; secret "{secret}"; }};')
+    write_stderr(f"TSIG key {name} created")
+    write_stderr("save it now, it is not shown again")
 
 
 @tsig.command(

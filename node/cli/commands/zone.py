@@ -415,7 +415,7 @@ def delete_zone(session: Session, name: str) -> None:
     remark_zone_traffic(session, name)
     session.confirm("delete zone", name)
     reply = session.client.write("DELETE", _path(name))
-    report(session.out, "deleted", f"zone {name} and all its records", reply)
+    report(session.out, "deleted", f"zone {name}", reply, note="with all its records")
 
 
 for command in (

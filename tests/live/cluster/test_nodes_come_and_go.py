@@ -43,7 +43,7 @@ def start_three_nodes(cluster: LocalCluster) -> None:
         output = cluster.qdns(
             "node", "add", name, "--raft", f"{cluster.address(name)}:7300", "--url", cluster.url(name), by="ns1"
         )
-        assert f"added  node {name}" in output
+        assert f"Node {name} added" in output
     cluster.wait_for("ns1", ns1="voter", ns2="voter", ns3="voter")
 
 
@@ -64,7 +64,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     )
     cluster.wait_for_api("ns3")
     assert dns.rcode.SERVFAIL == cluster.ask("ns3", "w0.example.org").rcode()
-    assert "replaced  node ns3" in cluster.qdns("node", "replace", "ns3", by="ns2")
+    assert "Node ns3 replaced" in cluster.qdns("node", "replace", "ns3", by="ns2")
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns3="voter")
     wait_for_answer(cluster, "ns3", "w0.example.org")
 

@@ -148,7 +148,7 @@ def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     assert_halted(cluster, "upgrade this node")
     assert {"present": FORMAT + 1, "newest": FORMAT + 1, "blocked_by": []} == cluster.status(VOTER)["format"]
     assert f"{REPLICA} has halted at log index" in cluster.qdns("status", by=VOTER, code=ANY_HEALTH)
-    assert "THIS NODE HAS HALTED" in cluster.qdns("status", by=REPLICA, code=ANY_HEALTH)
+    assert "has halted and " in cluster.qdns("status", by=REPLICA, code=ANY_HEALTH)
     restart(cluster, REPLICA)
     assert_halted(cluster, "upgrade this node")
     restart(cluster, VOTER, NEXT_VERSION)
@@ -211,7 +211,7 @@ def test_status_of_replicas(cluster: LocalCluster) -> None:
         wait_state(cluster, by, OTHER_REPLICA, "connected")
         # A replica shares its problems every few seconds, so the first report may still say that it is starting.
         wait_until(partial(is_healthy, cluster, by), f"{by} reports no problems", PATIENCE_S)
-        assert "1 of 1 nodes, 2 of 2 replicas, quorum ok" in cluster.qdns("status", by=by, code=ANY_HEALTH)
+        assert "1 of 1 nodes, 2 of 2 replicas running" in cluster.qdns("status", by=by, code=ANY_HEALTH)
     for path in ("/", "/nodes", "/zones", "/v1/nodes"):
         assert get(cluster, VOTER, path).ok
     for by in (VOTER, REPLICA):
@@ -243,7 +243,7 @@ def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     assert "start it now" in cluster.qdns(*add, by=VOTER)
     cluster.start(REPLICA)
     wait_answer(cluster, REPLICA, "before")
-    assert cluster.qdns(*add, by=VOTER).startswith(f"updated  node {REPLICA}")
+    assert cluster.qdns(*add, by=VOTER).startswith(f"Node {REPLICA} updated")
     assert 200 == put(cluster, "after", "?wait=all").status_code
 
     def is_shown_as_ready() -> bool:

@@ -111,7 +111,7 @@ def test_cluster_under_systemd(package: Path, debian: Path, tmp_path: Path) -> N
         crash = "systemctl kill --kill-whom=main --signal=KILL quorumdns"
         for number, event in enumerate(("systemctl reload quorumdns", crash, "dpkg -i /quorumdns.deb")):
             run(*ssh, event)
-            wait_until(lambda: " healthy " in run(*ssh, "qdns status || true"), f"healthy after {event}", 60)
+            wait_until(lambda: " is healthy" in run(*ssh, "qdns status || true"), f"healthy after {event}", 60)
             zone = f"zone{number}.test"
             run(*machines[1], f"qdns zone create {zone} --ns ns.example.net")
             wait_until(lambda zone=zone: ask(Lab.address(1), 53, zone, "NS"), f"answers after {event}")

@@ -12,7 +12,7 @@ def test_the_examples(shell: Shell) -> None:
     output = "".join(shell(block) for block in blocks(ROOT / "docs" / "dnssec.md", "sh"))
     for expected in (
         "example.com. IN DS ",
-        "started  new key of example.com",
-        "signed  zone example.com with K",
+        "Key rollover of example.com started",
+        "signed (with K",
     ):
         assert expected in output

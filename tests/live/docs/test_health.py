@@ -8,11 +8,11 @@ from tests.live.conftest import Shell
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 EXPECTED = (
-    ("created  service shop.example.com", "set  service shop.example.com", "fall 5"),
-    ("set  service static.example.com", "its addresses remain as records"),
-    ("created  service api.example.com", '"follow_redirects": true', "ping"),
-    ("created  service jobs.example.com", '"lease_s":60'),
-    ("created  service pool.example.com", "changed  pool.example.com 127.0.0.13"),
+    ("Service shop.example.com created", "Service shop.example.com changed", "fall 5"),
+    ("Service static.example.com saved", "its addresses remain as records"),
+    ("Service api.example.com created", '"follow_redirects": true', "ping"),
+    ("Service jobs.example.com created", '"lease_s":60'),
+    ("Service pool.example.com created", "Endpoint pool.example.com/127.0.0.13 changed"),
     ("drained  shop.example.com 127.0.0.13", "forced up  shop.example.com 127.0.0.12", "maintenance ended"),
     ("shop.example.com. A is answered with NOERROR", "maintenance", "withdrawals, would be"),
 )

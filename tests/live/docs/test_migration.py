@@ -110,7 +110,7 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
         (tmp_path / "pdns-key").write_text("secret\n")
         script = titled(PAGE, "import from PowerDNS").replace("192.0.2.53:8081", f"127.0.0.1:{server.api}")
         wait_until(lambda: is_open(server.api), "the API listens")
-        assert "imported 2 zones" in shell(script)
+        assert "2 zones imported" in shell(script)
         compare = titled(PAGE, "compare with PowerDNS").replace("192.0.2.53", f"127.0.0.1:{server.port}")
         assert "2 zones, 14 questions: no differences" in shell(compare)
         assert "2 zones: 2 unchanged" in shell("qdns import pdns/db --yes")
@@ -130,7 +130,7 @@ def test_gdnsd(tmp_path: Path, shell: Shell) -> None:
     zone = f"{ZONE}web DYNA weighted!web\n"
     write_files(folder, {"config": gdnsd_options(tmp_path, address) + plugins, "zones/example.org": zone})
     with running(f"gdnsd -c {folder} start", tmp_path, address, ["example.org"]):
-        assert "imported 1 zone" in shell(titled(PAGE, "import from gdnsd"))
+        assert "1 zone imported" in shell(titled(PAGE, "import from gdnsd"))
         compare = titled(PAGE, "compare with gdnsd").replace("192.0.2.53", f"127.0.0.1:{address[1]}")
         assert "no differences" in shell(compare)
         shell("qdns endpoint set web.example.org/192.0.2.2 --weight 9")
@@ -191,7 +191,7 @@ def test_providers(tmp_path: Path, shell: Shell, provider: str) -> None:
     for name, text in PROVIDER_FILES[provider].items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    assert "imported 1 zone" in shell(titled(PAGE, f"import from {provider}"))
+    assert "1 zone imported" in shell(titled(PAGE, f"import from {provider}"))
     assert "www 300 IN CNAME web.example.net.\n" in shell("qdns zone export example.org")
     if provider == "octoDNS":
         return
@@ -214,7 +214,7 @@ def test_bind(tmp_path: Path, shell: Shell) -> None:
     try:
         shell(titled(PAGE, "on the BIND machine").replace("-C /", f"-C {bind.folder}"))
         output = shell(titled(PAGE, "import"))
-        assert "imported 5 zones" in output
+        assert "5 zones imported" in output
         compare = titled(PAGE, "compare with BIND").replace("192.0.2.53", f"127.0.0.1:{bind.port}")
         assert titled(PAGE, "compare") == titled(PAGE, "compare with BIND")
         assert "not transferred" in shell(compare)

@@ -12,7 +12,7 @@ def test_the_examples(shell: Shell) -> None:
     output = "".join(shell(block) for block in blocks(ROOT / "docs" / "zones.md", "sh"))
     for expected in (
         "+ www 300 IN A 192.0.2.80",
-        "imported  example.org",
+        "Zone example.org imported",
         "192.0.2.2\n",
         "lease 90 s",
     ):

@@ -1,7 +1,6 @@
 """``qdns backup``."""
 
 import errno
-import io
 import os
 import re
 from pathlib import Path
@@ -133,21 +132,3 @@ def test_check_of_damaged_file(qdns: Qdns, tmp_path: Path, damage: Any) -> None:
     result = qdns("backup", "verify", "prod.qdns")
     assert 2 == result.code
     assert "prod.qdns is not a valid backup: it is" in result.err
-
-
-def test_progress_on_terminal_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    from node.cli.output import Progress
-
-    times = iter([0.0, 0.1, 0.6, 0.6, 0.65])
-    stream = io.StringIO()
-    monkeypatch.setattr(stream, "isatty", lambda: True, raising=False)
-    progress = Progress("fetching", stream, lambda: next(times))
-    for _ in range(3):
-        progress.add(600_000)
-    progress.end()
-    assert "\rfetching  1.2 MB\x1b[K\r\x1b[K" == stream.getvalue()
-    quiet = io.StringIO()
-    progress = Progress("fetching", quiet, lambda: 9.0)
-    progress.add(1)
-    progress.end()
-    assert "" == quiet.getvalue()

@@ -28,13 +28,17 @@ EXPLANATION = {
 
 def test_explain(qdns: Qdns, serve: Serve) -> None:
     node = serve({"GET /v1/explain": EXPLANATION})
-    result = qdns("explain", "www.example.org")
+    brief = qdns("explain", "www.example.org").out
+    assert "192.0.2.1 is not published\n" in brief
+    assert "▼ ns1" not in brief
+    result = qdns("explain", "www.example.org", "-v")
     assert (
-        "www.example.org. A is answered with NOERROR, no records   (ns1, index 7)\n"
+        "www.example.org. A is answered with NOERROR, no records.\n"
         "  www.example.org. exists\n\n"
         "192.0.2.1 is not published\n"
         "    ▼ ns1\n\n"
         "elsewhere: knot has it\n"
+        "as seen by ns1\n"
     ) == result.out
     assert "/v1/explain?name=www.example.org&type=A" == node.requests[0].target
     assert 2 == qdns("explain", "www.example.org/192.0.2.9").code

@@ -81,7 +81,7 @@ def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
         "2 zones: 2 new, 5 skipped; 8 records",
     ):
         assert line.rstrip() in preview.out, line
-    assert "imported 2 zones" in done.out
+    assert "2 zones imported" in done.out
     assert "2 zones: 2 unchanged" in again.out
     state = cluster.state
     com = state.zones[from_text("example.com")]

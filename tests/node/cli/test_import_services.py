@@ -121,7 +121,7 @@ def test_operators_service_is_a_loss(source: Source, run_commands: RunCommands, 
     refused, accepted = run_commands(IMPORT, f"{IMPORT} --accept-loss")
     assert (3, 0) == (refused.code, accepted.code)
     assert "zone, line 4: www.example.org A" in refused.out
-    assert "imported 1 zone" not in refused.out
+    assert "1 zone imported" not in refused.out
     assert is_service(cluster.state, from_text("www.example.org"))
 
 

@@ -11,6 +11,7 @@ from tests.node.cli.fake import DATA, FakeNode
 
 CASES = {
     "status_degraded": ("degraded", "status"),
+    "status_verbose": ("degraded", "status -v"),
     "status_healthy": ("healthy", "status"),
     "status_no_quorum": ("no_quorum", "status"),
     "status_wide": ("degraded", "status -o wide"),

@@ -115,7 +115,7 @@ def test_status_on_terminal(serve: Serve) -> None:
     parent, child = pty.openpty()
     os.set_inheritable(child, True)
     environ = {**os.environ, "QDNS_API": node.url, "TERM": "xterm", "COLUMNS": "70", "PYTHONPATH": str(ROOT)}
-    command = [sys.executable, "-m", "node", "status"]
+    command = [sys.executable, "-m", "node", "status", "-v"]
     assert 10 == subprocess.run(command, check=False, stdout=child, env=environ, timeout=30).returncode
     os.close(child)
     text = os.read(parent, 65_536).decode()

@@ -1,0 +1,63 @@
+"""Progress on a terminal."""
+
+import os
+import pty
+import select
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from node.cli.client import Client
+from node.util.progress import show_progress
+from tests.node.cli.conftest import Qdns, Serve
+
+
+@contextmanager
+def stderr_on_terminal() -> Iterator[Callable[[str], None]]:
+    """Connect standard error to a pseudo-terminal; yields a function that waits until it shows a text."""
+    parent, child = pty.openpty()
+
+    def wait_for(text: str) -> None:
+        shown = b""
+        while text.encode() not in shown:
+            assert select.select([parent], [], [], 30)[0], shown
+            shown += os.read(parent, 65_536)
+
+    with os.fdopen(child, "w", encoding="utf-8") as stream, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sys, "stderr", stream)
+        patch.setattr("node.util.progress.DELAY_S", 0.0)
+        patch.setenv("TERM", "xterm")
+        yield wait_for
+    os.close(parent)
+
+
+def test_progress_is_shown_and_erased() -> None:
+    with stderr_on_terminal() as wait_for:
+        with show_progress("Downloading [red]") as progress:
+            progress.add_bytes(600_000)
+            progress.add_bytes(600_000)
+            wait_for("Downloading [red]: 1.2 MB")
+        wait_for("\x1b[1A\x1b[2K")
+
+
+def test_no_progress_without_terminal() -> None:
+    with show_progress("Downloading"):
+        assert "progress" not in [thread.name for thread in threading.enumerate()]
+
+
+def test_signing_is_awaited_on_terminal(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
+    signing = {"index": 7, "step": "signing", "text": "the nodes are signing the zone: 5 of 9 names are done"}
+    serve({"PUT /v1/zones/example.org/dnssec": signing})
+    assert qdns("dnssec", "sign", "example.org").out.startswith("Zone example.org is being signed\n")
+    with stderr_on_terminal() as wait_for:
+
+        def get(*_: Any) -> dict[str, str]:
+            wait_for("5 of 9 names are done")
+            return {"step": "signed"}
+
+        monkeypatch.setattr(Client, "get", get)
+        assert qdns("dnssec", "sign", "example.org").out.startswith("Zone example.org signed\n")

@@ -1,0 +1,26 @@
+"""``qdns service test``."""
+
+from typing import Any
+
+import pytest
+
+from tests.node.cli.conftest import Qdns, Serve
+
+UP = {"address": "192.0.2.1", "result": "up", "latency_ms": 7, "evidence": "HTTP 200"}
+DOWN = {"address": "192.0.2.1", "result": "down", "latency_ms": 0, "evidence": "HTTP 503"}
+
+
+@pytest.mark.parametrize(
+    ("code", "expected", "second"),
+    [
+        (0, "192.0.2.1 ns2 ● up 7 ms HTTP 200", {"probes": [UP], "error": ""}),
+        (10, "192.0.2.1 ns2 ✕ down - HTTP 503", {"probes": [DOWN], "error": ""}),
+        (10, "warning: ns2 did not run the test: timed out", {"probes": [], "error": "timed out"}),
+    ],
+)
+def test_results(code: int, expected: str, second: dict[str, Any], qdns: Qdns, serve: Serve) -> None:
+    nodes = [{"name": "ns1", "probes": [UP], "error": ""}, {"name": "ns2", **second}]
+    serve({"POST /v1/services/www.example.org/test": {"service": "www.example.org", "nodes": nodes}})
+    result = qdns("service", "test", "www.example.org")
+    assert code == result.code
+    assert expected in " ".join((result.out + result.err).split())

@@ -246,9 +246,7 @@ class EntrySender:
         match_index = self._engine.match_index
         lost = match_index[node] - (index - 1)
         if lost > 0:
-            logger.warning(
-                "follower.lost_entries", peer=node.id, entries=lost, hint="its disk is older than it was"
-            )
+            logger.warning("follower.lost_entries", peer=node.id, entries=lost, hint="its disk was rolled back")
             self.losses[node] = (now_s(), lost)
             match_index[node] = index - 1
 

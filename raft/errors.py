@@ -31,7 +31,7 @@ def recovery_advice(node: str = "NODE") -> str:
     """Return what to do with a node whose data directory cannot be used."""
     return (
         f"Stop this node, move the contents of its data directory away, run `qdns node replace {node}` on another node, "
-        "and start it again. If the other voters are no majority, use `qdns node force-new-cluster` on one of them instead. "
+        "and start it again. If the other voters do not form a majority, use `qdns node force-new-cluster` on one of them instead. "
         "If there is no other voter, start it with `qdns restore FILE`. Do not put back an older copy of the "
         "directory or a VM snapshot: the cluster could lose acknowledged writes."
     )
@@ -83,35 +83,34 @@ _MUTUAL_CODES: Final[frozenset[RefusalCode]] = frozenset({"secret", "version"})
 """Differences that read the same on both sides, whichever noticed them."""
 
 _REASONS: Final[dict[RefusalCode, str]] = {
-    "protocol": "does not speak the protocol between nodes",
+    "protocol": "does not use the cluster protocol",
     "tls": "does not speak TLS 1.3 with a certificate, as nodes do; check the address and the port",
-    "version": "speaks another version of the protocol between nodes; upgrade the older side",
+    "version": "uses a different version of the cluster protocol; upgrade the older node",
     "cluster": "belongs to another cluster; correct its address or its cluster name",
-    "duplicate-name": "uses this node's own name; give every node a name of its own",
-    "wrong-name": "another node answers at this address than the configuration says; correct the addresses",
-    "not-a-member": "is not a member of this cluster as far as that is known there: `qdns node add` lets it in. A node that is "
-    "new or was emptied knows the nodes of its configuration alone, which has to name some of those that are there",
-    "data-directory": "comes with another data directory than this cluster knows it by: what it promised before is forgotten, "
-    "and so it must not vote under that name. Run `qdns node replace` for it, unless its data directory is only "
-    "not mounted; do not put back an older copy",
-    "cluster-id": "holds the log of another cluster of the same name; if it is to join this one, empty its data directory "
+    "duplicate-name": "has the same name as this node; give every node a unique name",
+    "wrong-name": "is not the node that the configuration lists at this address; correct the addresses",
+    "not-a-member": "is not a known member of this cluster; add it with `qdns node add`. The configuration of a new or "
+    "emptied node must list some of the current members",
+    "data-directory": "lost its data. Check that its data directory is mounted, or run `qdns node replace` for it; "
+    "do not restore an older copy",
+    "cluster-id": "has the data of another cluster with the same name; to let it join this one, empty its data directory "
     "and run `qdns node replace` for it",
-    "initial-members": "has other voters in its configuration than this node, and there is no cluster yet: none is founded "
-    "until both name the same. Correct the wrong one and restart that node",
-    "role": "has another role than the configuration gives it",
-    "certificate": "says another name, role or cluster than its certificate",
-    "unknown-ca": "has a certificate that this cluster's authority did not make, or only a shared secret; "
-    "issue it one by qdns cert issue",
-    "expired": "has a certificate that has expired; renew it by qdns cert renew, or correct the clock",
-    "not-yet-valid": "has a certificate that is not valid yet; set the clocks of both machines by NTP",
+    "initial-members": "lists different voters in its configuration than this node, so the cluster cannot be created. "
+    "Correct the wrong configuration and restart that node",
+    "role": "has a different role than the configuration says",
+    "certificate": "has a name, role or cluster that does not match its certificate",
+    "unknown-ca": "has a certificate that this cluster's CA did not issue, or only a shared secret; "
+    "create one with qdns cert issue",
+    "expired": "has an expired certificate; renew it with qdns cert renew, or correct the clock",
+    "not-yet-valid": "has a certificate that is not valid yet; synchronize the clocks of both machines with NTP",
     "revoked": "has a revoked certificate; issue it a new one if it may join again",
-    "secret": "has another shared secret, none, or certificates instead; give every node the same [cluster] settings",
+    "secret": "has a different shared secret, none, or certificates instead; give every node the same [cluster] settings",
     "superseded": "was replaced by a newer process under the same name; stop one of the two",
-    "bad-frame": "sent what cannot be accepted",
-    "timeout": "did not prove who it is in time",
-    "closed": "ended the connection before it said who it is; look at what it logs about this node",
-    "too-many-connections": "too many connections wait to prove who they are",
-    "backlog": "does not read what it is sent",
+    "bad-frame": "sent an invalid message",
+    "timeout": "did not authenticate in time",
+    "closed": "closed the connection before it authenticated; check its log",
+    "too-many-connections": "too many connections are waiting to authenticate",
+    "backlog": "is not reading the messages sent to it",
     "unresolved": "has a host name that cannot be resolved; check the name and the resolver",
     "unreachable": "accepts no connection at the addresses of its host name",
 }

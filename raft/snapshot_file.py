@@ -190,7 +190,7 @@ class SnapshotStore:
         """Return the received snapshot, verified but not installed. Raises ``SnapshotDamaged``."""
         receiving = self._receiving
         if receiving is None or receiving.position != receiving.total:
-            raise SnapshotDamaged("it has not been received to its end")
+            raise SnapshotDamaged("it was not received completely")
         try:
             header, digest = self._verified(self._part_path, receiving.total)
         except OSError as error:

@@ -198,11 +198,9 @@ def _check_time(files: TlsFiles, certificate: x509.Certificate) -> None:
     if begins <= now <= ends:
         return
     if now > ends:
-        what = (
-            "it has expired: renew it, on the machine that keeps the authority's key, by qdns cert renew NODE"
-        )
+        what = "it has expired: run qdns cert renew NODE on the machine that has the CA key"
     else:
-        what = "it is not valid yet: set the clock of this machine, by NTP"
+        what = "it is not valid yet: synchronize the clock of this machine with NTP"
     raise RaftError(
         f"The certificate {files.certificate} is valid from {begins:%Y-%m-%d} to {ends:%Y-%m-%d}, and the clock says "
         f"{now:%Y-%m-%d}; {what}.",
@@ -326,7 +324,7 @@ class TlsReloader:
             return
         self._warned_event, self._warned_at = event, now
         log = logger.error if now > ends else logger.warning
-        hint = f"qdns cert renew {self._own.node}, where the authority's key is"
+        hint = f"qdns cert renew {self._own.node}, on the machine that has the CA key"
         log(event, ends=f"{ends:%Y-%m-%d %H:%M}", hint=hint)
 
     def _described(self, problem: str = "") -> CertificateStatus:

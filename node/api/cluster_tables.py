@@ -258,7 +258,7 @@ class ClusterTables:
         target = _read(Target, {**data, "token": _PLACEHOLDER} if keeps_token else data)
         if keeps_token and old is not None and _purpose_of_token(old) != _purpose_of_token(target):
             raise invalid_body(
-                [("/token", "the token is required, as the present one is for another type or URL")]
+                [("/token", "the token is required, because the current one is for another type or URL")]
             )
         if token is None:
             return target, None

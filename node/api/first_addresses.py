@@ -206,7 +206,7 @@ def _find_refusal(
         and not isinstance(change.step, PutEndpoint)
         and _leaves_gap(state, service, results, own_zones)
     ):
-        detail = f"{failures[0].fqdn}: {failures[0].text}, so the present addresses would be lost"
+        detail = f"{failures[0].fqdn}: {failures[0].text}, so the current addresses would be lost"
         return Problem("conflict", detail, "correct the name, or try again when it resolves")
     return None
 

@@ -89,7 +89,7 @@ def write_new(files: Mapping[Path, NewFile]) -> None:
     existing = [str(path) for path in files if os.path.lexists(path)]
     if existing:
         raise Failure(
-            "these files exist already and are not overwritten",
+            "these files already exist and will not be overwritten",
             ExitCode.CONFLICT,
             facts=existing,
             hint="use another directory: --out DIR; for an additional node: qdns cert issue NODE",

@@ -184,9 +184,7 @@ def compile_map(path: Path, by: str, groups: Sequence[str]) -> CompiledMap:
 def _check_members(grouping: _Grouping) -> None:
     """Raise ``ValueError`` if the file that was read cannot tell the groups apart."""
     if not grouping.seen and grouping.by == "region":
-        raise ValueError(
-            "it has no codes of regions; use a geofeed, or a database of cities such as GeoLite2-City"
-        )
+        raise ValueError("it has no region codes; use a geofeed, or a city database such as GeoLite2-City")
     if not grouping.seen:
         raise ValueError(f"it has no values for --by {grouping.by}; use another file or another --by")
     for member in sorted(grouping.members.keys() - {_REST}):
@@ -225,7 +223,7 @@ def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
                 if len(ranges) > _RANGES_MAX:
                     raise ValueError(f"it has more than {_RANGES_MAX} ranges; use fewer groups")
     except (maxminddb.InvalidDatabaseError, UnicodeDecodeError):
-        raise ValueError("it is not a whole MMDB file; unpack it, or download it again") from None
+        raise ValueError("it is not a complete MMDB file; unpack it, or download it again") from None
     return ranges
 
 
@@ -312,7 +310,7 @@ def _iter_rows(path: Path) -> Iterator[tuple[int, list[str]]]:
     except csv.Error as error:
         raise ValueError(f"line {line}: {error}") from None
     except (EOFError, gzip.BadGzipFile, zlib.error):
-        raise ValueError("it is not a whole gzip file; download it again") from None
+        raise ValueError("it is not a complete gzip file; download it again") from None
 
 
 class _Columns:

@@ -422,7 +422,7 @@ class Client:
             wait_s = _quota_wait_s(response) if method in WRITE_METHODS else 0
             if not wait_s or waited_s + wait_s > QUOTA_WAIT_S_MAX:
                 return response
-            print(f"the quota of writes is used up; waiting {wait_s} s", file=sys.stderr)
+            print(f"the write quota is used up; waiting {wait_s} s", file=sys.stderr)
             time.sleep(wait_s)
             waited_s += wait_s
             if isinstance(body, Upload):

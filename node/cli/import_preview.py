@@ -49,7 +49,7 @@ class Preview:
     notes: dict[str, list[str]] = field(default_factory=dict)
     """For each note, the zones or records that it applies to. Notes change no answers."""
     losses: dict[str, list[Loss]] = field(default_factory=dict)
-    """What cannot be taken over exactly, by zone."""
+    """What cannot be imported exactly, by zone."""
     refused: list[str] = field(default_factory=list)
     """The zones that are not imported because of their losses."""
     rows: list[Json] = field(default_factory=list)

@@ -40,7 +40,7 @@ COLUMNS = (
 
 
 def show_preview(session: Session, preview: Preview) -> None:
-    """Print the changes of each zone, what is not taken over, and totals."""
+    """Print the changes of each zone, what is not imported, and totals."""
     out, skipped = session.out, preview.skipped
     if not out.is_for_people:
         out.document(_document(preview))

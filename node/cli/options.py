@@ -224,7 +224,7 @@ for_option = click.option(
     "for_s",
     type=Duration(),
     metavar="TIME",
-    help="Duration; without it there is no end.",
+    help="Duration (unlimited).",
 )
 allow_empty_option = click.option(
     "--allow-empty", is_flag=True, help="Allow a service without any published address."

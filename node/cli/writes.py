@@ -76,7 +76,7 @@ def _show_undo(session: Session) -> None:
     else:
         lines = [f"undo: qdns undo {' '.join(map(str, indexes))}"] if indexes else []
         if session.writes.is_irreversible:
-            lines.append("a part of this cannot be undone" if indexes else "undo: not possible")
+            lines.append("part of this change cannot be undone" if indexes else "undo: not possible")
     for line in lines:
         session.remark(line)
 

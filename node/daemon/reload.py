@@ -67,7 +67,7 @@ class Reloader:
             # Without the lines of the file: they may contain secrets.
             detail = render(error.diagnostics, {}) if isinstance(error, ConfigError) else str(error)
             logger.error("config.invalid", path=str(path), detail=detail)
-            text = f"it runs with its former configuration, because {path} is invalid; see qdns config check"
+            text = f"it runs with its previous configuration, because {path} is invalid; see qdns config check"
             faults.begin(Fault("reload_failed", "warning", text))
             return False
         faults.end("reload_failed")

@@ -167,7 +167,7 @@ def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
         slot, prefix_bits = slot_of_client(read_plain(client).packed)
         yield Line(1, f"{client} and the rest of its /{prefix_bits} get {labels[slots[slot]]}")
     if answering.service.prefer == "site":
-        yield Line(1, "this holds on nodes without a healthy endpoint at their own site")
+        yield Line(1, "this applies to nodes without a healthy endpoint at their own site")
 
 
 def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:
@@ -207,7 +207,7 @@ def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
             lines.append(Line(1, text))
             return last
         if target in seen:
-            lines.append(Line(1, f"{to_text(target)} was met before: the aliases go round in a circle"))
+            lines.append(Line(1, f"{to_text(target)} appears twice: the aliases form a loop"))
             return last
         name = target
     lines.append(Line(1, f"more than {STEPS_MAX} aliases are not followed"))
@@ -252,7 +252,7 @@ def _describe_location(state: State, zone: Zone, location: NameLocation, name: N
         case NameStatus.WILDCARD:
             return f"{text} does not exist {where}; the wildcard {owner} stands for it"
         case NameStatus.CUT:
-            return f"{text} is delegated at {owner} {where}: the asker is sent to its servers"
+            return f"{text} is delegated at {owner} {where}: the client is referred to its name servers"
         case NameStatus.DNAME:
             return f"{text} lies below the DNAME {owner} {where}"
         case NameStatus.MISSING:
@@ -265,7 +265,7 @@ def _disabled_lines(node: NameNode | None, type_: int) -> Iterator[Line]:
     for rrset in node.rrsets:
         if rrset.disabled and type_ in (rrset.type, ANY):
             yield Line(
-                2, f"{_count(rrset)} of type {type_to_text(rrset.type)} disabled: kept, and not answered"
+                2, f"{_count(rrset)} of type {type_to_text(rrset.type)} disabled: stored, but not served"
             )
 
 
@@ -276,7 +276,7 @@ def _lease_lines(state: State, zone: Zone, name: Name, type_: int) -> Iterator[L
         if lease.ttl_s:
             yield Line(
                 2,
-                f"{describe_lease(key)} is leased for {lease.ttl_s} s since index {lease.index}: gone unless renewed",
+                f"{describe_lease(key)} is leased for {lease.ttl_s} s and expires unless renewed",
             )
 
 

@@ -62,7 +62,7 @@ def read_address(text: str) -> ListenAddress:
     except ValueError:
         raise ListenFailed(f"{text!r} is not an address to listen on: write ip:port or [ip6]:port") from None
     if not 0 <= number <= 65_535:
-        raise ListenFailed(f"{text!r}: a port lies between 0 and 65535")
+        raise ListenFailed(f"{text!r}: the port must be between 0 and 65535")
     return ListenAddress(str(address), number)
 
 

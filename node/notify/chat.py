@@ -62,7 +62,7 @@ def _send(url: str, notification: Notification) -> str:
     if not receiver.add(_with_incident(url, notification)):
         raise NotificationError("no supported service has such a URL", is_permanent=True)
     result = receiver.notify(
-        body=notification.text,
+        body=f"{notification.text}\nCluster: {notification.cluster}",
         title=notification.title,
         notify_type=_type(notification),
         body_format="text",

@@ -65,7 +65,7 @@ def build_message(channel: Mail, notifications: Sequence[Notification]) -> Email
     message["From"] = channel.sender
     message["To"] = ", ".join(channel.to)
     more = f" and {len(notifications) - 1} more" if len(notifications) > 1 else ""
-    message["Subject"] = one_line(f"[{first.cluster}] {first.line}", _SUBJECT_CHARACTERS_MAX) + more
+    message["Subject"] = one_line(f"[{first.cluster}] {first.title}", _SUBJECT_CHARACTERS_MAX) + more
     message["Date"] = format_datetime(datetime.fromtimestamp(first.event.at_ms / 1000, UTC))
     message["Message-ID"] = f"<{first.key}.{len(notifications)}@{first.cluster}.quorumdns.invalid>"
     message["Auto-Submitted"] = "auto-generated"  # RFC 3834

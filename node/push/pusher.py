@@ -333,7 +333,9 @@ class Pusher:
             if seen.deliveries.get(name, Delivery()).is_stopped:
                 raise PushError("cut-off", "stopped", f"{name} was paused or held meanwhile")
             if self._withdrawals.find(seen, schedule.target, _now()) is not None:
-                raise PushError("cut-off", "mass-withdrawal", "most of a zone's service records went at once")
+                raise PushError(
+                    "cut-off", "mass-withdrawal", "most of a zone's service records were withdrawn at once"
+                )
             asked_at = begun  # the read proves the majority only for the time at which it began
 
         return check_current

@@ -249,7 +249,7 @@ class Rfc2136:
             raise explain_rcode(rcode, self._server, zone, "the update")
         if self._key is not None and not response.had_tsig:
             text = f"{self._server} answered a signed update without a signature"
-            raise PushError("retryable", "unsigned", f"{text}; something between may have made it up")
+            raise PushError("retryable", "unsigned", f"{text}; the response may be forged")
         return rcode
 
     async def _query(self, zone: Name, name: Name, type_: int) -> dns.message.Message:

@@ -29,7 +29,7 @@ REFUSALS = frozenset({"rcode", "bad-key", *(code for _, code, _ in _RCODES.value
 one of them."""
 _SIGNATURES: tuple[tuple[type[Exception], str, str], ...] = (
     (dns.tsig.PeerBadKey, "bad-key", "does not know the TSIG key (BADKEY)"),
-    (dns.tsig.PeerBadSignature, "bad-signature", "has another secret for the TSIG key (BADSIG)"),
+    (dns.tsig.PeerBadSignature, "bad-signature", "has a different secret for the TSIG key (BADSIG)"),
     (
         dns.tsig.PeerBadTime,
         "bad-time",
@@ -37,8 +37,8 @@ _SIGNATURES: tuple[tuple[type[Exception], str, str], ...] = (
     ),
     (dns.tsig.PeerBadTruncation, "bad-truncation", "wants a longer signature (BADTRUNC)"),
     (dns.tsig.PeerError, "bad-signature", "did not accept the signature"),
-    (dns.tsig.BadSignature, "bad-signature", "signed its answer with another secret"),
-    (dns.tsig.BadTime, "bad-time", "signed its answer at a time that is not ours; set the clocks"),
+    (dns.tsig.BadSignature, "bad-signature", "signed its response with a different secret"),
+    (dns.tsig.BadTime, "bad-time", "signed its response with a different time; synchronize the clocks"),
     (dns.tsig.BadKey, "bad-key", "signed its answer with a key that is not known here"),
     (dns.message.UnknownTSIGKey, "bad-key", "signed its answer with a key that is not known here"),
 )

@@ -23,7 +23,7 @@ def describe_host(name: str, host: HostState) -> str:
         kept = f"; its last addresses stay for up to {KEEP_MS // 60_000} minutes" if host.addresses else ""
         return f"does not resolve: {host.problem or _NO_ADDRESS}{kept}"
     if status == "pending":
-        return "awaits the look-ups of a majority of the nodes"
+        return "waiting for a majority of the nodes to look it up"
     if not host.lookup:
         return "from this cluster's zones" if host.service is None else "from a service of this cluster"
     if host.basis == "differing":

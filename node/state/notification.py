@@ -176,12 +176,16 @@ class Notification:
         return event_name(self.event)
 
     @property
-    def line(self) -> str:
-        return f"{self.name} {self.event.subject}: {self.event.text}"
-
-    @property
     def title(self) -> str:
-        return f"[{self.cluster}] {self.name} {self.event.subject}"
+        """One line for people, such as ``www.example.com: 192.0.2.10 is down (HTTP 503)``."""
+        event = self.event
+        if event.kind != "verdict.changed":
+            return f"{event.subject.removesuffix('.')}: {event.text or self.name}"
+        # The text is "up -> down (2 of 3 nodes: HTTP 503)"; a recovery has no cause.
+        cause = event.text.partition(" nodes: ")[2].removesuffix(")")
+        service = event.data["service"].removesuffix(".")
+        title = f"{service}: {event.data['endpoint']} is {event.data['after']}"
+        return f"{title} ({cause})" if cause else title
 
     @property
     def text(self) -> str:

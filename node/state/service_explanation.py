@@ -95,7 +95,7 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     for endpoint in service_state.service.endpoints:
         published = endpoint.address in service_state.published
         reason = reasons[endpoint.address]
-        why = "maintenance keeps DNS as it was" if _is_maintained(service_state) else _HEADLINES[reason]
+        why = "DNS is frozen during maintenance" if _is_maintained(service_state) else _HEADLINES[reason]
         lines = (
             Line(0, f"{endpoint.address} is {'' if published else 'not '}published: {why}"),
             *_host_lines(state, service_state, endpoint.address),
@@ -134,7 +134,7 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
                 first = Line(0, f"{to_text(fqdn)}: {endpoint.lines[0].text}")
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
     if not endpoints:
-        lines.append(Line(0, "it is an endpoint of no service"))
+        lines.append(Line(0, "it is not an endpoint of any service"))
     records = tuple(f"{name} {type_to_text(type_)} {address}" for name in names_with_address[:_NAMES_MAX])
     return Explanation(
         state.index, address, type_to_text(type_), "address", 0, records, tuple(lines), tuple(endpoints)
@@ -147,8 +147,8 @@ def format_time(at_ms: int) -> str:
     return f"{when:%Y-%m-%d %H:%M:%S} UTC"
 
 
-def _since(at_ms: int, index: int) -> str:
-    return f"since {format_time(at_ms)} (index {index})"
+def _since(at_ms: int) -> str:
+    return f"since {format_time(at_ms)}"
 
 
 def _is_maintained(service_state: ServiceState) -> bool:
@@ -204,7 +204,7 @@ def _operator_lines(service_state: ServiceState, address: str) -> Iterator[Line]
         yield Line(1, f"maintenance {begins} {time}{_decision_text(maintenance)}")
     override = dict(service_state.overrides).get(address)
     if override is not None:
-        since = _since(override.at_ms, override.index)
+        since = _since(override.at_ms)
         yield Line(1, f"{OVERRIDE_TEXTS[override.kind]} {since}{_decision_text(override)}")
     elif maintenance is None:
         yield Line(1, "not drained, not forced, not in maintenance")
@@ -255,9 +255,9 @@ def _verdict_lines(
     voters, votes = _voters(state, endpoint), dict(endpoint_state.votes)
     missing_votes = dict(endpoint_state.withdrawn_votes)
     ups = {name: vote.up for name, vote in endpoint_state.votes}
-    since = f" {_since(endpoint_state.at_ms, endpoint_state.index)}" if endpoint_state.at_ms else ""
+    since = f" {_since(endpoint_state.at_ms)}" if endpoint_state.at_ms else ""
     up, down = sum(ups.values()), sum(not is_up for is_up in ups.values())
-    summary = f"{up} of {len(voters)} nodes say up, {down} down, {len(voters) - up - down} nothing"
+    summary = _summarize_votes(up, down, len(voters))
     yield Line(1, f"verdict {endpoint_state.verdict}{since}: {summary}; {_rule_text(service)}")
     for voter in voters:
         name = f"{voter.name} {voter.site}".strip()
@@ -269,17 +269,31 @@ def _verdict_lines(
             continue
         vote_text = f"▲ {name}  {vote.latency_ms} ms" if vote.up else f"▼ {name}"
         evidence = f"  {vote.evidence}" if vote.evidence else ""
-        yield Line(2, f"{vote_text}{evidence}, {_since(vote.at_ms, vote.index)}")
+        yield Line(2, f"{vote_text}{evidence}, {_since(vote.at_ms)}")
     sites = {voter.name: voter.site for voter in voters}
     if endpoint_state.verdict != "undecided" and _decides_nothing(service, ups, sites):
         yield Line(2, "too few votes for a change: the last verdict stays")
 
 
+def _summarize_votes(up: int, down: int, voter_count: int) -> str:
+    """Return ``down on all 3 nodes``, or ``down on 2 of 3 nodes, no result from 1``."""
+    counts = {"up on": up, "down on": down, "no result from": voter_count - up - down}
+    parts = [(words, count) for words, count in counts.items() if count]
+    if not parts:
+        return "no node checks it"
+    (words, count), *others = parts
+    if not others:
+        return f"{words} the only node" if count == 1 else f"{words} all {count} nodes"
+    return ", ".join(
+        [f"{words} {count} of {voter_count} nodes", *(f"{text} {number}" for text, number in others)]
+    )
+
+
 def _why_silent(missing: MissingVote | None, cleared: Event | None) -> str:
     if missing is not None:
-        return f": {missing.evidence}, {_since(missing.at_ms, missing.index)}"
+        return f": {missing.evidence}, {_since(missing.at_ms)}"
     if cleared is not None:
-        return f": {cleared.reason or ISOLATED}, {_since(cleared.at_ms, cleared.index)}"
+        return f": {cleared.reason or ISOLATED}, {_since(cleared.at_ms)}"
     return ""
 
 
@@ -292,7 +306,7 @@ def _rule_text(service: Service) -> str:
     rule = service.rule
     least = f", with at least {pluralize(rule.min_voters, 'vote')}" if rule.min_voters else ""
     if service.check.kind == "push":
-        return f"one that hears it is enough for up, and {rule} must say down{least}"
+        return f"one heartbeat to any node is enough for up, and {rule} must say down{least}"
     return f"the rule is that {rule} must say down{least}"
 
 
@@ -308,11 +322,11 @@ def _hold_lines(service: Service, endpoint_state: EndpointState) -> Iterator[Lin
     if hold.kind == "flapping" and limit is not None:
         until = until if hold.until_ms else f"for {limit.hold_ms / 1000:g} s"
         why = f"its verdict changed {limit.changes} times within {limit.per_ms / 1000:g} s"
-        yield Line(1, f"held {until}, longer if it changes again: {why} ({_since(hold.at_ms, hold.index)})")
+        yield Line(1, f"held {until}, longer if it changes again: {why} ({_since(hold.at_ms)})")
         return
     if not hold.until_ms and service.failback.kind == "after":
         until = f"for {service.failback.after_ms / 1000:g} s"
-    yield Line(1, f"up again {_since(hold.at_ms, hold.index)}, waits {until}")
+    yield Line(1, f"up again {_since(hold.at_ms)}, waits {until}")
 
 
 # --- from verdicts to records ---------------------------------------------------------------------
@@ -349,7 +363,7 @@ def _when_down(service: Service) -> str:
         "auto": "no records are published",
         "nodata": "no records are published",
         "all": "all are published",
-        "last_good": "what was published last stays",
+        "last_good": "the last published addresses stay",
         "fallback": f"{', '.join(service.fallback) or 'no records'} are published instead",
     }
     return words[service.when_down]
@@ -364,7 +378,7 @@ def _change_lines(
     if _is_maintained(service_state):
         yield Line(1, "it is evaluated again when the maintenance ends")
     elif override is not None:
-        yield Line(1, "the votes decide again when that ends")
+        yield Line(1, "it follows its health check again when the override ends")
     elif reason in ("flapping", "waiting"):
         yield Line(1, "it is published earlier if no better endpoint is left")
     elif service.check.kind == "none":
@@ -377,22 +391,22 @@ def _change_lines(
         seconds = service.rise * service.recheck_ms / 1000
         yield Line(
             1,
-            f"it is up again when enough nodes say so, each after {pluralize(service.rise, 'good probe')} in a row: "
-            f"about {seconds:g} s after it works",
+            f"it comes back up when enough nodes report that, each after {pluralize(service.rise, 'good probe')} in a row: "
+            f"about {seconds:g} s after it recovers",
         )
     else:
         seconds = service.fall * service.recheck_ms / 1000
         yield Line(
             1,
-            f"it would be down when {service.rule} say so, each after {pluralize(service.fall, 'bad probe')} in a row: "
-            f"about {seconds:g} s, and {service.timeout_ms / 1000:g} s each where nothing answers",
+            f"it goes down when reported by {service.rule}, each after {pluralize(service.fall, 'bad probe')} in a row: "
+            f"about {seconds:g} s, and {service.timeout_ms / 1000:g} s more for each probe that times out",
         )
 
 
 def _report_text(service: Service, verdict: str) -> str:
     if verdict == "down":
-        return "it is up again with its next heartbeat, to whichever node"
-    return f"it would be down when no node has heard it for {service.check.lease_s} s"
+        return "it comes back up with its next heartbeat to any node"
+    return f"it goes down when no node has received a heartbeat for {service.check.lease_s} s"
 
 
 def _concerns(failure: RecordFailure, service_state: ServiceState) -> bool:
@@ -413,9 +427,9 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         if refused:
             yield Line(0, f"push target {name} refuses it: {refused[0].detail}")
         elif plan >= index:
-            yield Line(0, f"push target {name} has it (index {plan} since {format_time(delivery.at_ms)})")
+            yield Line(0, f"push target {name} has it (last push {format_time(delivery.at_ms)})")
         else:
-            yield Line(0, f"push target {name} does not have it yet (it has index {plan} of {index})")
+            yield Line(0, f"push target {name} does not have it yet")
     if service_state.service.prefer != "none":
         site = _PREFERENCES[service_state.service.prefer]
         yield Line(0, f"answers come from the endpoints at {site}, or else from all published ones")

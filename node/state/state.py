@@ -114,7 +114,7 @@ class ServiceState(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def ttl(self) -> int:
-        """The present TTL in seconds."""
+        """The current TTL in seconds."""
         return self.service.ttl_min if self.is_unsettled and self.service.ttl_min else self.service.ttl
 
 

@@ -116,12 +116,12 @@ def _unchecked(_: FileCredentials, files: TlsFiles, __: NodeIdentity) -> x509.Ce
 @pytest.mark.parametrize(
     ("what", "reason"),
     [
-        ("other-authority", "authority did not make"),
-        ("expired", "a certificate that has expired"),
+        ("other-authority", "CA did not issue"),
+        ("expired", "an expired certificate"),
         ("early", "a certificate that is not valid yet"),
-        ("other-name", "another name, role or cluster than its certificate"),
-        ("other-cluster", "another name, role or cluster than its certificate"),
-        ("other-role", "another name, role or cluster than its certificate"),
+        ("other-name", "does not match its certificate"),
+        ("other-cluster", "does not match its certificate"),
+        ("other-role", "does not match its certificate"),
         ("secret", "or only a shared secret"),
         ("plain", "or only a shared secret"),
     ],
@@ -158,7 +158,7 @@ def test_certificate_of_another_node_is_refused_by_the_dialler(tmp_path: Path) -
         async with closing(a, c):
             b_at_c = peer_node("b", c.address)
             a.transport.addNode(b_at_c)
-            await until(lambda: any("another node answers" in reason for _, reason in a.refusals + c.refusals))
+            await until(lambda: any("is not the node that" in reason for _, reason in a.refusals + c.refusals))
             assert not a.transport.is_connected(b_at_c)
 
     asyncio.run(run())

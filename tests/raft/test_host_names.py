@@ -115,7 +115,7 @@ def test_all_addresses_are_tried(names: Names) -> None:
             a.transport.addNode(peer_node("b", f"b.test:{b.port}"))
             await until(lambda: a.events)
             assert [("connected", "b")] == a.events
-            assert any("another node answers" in reason for _, reason in a.refusals)
+            assert any("is not the node that" in reason for _, reason in a.refusals)
 
     asyncio.run(run())
 

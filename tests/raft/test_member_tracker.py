@@ -111,7 +111,7 @@ def test_node_with_an_emptied_data_directory_is_refused_until_replaced(cluster: 
     shutil.rmtree(cluster.folder / wiped)
     cluster.start(wiped, *names)
     wait_until(
-        lambda: any("another data directory" in text for _, text in cluster.nodes[wiped].status().refusals),
+        lambda: any("lost its data" in text for _, text in cluster.nodes[wiped].status().refusals),
         "the refusal on its own side",
     )
     assert not cluster.nodes[wiped].status().ready

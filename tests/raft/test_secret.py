@@ -155,7 +155,7 @@ def test_wrong_secret_is_logged_once_on_each_side(monkeypatch: pytest.MonkeyPatc
             await until(lambda: attempts.count("a") >= 2 and attempts.count("b") >= 2)
             for node in (a, b):
                 ((_, reason),) = node.refusals
-                assert reason.startswith("has another shared secret")
+                assert reason.startswith("has a different shared secret")
                 assert [] == node.events
 
     asyncio.run(run())
@@ -180,6 +180,6 @@ def test_version_without_tls_is_refused_in_both_directions() -> None:
             await until(lambda: dialling.refusals)
             for node in (accepting, dialling):
                 ((_, reason),) = node.refusals
-                assert reason.startswith("speaks another version")
+                assert reason.startswith("uses a different version")
 
     asyncio.run(run())

@@ -122,7 +122,7 @@ def test_ca_is_replaced_without_disconnecting(tmp_path: Path) -> None:
             a.transport.reload()
             await until(lambda: not a.transport.is_connected(to_late))
             await until(lambda: a.transport.is_connected(to_b))
-            await until(lambda: any("authority did not make" in reason for _, reason in a.refusals))
+            await until(lambda: any("CA did not issue" in reason for _, reason in a.refusals))
 
     asyncio.run(run())
 

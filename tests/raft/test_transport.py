@@ -102,12 +102,12 @@ def test_restarted_peer_is_connected_again() -> None:
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"security": SECRET[::-1]}, "another shared secret"),
-        ({"security": None}, "another shared secret, none"),
+        ({"security": SECRET[::-1]}, "a different shared secret"),
+        ({"security": None}, "a different shared secret, none"),
         ({"cluster": "c2"}, "another cluster"),
-        ({"role": "replica"}, "another role"),
-        ({"name": "c"}, "is not a member"),
-        ({"name": "a"}, "own name"),
+        ({"role": "replica"}, "a different role"),
+        ({"name": "c"}, "is not a known member"),
+        ({"name": "a"}, "same name as this node"),
     ],
     ids=["secret", "mode", "cluster", "role", "unknown", "own-name"],
 )
@@ -239,7 +239,7 @@ def test_dropped_node_is_disconnected_and_refused() -> None:
             await until(lambda: a.transport.is_connected(to_b) and b.transport.is_connected(to_a))
             a.transport.dropNode(to_b)
             assert not a.transport.send(to_b, {"text": 1})
-            await until(lambda: any("is not a member" in reason for _, reason in a.refusals))
+            await until(lambda: any("is not a known member" in reason for _, reason in a.refusals))
             assert not b.transport.is_connected(to_a)
 
     asyncio.run(run())

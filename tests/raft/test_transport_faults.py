@@ -199,7 +199,7 @@ def test_peer_that_does_not_read_is_disconnected(monkeypatch: pytest.MonkeyPatch
                 await asyncio.sleep(0)
             assert 15 <= sent
             assert 0 == a.transport.backlog_bytes(to_b)
-            assert any("does not read" in reason for _, reason in a.refusals)
+            assert any("is not reading" in reason for _, reason in a.refusals)
 
     asyncio.run(run())
 

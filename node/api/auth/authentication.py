@@ -163,7 +163,7 @@ def require_scope(identity: Identity, scope: str) -> None:
         return
     if identity == LOCAL_READER:
         detail = "this node is starting and does not know the API tokens yet"
-        raise Problem("not_ready", detail, "ask another node, or come over the Unix socket")
+        raise Problem("not_ready", detail, "ask another node, or use the Unix socket")
     raise missing_scope(identity, Need(scope))
 
 

@@ -44,12 +44,12 @@ class Unconfirmed(Problem):
     def __init__(self, method: Method, *, is_wrong: bool = False) -> None:
         hint = f"send the {method} in the header Qdns-Confirmation, or use a token in place of the session"
         if method == "oidc":
-            detail = "a session alone cannot do this; log in at the identity provider again"
+            detail = "this action needs confirmation; log in at the identity provider again"
             hint = "open /login/oidc?confirm, or use a token in place of the session"
         elif is_wrong:
             detail = f"this is not the {method} with which you logged in"
         else:
-            detail = f"a session alone cannot do this; enter your {method} again"
+            detail = f"this action needs confirmation; enter your {method} again"
         super().__init__("forbidden", detail, hint)
         self.method = method
         self.is_wrong = is_wrong

@@ -62,7 +62,7 @@ def post_account(context: ApiContext, request: Request) -> Reply:
             keeps_administrator = has_no_other_way(context, request)
             return _preview(context, request, USER.delete(sent.get("user", ""), force=not keeps_administrator))
         case action:
-            raise Problem("bad_request", f"{action!r} is no action of this page")
+            raise Problem("bad_request", f"{action!r} is not an action of this page")
 
 
 def _propose(command: Command) -> Proposal:
@@ -117,5 +117,5 @@ def _preview(context: ApiContext, request: Request, command: PutUser | Delete) -
         context, request, Proposal(command, write_response), part="account", next_path=PATH,
         title=f"{verb.capitalize()} user {name}", command=f"qdns user {verb} {quote(name)}",
         details=details,
-        no_undo="The cluster keeps no former passwords and sessions.",
+        no_undo="The cluster keeps no previous passwords or sessions.",
     )  # fmt: skip

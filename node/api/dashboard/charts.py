@@ -97,7 +97,7 @@ def _text(values: Sequence[int | None], unit_word: str) -> str:
         return "nothing measured"
     if min(measured) == max(measured):
         return f"{measured[-1]} {unit_word} throughout"
-    return f"{measured[-1]} {unit_word} at last, {min(measured)} to {max(measured)} {unit_word}"
+    return f"now {measured[-1]} {unit_word}, {min(measured)} to {max(measured)} {unit_word}"
 
 
 def _x(position: int, count: int) -> float:

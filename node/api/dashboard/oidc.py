@@ -87,11 +87,11 @@ def _finish(context: ApiContext, settings: OidcClient, request: Request) -> Prop
     # Only the browser that began the log-in has its state. So nobody can log a victim in to another account
     # with a link.
     if not login.get("state") or request.query.get("state") != login["state"]:
-        raise Problem("forbidden", "this log-in was begun elsewhere or has taken too long", "log in again")
+        raise Problem("forbidden", "this login was started elsewhere or has expired", "log in again")
     if "error" in request.query:
         text = request.query.get("error_description") or request.query["error"]
         raise Problem(
-            "forbidden", f"{settings.provider.issuer} refused the log-in: {text[:200]}", "log in again"
+            "forbidden", f"{settings.provider.issuer} refused the login: {text[:200]}", "log in again"
         )
     claims = _ask_provider(partial(_read_claims, settings, login, request.query.get("code", "")))
     name, scopes = read_user(settings, claims)
@@ -243,5 +243,5 @@ def _read_claims(settings: OidcClient, login: dict[str, str], code: str) -> dict
     claims = dict(client.parse_id_token(token, login["nonce"], claims_options=options, leeway=CLOCK_SKEW_S))
     user_info = dict(client.userinfo(token=token)) if "userinfo_endpoint" in metadata else claims
     if user_info.get("sub") != claims["sub"]:  # OpenID Connect Core section 5.3.2
-        raise ValueError("the UserInfo endpoint told of another user")
+        raise ValueError("the UserInfo endpoint returned a different user")
     return user_info | claims  # the signed claims have priority

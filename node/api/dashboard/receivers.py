@@ -152,7 +152,7 @@ def edit_target(context: ApiContext, request: Request) -> Reply:
         context, request, _call(context, request, put_push, TARGETS.delete, body), part="settings",
         title=f"{_VERBS[action]} push target {name}", command=f"qdns push show {quote(name)}", next_path="/settings/push",
         details=_difference({}, body, shown),
-        notes=["Its records stay on the server." if action == "delete" else "An undo does not take back what was pushed."],
+        notes=["Its records stay on the server." if action == "delete" else "Undo does not remove records that were already pushed."],
     )  # fmt: skip
 
 
@@ -186,7 +186,7 @@ def post_tsig(context: ApiContext, request: Request) -> Reply:
         context, request, _call(context, request, put_tsig, delete_tsig, body), part="settings",
         title=f"{_VERBS[action]} TSIG key {name}", command="qdns tsig list", next_path="/settings/tsig",
         details=_difference(before, body, tuple(sent) if before else ()),
-        no_undo="The cluster keeps no former versions of a key, because their secrets may be stolen.",
+        no_undo="The cluster keeps no previous versions of a key, because their secrets may have leaked.",
     )  # fmt: skip
     show = partial(_tsig_page, context, created={"name": name, "secret": secret})
     return show_after(reply, request, show) if action == "add" else reply

@@ -44,7 +44,7 @@ class BodyBudget:
             nonlocal reserved
             more = max(0, size - FREE_BYTES) - reserved
             if more > self._bytes_max - self._bytes:
-                raise Problem("busy", "too many long bodies are being read", "try again")
+                raise Problem("busy", "too many large requests are in progress", "try again")
             self._bytes += more
             reserved += more
 

@@ -138,7 +138,7 @@ def no_zone_problem(state: State, name: Name) -> Problem:
     """Return the problem for a name in none of our zones."""
     return Problem(
         "not_found",
-        f"{plain(name)} is in none of this cluster's zones",
+        f"{plain(name)} is not in any zone of this cluster",
         _zones_hint(state),
     )
 

@@ -79,7 +79,7 @@ async def wait_until_fresh(context: ApiContext, request: Request) -> None:
         raise Problem(
             "not_ready",
             f"this node is at index {applied_index}, not yet at {index}",
-            "try again, or another node",
+            "try again, or use another node",
         )
 
 
@@ -101,7 +101,7 @@ def check_parameters(request: Request) -> None:
             if name == "dry_run" and request.is_write:  # ignoring it would make the change
                 raise Problem("bad_request", f"{request.method} {request.route.pattern} has no dry run")
             if "limit" in schemas:  # only lists have it
-                raise Problem("bad_request", f"unknown parameter {name[:40]}; known are {', '.join(schemas)}")
+                raise Problem("bad_request", f"unknown parameter {name[:40]}; use one of: {', '.join(schemas)}")
         elif text not in schema.get("enum", (text,)):
             raise Problem("bad_request", f"{name}={text[:40]} is none of {', '.join(schema['enum'])}")
         elif schema.get("type") == "integer":
@@ -140,7 +140,7 @@ def _read_fields(request: Request) -> list[str] | None:
     for field in fields:
         if field not in keys:
             raise Problem(
-                "bad_request", f"fields={field[:40]} is not a key of these items; known are {', '.join(keys)}"
+                "bad_request", f"fields={field[:40]} is not a key of these items; use one of: {', '.join(keys)}"
             )
     return fields
 

@@ -108,7 +108,7 @@ def find_format_problems(state: State, nodes: list[NodeStatus]) -> Iterator[Stat
     newest = newest_read(nodes)
     blocking = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     if blocking:
-        text = f"log format {newest} is blocked by {', '.join(blocking)}; upgrade these nodes (present format: {state.format})"
+        text = f"log format {newest} is blocked by {', '.join(blocking)}; upgrade these nodes (current format: {state.format})"
         yield problem_row("format_blocked", "warning", text, "qdns nodes -o wide")
 
 

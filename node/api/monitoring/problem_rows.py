@@ -16,7 +16,7 @@ class StatusProblem(Struct):
     severity: FaultSeverity
     text: str
     since_at: Timestamp
-    next: Annotated[list[str], doc("the command to go on with")]
+    next: Annotated[list[str], doc("the command to continue")]
 
 
 def problem_row(

@@ -63,7 +63,8 @@ def find_service_problems(
     down = [endpoint for endpoint in judged if endpoint.verdict == "down"]
     since_at = max((endpoint.since_at for endpoint in down if endpoint.since_at), default=None)
     if stored.is_down:
-        text = f"{fqdn} is down: all {len(judged)} endpoints are down; {_published_text(row)}"
+        which = "its only endpoint is" if len(judged) == 1 else f"all {len(judged)} endpoints are"
+        text = f"{fqdn} is down: {which} down; {_published_text(row)}"
         yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
     elif row.fail_open:
         text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"

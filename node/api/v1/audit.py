@@ -140,7 +140,7 @@ class AuditVerification(Struct):
     problem: Annotated[str, doc("what was changed; empty if nothing was")]
     chained: Annotated[int, doc("entries that the given hash covers, or else the newest")]
     dropped: Annotated[int, doc("entries that are no longer kept")]
-    without_undo: Annotated[int, doc("entries whose former values are no longer kept")]
+    without_undo: Annotated[int, doc("entries whose previous values are no longer kept")]
     dropped_early: list[AuditSummaryRow]
 
 
@@ -248,7 +248,7 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         since = " since the restore" if state.audit.first_own > state.audit.oldest else ""
         raise Problem("not_found", f"the audit log has no change at index {text}{since}", "qdns event audit")
     if entry.lost_changes:
-        raise Problem("gone", f"the former values of index {index} are no longer kept", "qdns event verify")
+        raise Problem("gone", f"the previous values of index {index} are no longer kept", "qdns event verify")
     if not entry.changes:
         raise Problem("conflict", f"{entry.events[0][0]} cannot be undone")
     try:

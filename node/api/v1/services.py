@@ -296,7 +296,7 @@ def _zone_of(state: State, fqdn: Name) -> Name:
     if stored is not None:
         return stored.service.zone
     problem = no_zone_problem(state, fqdn)
-    raise Problem("invalid", problem.detail, 'say which: "zone"; one that is not ours is pushed to only')
+    raise Problem("invalid", problem.detail, 'set "zone"; a zone outside the cluster is only pushed')
 
 
 def read_address(request: Request) -> str:

@@ -219,7 +219,7 @@ def plan_file(
     Without ``shows_lines`` the findings do not name lines.
     """
     if find_cloudflare_zone(open_text(file).read(HEADER_CHARACTERS)) is not None:
-        detail = "the file is an export of Cloudflare, whose TTLs and comments have special meanings"
+        detail = "the file is a Cloudflare export, whose TTLs and comments have special meanings"
         raise Problem("invalid", detail, "qdns import FILE")
     try:
         contents = parse(
@@ -387,7 +387,7 @@ _SERVICES_COMMENT = (
         Parameter(
             "flatten",
             FLAG,
-            "true: write the present addresses of an ALIAS and of automatic hints, and the ALIAS as a comment",
+            "true: write the current addresses of an ALIAS and of automatic hints, and the ALIAS as a comment",
         ),
     ),
 )

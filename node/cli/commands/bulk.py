@@ -66,7 +66,7 @@ def set_ttl(
 ) -> int:
     """Set the TTL of many records.
 
-    Lower it before you move a server. Afterwards, qdns undo restores the former TTLs and keeps the new addresses.
+    Lower it before you move a server. Afterwards, qdns undo restores the previous TTLs and keeps the new addresses.
     """
     body: Json = {"new_ttl": ttl, "data": data, "type": type_, "zone": zone, "name": name}
     return _change(session, body)
@@ -78,7 +78,7 @@ def set_ttl(
 def undo(session: Session, indexes: tuple[int, ...]) -> int:
     """Undo changes by their log index.
 
-    Undoes changes of records, zones, services and most other objects. Revoked tokens and former keys never return.
+    Undoes changes of records, zones, services and most other objects. Revoked tokens and replaced keys are never restored.
     Later changes stay: what was changed again is listed with the reason, and not changed.
     qdns event audit shows the indexes.
     """

@@ -109,7 +109,7 @@ def move_zone(session: Session, zone: str, name: str) -> None:
 @click.option("--primary", multiple=True, metavar="ADDRESS", help="Address of a node; repeatable (all nodes).")
 @click.option("--directory", metavar="DIR", help="Data directory of the secondary (as on Debian).")
 @click.option("--tls", metavar="NAME", help="Use TLS; the name in the nodes' certificates (bind, nsd).")
-@click.option("--static", is_flag=True, help="List the present members, for NSD before 4.9.")
+@click.option("--static", is_flag=True, help="List the current members, for NSD before 4.9.")
 @client_options
 def print_config(
     session: Session,

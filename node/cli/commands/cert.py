@@ -165,7 +165,7 @@ def revoke(session: Session, ca: CaDirectory, node: str) -> None:
 @_ca_key_option
 @_with_ca
 def new_ca(session: Session, ca: CaDirectory) -> None:
-    """Start to replace the CA.
+    """Start replacing the CA.
 
     The nodes trust the new and the old one until you run qdns cert drop-old-ca.
     """

@@ -100,10 +100,10 @@ def set_class(
 ) -> None:
     """Change a class, or create it.
 
-    NETWORKs replace its own networks. What you do not give stays.
+    NETWORKs replace its own networks. Other settings are kept.
     """
     if networks and no_networks:
-        raise usage("--no-networks does not go with a NETWORK", "leave out one of them")
+        raise usage("--no-networks cannot be combined with a NETWORK", "leave out one of them")
     path = object_path(CLASS, name)
     before = session.client.find(path) or {"networks": [], "sites": []}
     body: Json = {

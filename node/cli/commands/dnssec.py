@@ -77,13 +77,13 @@ def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -
 def _report_signed(session: Session, zone: str, reply: Json, key_files: str = "") -> None:
     """Print the result. The nodes sign in the background; only a person at a terminal waits for that."""
     row = reply
-    if row["step"] == "signing" and sys.stderr.isatty():
+    if row.get("step") == "signing" and sys.stderr.isatty():
         with show_progress(f"Signing {zone} (Ctrl-C stops waiting)") as progress:
             while row["step"] == "signing":
                 progress.detail = row["text"].rpartition(": ")[2]
                 time.sleep(POLL_S)
                 row = session.client.get(_path(zone))
-    verb = "is being signed" if row["step"] == "signing" else "signed"
+    verb = "is being signed" if row.get("step") == "signing" else "signed"
     report(session.out, verb, f"zone {zone}", reply, note=key_files and f"with {key_files}")
     _warn(reply)
 
@@ -192,14 +192,14 @@ _EMERGENCY = (
 @dnssec.command("roll", example="qdns dnssec roll example.org")
 @zone_argument
 @click.option(
-    "--emergency", is_flag=True, help="Replace a stolen key at once; the zone fails until the DS changes."
+    "--emergency", is_flag=True, help="Replace a stolen key immediately; the zone fails until the DS changes."
 )
 @click.option(
     "--algorithm",
     type=click.Choice(["p256", "ed25519"]),
     is_flag=False,
     flag_value="p256",
-    help="Change to this algorithm; alone: p256.",
+    help="New algorithm (p256 if no value follows).",
 )
 @write_options
 def roll_key(session: Session, zone: str, emergency: bool, algorithm: str | None) -> None:
@@ -220,7 +220,7 @@ def roll_key(session: Session, zone: str, emergency: bool, algorithm: str | None
 
 @dnssec.command("unsign", example="qdns dnssec unsign example.org")
 @zone_argument
-@click.option("--force", is_flag=True, help="Remove the signatures at once, although the DS exists.")
+@click.option("--force", is_flag=True, help="Remove the signatures immediately, even if the DS exists.")
 @write_options
 def unsign_zone(session: Session, zone: str, force: bool) -> None:
     """Stop signing a zone.

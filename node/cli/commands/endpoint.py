@@ -127,7 +127,7 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
 def set_endpoint(session: Session, /, place: str, **options: object) -> None:
     """Change the settings of an endpoint.
 
-    ENDPOINT is its address or name. The settings that you do not give stay.
+    ENDPOINT is its address or name. Other settings are kept.
     """
     changes = require_changes(given_keys(options))
     service, settings = _get(session, place)
@@ -171,9 +171,9 @@ def drain(session: Session, /, places: tuple[str, ...], for_s: float | None, all
 @click.argument("places", nargs=-1, required=True, metavar="SERVICE/ENDPOINT...")
 @write_options
 def undrain(session: Session, places: tuple[str, ...]) -> None:
-    """End drain and force.
+    """Clear a drain or a forced state.
 
-    The votes decide again.
+    The endpoints follow their health checks again.
     """
     reply = _override(session, places, "release", None)
     service_view.show_overrides(session.out, "undrained", reply)

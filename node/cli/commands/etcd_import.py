@@ -42,7 +42,9 @@ def read_tree(dump: Any) -> Tree:
     """Parse the response to ``GET /v2/keys/helix?recursive=true``. Raises ``ValueError``."""
     node = dump.get("node") if isinstance(dump, dict) else None
     if not isinstance(node, dict) or not str(node.get("key", "")).startswith("/helix"):
-        raise ValueError('it is no answer to GET /v2/keys/helix?recursive=true: no "node" with the key /helix')
+        raise ValueError(
+            'it is not a response to GET /v2/keys/helix?recursive=true: no "node" with the key /helix'
+        )
     tree = Tree()
     rdatas_by_key: dict[tuple[Name, int], list[bytes]] = {}
     for leaf in _iter_nodes(node, tree, 0):

@@ -236,7 +236,7 @@ def _describe_dropped(verified: Json) -> list[str]:
     """Return lines about what the audit log no longer has."""
     lines = []
     if verified["without_undo"]:
-        lines.append(f"Entries without their former values, which undo needs: {verified['without_undo']}")
+        lines.append(f"Entries without their previous values, which undo needs: {verified['without_undo']}")
     if verified["dropped"]:
         lines.append(f"Dropped entries: {verified['dropped']}")
         lines.append(f"Entries that the hash covers, back to a dropped one: {verified['chained']}")

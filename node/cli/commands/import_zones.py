@@ -23,7 +23,7 @@ from node.util.progress import show_progress
 from node.util.text import pluralize
 from node.zone.name import BadName, from_text
 
-_FIREWALLS = "the voters now run the health checks: admit their addresses in the firewalls of the endpoints"
+_FIREWALLS = "the voters now run the health checks: allow their addresses in the firewalls of the endpoints"
 _UNVERIFIED = "health checks accept any certificate, as the old ones did (verify = false)"
 _CONFLICT = "the zone conflicts with what the cluster has: resolve the conflict, or accept it"
 _FULL_NAME = re.compile(r"(?<= )\S+\.(?=[ :,]|$)")
@@ -45,15 +45,18 @@ qdns import 192.0.2.53 --zone example.org --key transfer.key"""
     "--root",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
     metavar="FOLDER",
-    help="Folder that stands for / in named.conf, or in which octoDNS runs.",
+    help="Folder to use as / in named.conf, or in which octoDNS runs.",
 )
 @click.option(
     "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, or API key of PowerDNS."
 )
 @click.option(
-    "--health-checks", type=click.Path(path_type=Path), metavar="FILE", help="Health checks of Route 53."
+    "--health-checks",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="File with the Route 53 health checks.",
 )
-@click.option("--accept-loss", is_flag=True, help="Also import zones that cannot be taken over exactly.")
+@click.option("--accept-loss", is_flag=True, help="Also import zones that cannot be imported exactly.")
 @write_options
 def import_(
     session: Session,
@@ -76,7 +79,7 @@ def import_(
     source stay.
 
     A zone is refused if the cluster would answer differently than the old server; each such record is listed. Exit code 3
-    if a zone is refused or cannot be read, also with --dry-run. The other zones are imported all the same.
+    if a zone is refused or cannot be read, also with --dry-run. The other zones are still imported.
     Exit code 10 if the zones are imported, but the target of an alias could not be looked up, or maps of client classes
     are still to be loaded.
     """
@@ -87,7 +90,7 @@ def import_(
         preview = read_zones(detect.read_source(source, options), nameservers)
     has_route53 = any(zone.reads_health_checks for zone in preview.sources.values())
     if health_checks and preview.sources and not has_route53:
-        raise usage("--health-checks is only for zones of Route 53", "remove the option")
+        raise usage("--health-checks is only for Route 53 zones", "remove the option")
     _add_missing_zones(preview, zones)
     if not preview.files and not preview.skipped:
         raise usage(f"{source} has no zones", "for a server, name them: --zone ZONE")
@@ -156,7 +159,7 @@ def _raise_if_incomplete(preview: Preview) -> None:
     unread = sum(skipped.is_error for skipped in preview.skipped)
     reasons, hint = [], ""
     if preview.refused:
-        reasons.append(f"{pluralize(len(preview.refused), 'zone')} cannot be taken over exactly")
+        reasons.append(f"{pluralize(len(preview.refused), 'zone')} cannot be imported exactly")
         hint = "correct the listed records in the source, or import the zones as they are: --accept-loss"
     if unread:
         reasons.append(f"{pluralize(unread, 'zone or file', 'zones or files')} cannot be imported")

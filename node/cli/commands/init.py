@@ -145,7 +145,7 @@ def _head(new: NewCluster) -> str:
         f"# cluster.toml of {new.cluster}: use the same file on every node; {start_note}.\n"
         "# Run one node:  qdns run --node "
         f"{new.nodes[0].name}        Check this file:  qdns config check\n"
-        "# Zones and services in this file seed an empty cluster. Later changes belong into the cluster.\n"
+        "# Zones and services in this file seed an empty cluster. Make later changes with qdns or the dashboard.\n"
     )
 
 

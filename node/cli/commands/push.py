@@ -136,7 +136,7 @@ def create_target(
 def set_target(session: Session, target: str, secret_file: Path | None, **options: Any) -> None:
     """Change a push target.
 
-    What you do not give stays. --zone replaces all zones. Another --url needs the API token again.
+    Other settings are kept. --zone replaces all zones. A new --url requires the API token again.
     """
     changes = given_keys(options)
     if secret_file:

@@ -122,7 +122,7 @@ def show_quota(session: Session, zone: str | None, client: str | None) -> None:
 def set_quota(session: Session, zone: str | None, client: str | None, **given: int | None) -> None:
     """Raise or lower limits of a zone or client.
 
-    The limits that you do not give stay. The zone or client need not exist yet. Administrators have no quota of writes.
+    Other limits are kept. The zone or client need not exist yet. Administrators have no write quota.
     """
     path, what = _subject(zone, client)
     limits = {limit: value for limit, value in given.items() if value is not None}

@@ -183,7 +183,7 @@ _rrset_options = combine_options(
     click.argument("name"),
     click.argument("type_", metavar="TYPE"),
     click.argument("values", nargs=-1, required=True),
-    click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (present TTL, or the zone's default)."),
+    click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (current TTL, or the zone's default)."),
     click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS."),
     click.option("--disabled", is_flag=True, help="Store the records without publishing them."),
     click.option("--replace", is_flag=True, help="Delete conflicting A, AAAA, CNAME or ALIAS records."),
@@ -295,7 +295,7 @@ def _text_note(type_: str, values: tuple[str, ...]) -> str:
 @click.argument("name")
 @click.argument("type_", metavar="TYPE")
 @click.argument("values", nargs=-1, required=True)
-@click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (present TTL, or the zone's default).")
+@click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (current TTL, or the zone's default).")
 @click.option("--lease", type=Seconds(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
 @_CLASS

@@ -77,7 +77,7 @@ def run(session: Session, node: str | None, *, takeover: bool) -> int:
 @click.command(cls=Command, example="qdns restore /var/backups/quorumdns/today.qdns")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @_node_option
-@click.option("--cluster", metavar="NAME", help="Name of the cluster in the backup, if it is another one.")
+@click.option("--cluster", metavar="NAME", help="Name of the cluster in the backup, if it differs.")
 @daemon_options
 def restore(session: Session, file: Path, node: str | None, cluster: str | None) -> int:
     """Start an empty cluster from a backup.

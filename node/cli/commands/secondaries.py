@@ -115,7 +115,7 @@ def _follow_options() -> list[click.Option]:
 )
 @click.argument("name", metavar="ZONE")
 @click.option("--tsig", metavar="KEY", shell_complete=complete_tsig_keys, help="Name of the TSIG key.")
-@click.option("--replace", is_flag=True, help="Give up a zone of the cluster, with its records.")
+@click.option("--replace", is_flag=True, help="Replace an existing primary zone and its records.")
 @write_options
 def follow_zone(session: Session, name: str, replace: bool, **given: object) -> None:
     """Be a secondary for another server's zone.
@@ -133,10 +133,12 @@ def follow_zone(session: Session, name: str, replace: bool, **given: object) -> 
 
 @click.command("refresh", cls=Command, example="qdns zone refresh example.net")
 @click.argument("name", metavar="ZONE", shell_complete=complete_zones)
-@click.option("--force", is_flag=True, help="Take the whole zone, also an older one or an emptied catalog.")
+@click.option(
+    "--force", is_flag=True, help="Transfer the whole zone, even if it is older or an emptied catalog."
+)
 @write_options
 def refresh_zone(session: Session, name: str, force: bool) -> None:
-    """Ask the primaries of a secondary zone now.
+    """Refresh a secondary zone now.
 
     Exit code 10 if the transfer fails.
     """
@@ -149,7 +151,7 @@ def refresh_zone(session: Session, name: str, force: bool) -> None:
 @click.argument("name", metavar="ZONE", shell_complete=complete_zones)
 @write_options
 def promote_zone(session: Session, name: str) -> None:
-    """Make a secondary zone the cluster's own.
+    """Turn a secondary zone into a primary zone.
 
     Transfers end; records and serial stay. For a catalog, all its members are promoted, and the catalog is deleted.
     """

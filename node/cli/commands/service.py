@@ -315,7 +315,7 @@ def create_service(
     An ADDRESS is an IP address, a host name, or the name of another service.
 
     Endpoints are published until enough nodes vote down. With --replace the existing records of the name become a service
-    in one step; without ADDRESS its present addresses become the endpoints, and without --ttl its TTL stays.
+    in one step; without ADDRESS its current addresses become the endpoints, and without --ttl its TTL stays.
 
     [health] and [dns] default_ttl of the cluster replace the defaults that are shown here.
     """
@@ -344,8 +344,8 @@ def create_service(
 def set_service(session: Session, /, fqdn: str, check: str | None, **options: Any) -> None:
     """Change the settings of a service.
 
-    The settings that you do not give stay. --check replaces the whole health check; without it, options such as --header
-    change the present one. qdns endpoint changes the endpoints.
+    Other settings are kept. --check replaces the whole health check; without it, options such as --header
+    change the current one. qdns endpoint changes the endpoints.
     """
     from node.cli.check_options import pop_changed_check, pop_check
 

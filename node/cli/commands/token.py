@@ -79,7 +79,7 @@ def create_token(session: Session, name: str, scopes: tuple[str, ...], for_s: fl
     session.out.line(secret)
     write_stderr(f"Token {name} created")
     write_stderr(
-        "save it now, it is not shown again; use it with QDNS_TOKEN_FILE=FILE or Authorization: Bearer"
+        "save it now; it will not be shown again; use it with QDNS_TOKEN_FILE=FILE or Authorization: Bearer"
     )
 
 

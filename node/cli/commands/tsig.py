@@ -90,7 +90,7 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, **options
     session.prints_secret = True
     session.out.verbatim(f'key "{name}" {{ algorithm {algorithm}; secret "{secret}"; }};')
     write_stderr(f"TSIG key {name} created")
-    write_stderr("save it now, it is not shown again")
+    write_stderr("save it now; it will not be shown again")
 
 
 @tsig.command(
@@ -104,7 +104,7 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, **options
 def set_tsig(session: Session, name: str, secret_file: Path | None, **options: Any) -> None:
     """Change a TSIG key.
 
-    What you do not give stays, also the secret. --grant replaces all grants.
+    Other settings and the secret are kept. --grant replaces all grants.
     """
     changes = given_keys(options)
     if secret_file is not None:

@@ -40,7 +40,7 @@ list_users = user.commands["list"]
     multiple=True,
     required=True,
     metavar="SCOPE",
-    help="Permission as of a token; repeatable.",
+    help="Permission, as in qdns token create; repeatable.",
 )
 @write_options
 def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
@@ -61,7 +61,7 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
     "scopes",
     multiple=True,
     metavar="SCOPE",
-    help="Permission instead of the present ones; repeatable.",
+    help="Permission that replaces the current ones; repeatable.",
 )
 @click.option(
     "--password", "has_password", is_flag=True, help="Ask for a new password, which ends all sessions."

@@ -160,18 +160,18 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
 @click.command("export", cls=Command, example="qdns zone export example.org > example.org.zone")
 @click.argument("zone", shell_complete=complete_zones)
 @click.argument("file", type=click.Path(path_type=Path, allow_dash=True), default="-")
-@click.option("--flatten", is_flag=True, help="Write the present addresses of an ALIAS and of auto hints.")
+@click.option("--flatten", is_flag=True, help="Write the current addresses of an ALIAS and of auto hints.")
 @client_options
 def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
     """Write a zone file.
 
-    FILE is replaced in one step. Comments of RRsets are written behind their records, and disabled RRsets as comments; an
+    FILE is replaced in one step. Comments of RRsets are written after their records, and disabled RRsets as comments; an
     import reads both back. Use --flatten for servers that do not know ALIAS records. Services become static records.
     """
     services = (session.client.find(_path(zone)) or {}).get("usage", {}).get("services")
     if services:
         session.warnings.append(
-            f"the file has only the present records of {pluralize(services, 'service')}, "
+            f"the file has only the current records of {pluralize(services, 'service')}, "
             "without health checks, standbys or weights; qdns backup create saves these too"
         )
     path = f"{_path(zone)}/file" + ("?flatten=true" if flatten else "")
@@ -335,31 +335,35 @@ def _seconds(value: int | None) -> str | None:
 _settings_options = combine_options(
     click.option("--ns", "nameservers", multiple=True, metavar="NAME", help="Name server; repeatable."),
     click.option(
-        "--contact", metavar="MAILBOX", help="Mailbox of the administrator (at first hostmaster@ZONE)."
+        "--contact", metavar="MAILBOX", help="Mailbox of the administrator (initially hostmaster@ZONE)."
     ),
     click.option(
-        "--default-ttl", type=Seconds(), metavar="TIME", help="TTL of records without their own (at first 1h)."
+        "--default-ttl", type=Seconds(), metavar="TIME", help="TTL of records without their own (initially 1h)."
     ),
     click.option(
-        "--negative-ttl", type=Seconds(), metavar="TIME", help="TTL of negative responses (at first 60s)."
+        "--negative-ttl", type=Seconds(), metavar="TIME", help="TTL of negative responses (initially 60s)."
     ),
     click.option(
         "--refresh", "refresh_s", type=Seconds(), metavar="TIME", help="Time between checks by secondaries."
     ),
     click.option(
-        "--retry", "retry_s", type=Seconds(), metavar="TIME", help="Time until they repeat a failed check."
+        "--retry",
+        "retry_s",
+        type=Seconds(),
+        metavar="TIME",
+        help="Time until secondaries retry a failed check.",
     ),
     click.option(
         "--expire",
         "expire_s",
         type=Seconds(),
         metavar="TIME",
-        help="Time until they stop answering without one.",
+        help="Time until secondaries stop answering without contact.",
     ),
     click.option(
         "--serial-policy",
         type=click.Choice(["increment", "unixtime", "date", "keep"]),
-        help="How the serial number changes (at first increment).",
+        help="How the serial number changes (initially increment).",
     ),
 )
 
@@ -398,7 +402,7 @@ def create_zone(session: Session, name: str, **options: Any) -> None:
 def set_zone(session: Session, name: str, **options: Any) -> None:
     """Change the settings of a zone.
 
-    The settings that you do not give stay. --ns replaces all name servers.
+    Other settings are kept. --ns replaces all name servers.
     """
     given = require_changes(_given_settings(options))
     row = session.client.get(_path(name))

@@ -82,7 +82,7 @@ class _Server:
                 continue
             match = _LINE.fullmatch(line)
             if match is None:
-                raise usage(f"{file_line(path, number)}: this is not a setting of Knot", "run knotc conf-check")
+                raise usage(f"{file_line(path, number)}: this is not a Knot setting", "run knotc conf-check")
             key, place = match["key"], file_line(path, number)
             values = [value[value.lastgroup] for value in _VALUE.finditer(match["values"]) if value.lastgroup]
             if match["dash"]:

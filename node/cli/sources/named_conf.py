@@ -27,10 +27,10 @@ _OWN_ZONES = re.compile(
 )
 _OTHER_TYPES = {
     "hint": "only resolvers need it",
-    "forward": "it forwards queries, and the cluster is no resolver",
+    "forward": "it forwards queries, and the cluster is not a resolver",
     "stub": "stub zones are for resolvers",
     "static-stub": "stub zones are for resolvers",
-    "redirect": "the cluster is no resolver",
+    "redirect": "the cluster is not a resolver",
     "delegation-only": "only resolvers need it",
     "slave": source.SECONDARY,
     "secondary": source.SECONDARY,
@@ -38,13 +38,13 @@ _OTHER_TYPES = {
 }
 """Types of zones that are skipped, and the reason."""
 _NOTES = {
-    "allow-transfer": "allow-transfer is not taken over: set [dns] allow_transfer",
-    "also-notify": "also-notify is not taken over: use qdns settings set --also-notify",
-    "allow-update": "allow-update is not taken over: give TSIG keys a grant",
-    "update-policy": "update-policy is not taken over: give TSIG keys a grant",
-    "blackhole": "blackhole is not taken over: block these clients in a firewall",
-    "rrset-order": "the order of records in answers is not taken over",
-    "sortlist": "the order of records in answers is not taken over",
+    "allow-transfer": "allow-transfer is not imported: set [dns] allow_transfer",
+    "also-notify": "also-notify is not imported: use qdns settings set --also-notify",
+    "allow-update": "allow-update is not imported: add a grant to a TSIG key",
+    "update-policy": "update-policy is not imported: add a grant to a TSIG key",
+    "blackhole": "blackhole is not imported: block these clients in a firewall",
+    "rrset-order": "the order of records in answers is not imported",
+    "sortlist": "the order of records in answers is not imported",
     "dnssec-policy": source.SIGNED,
     "auto-dnssec": source.SIGNED,
 }
@@ -278,7 +278,7 @@ def _iter_view_losses(server: _Server, view: Statement) -> Iterator[Loss]:
     """Yield the losses that all zones of a view have."""
     public = server.find_public_view()
     if server.views and view is not public:
-        kind = "only some clients get this view, but everybody may query the cluster"
+        kind = "only some clients get this view, but anyone can query the cluster"
         restriction = server.find_restriction(view)
         if restriction is not None:
             yield Loss(kind, restriction.place, str(restriction))

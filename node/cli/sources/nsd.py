@@ -20,8 +20,8 @@ _ZONE_LISTS = ("/var/lib/nsd/zone.list", "/var/db/nsd/zone.list", "/var/nsd/db/z
 _DEFAULT_TTL_S = 3_600
 _ALL_CLIENTS = ("0.0.0.0/0", "::/0", "::0/0")
 _NOTES = {
-    "provide-xfr": "provide-xfr is not taken over: set [dns] allow_transfer",
-    "notify": "notify is not taken over: use qdns settings set --also-notify",
+    "provide-xfr": "provide-xfr is not imported: set [dns] allow_transfer",
+    "notify": "notify is not imported: use qdns settings set --also-notify",
 }
 
 
@@ -120,7 +120,7 @@ def _parse(text: str, path: Path) -> list[_Setting]:
             if token["key"]:
                 settings.append(_Setting(token["key"], file_line(path, number)))
             elif token.lastgroup and not settings:
-                raise usage(f"{file_line(path, number)}: this is not a setting of NSD", "run nsd-checkconf")
+                raise usage(f"{file_line(path, number)}: this is not an NSD setting", "run nsd-checkconf")
             elif token.lastgroup:
                 settings[-1].values.append(token[token.lastgroup])
     return settings

@@ -58,11 +58,11 @@ _SKIPPED_KINDS = {
 }
 _LUA = "LUA records are not available: use a service or plain records"
 _METADATA_NOTES = {
-    "ALLOW-AXFR-FROM": "ALLOW-AXFR-FROM is not taken over: set [dns] allow_transfer",
-    "TSIG-ALLOW-AXFR": "TSIG-ALLOW-AXFR is not taken over: set [dns] allow_transfer",
-    "ALSO-NOTIFY": "ALSO-NOTIFY is not taken over: use qdns settings set --also-notify",
-    "ALLOW-DNSUPDATE-FROM": "ALLOW-DNSUPDATE-FROM is not taken over: give TSIG keys a grant",
-    "TSIG-ALLOW-DNSUPDATE": "TSIG-ALLOW-DNSUPDATE is not taken over: give TSIG keys a grant",
+    "ALLOW-AXFR-FROM": "ALLOW-AXFR-FROM is not imported: set [dns] allow_transfer",
+    "TSIG-ALLOW-AXFR": "TSIG-ALLOW-AXFR is not imported: set [dns] allow_transfer",
+    "ALSO-NOTIFY": "ALSO-NOTIFY is not imported: use qdns settings set --also-notify",
+    "ALLOW-DNSUPDATE-FROM": "ALLOW-DNSUPDATE-FROM is not imported: add a grant to a TSIG key",
+    "TSIG-ALLOW-DNSUPDATE": "TSIG-ALLOW-DNSUPDATE is not imported: add a grant to a TSIG key",
 }
 _METADATA_LOSSES = {
     "SOA-EDIT": "PowerDNS serves another serial than the database has: import from its API",
@@ -250,7 +250,7 @@ class _Database:
             self.rows[table, str(row.get("domain_id"))].append((row, where))
 
     def zones(self, options: SourceOptions) -> Found:
-        """Yield the zones. Raises ``Failure`` if this is not a database of PowerDNS."""
+        """Yield the zones. Raises ``Failure`` if this is not a PowerDNS database."""
         if not self.domains:
             raise usage("the database has no table domains with zones of PowerDNS")
         for domain in self.domains:
@@ -322,7 +322,7 @@ def read_sqlite(path: Path, options: SourceOptions) -> Found:
         with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=ro", uri=True)) as connection:
             database = _read_tables(connection, path, {})
     except sqlite3.Error as error:
-        raise usage(f"{path} is not a database of PowerDNS: {error}") from None
+        raise usage(f"{path} is not a PowerDNS database: {error}") from None
     yield from database.zones(options)
 
 
@@ -379,7 +379,7 @@ def read_dump(path: Path, options: SourceOptions) -> Found:
     except sql_dump.BadDump as error:
         raise usage(f"{file_line(path, error.line)}: {error}") from None
     except sqlite3.Error as error:
-        raise usage(f"{path} is not a dump of PowerDNS: {error}") from None
+        raise usage(f"{path} is not a PowerDNS dump: {error}") from None
     yield from database.zones(options)
 
 
@@ -387,9 +387,7 @@ def read_api(url: str, options: SourceOptions) -> Found:
     """Read the zones from the API of a running server. Raises ``Failure``."""
     base = f"{url.rstrip('/').removesuffix('/api/v1')}/api/v1/servers/localhost/zones"
     if options.key is None:
-        raise usage(
-            "the API of PowerDNS needs a key", f"write it to a file, then: qdns import {url} --key FILE"
-        )
+        raise usage("the PowerDNS API needs a key", f"write it to a file, then: qdns import {url} --key FILE")
     key = source.read_key_file(options.key).strip()
     if not (key and key.isascii() and key.isprintable()):
         raise usage(f"{options.key} must have only the API key, in one line")

@@ -92,7 +92,7 @@ def read_listing(path: Path, text: str, checks: Mapping[str, CheckConfig]) -> So
             for place, entry in _iter_entries(path, text)
         ]
     except (msgspec.DecodeError, RecursionError) as error:
-        raise usage(f"{path} is not a listing of Route 53: {error}", _HINT) from None
+        raise usage(f"{path} is not a Route 53 export: {error}", _HINT) from None
     apexes = [record_set.name for _, record_set, _ in entries if record_set.type == "SOA"]
     if len(apexes) != 1:
         raise usage(f"{path} has {len(apexes)} SOA records, but a whole zone of Route 53 has one", _HINT)

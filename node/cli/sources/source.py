@@ -36,7 +36,7 @@ _KEY_BYTES_MAX = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """A record or setting that cannot be taken over exactly."""
+    """A record or setting that cannot be imported exactly."""
 
     kind: str
     """The problem and its remedy. Losses are grouped by this text, so it names no record."""

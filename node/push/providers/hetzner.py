@@ -62,11 +62,11 @@ class Hetzner(Provider):
             if action["status"] == "success":
                 return
             if action["status"] == "error":
-                text = f"Hetzner could not do it: {error_message(action)[:120]}"
+                text = f"the change failed at Hetzner: {error_message(action)[:120]}"
                 raise PushError("retryable", "action", text, scope="records")
             await asyncio.sleep(ACTION_POLL_S)
             reply = await self.call("GET", f"/actions/{action['id']}")
-        raise PushError("retryable", "action", "Hetzner has not done it yet")
+        raise PushError("retryable", "action", "Hetzner has not finished the change yet")
 
 
 def _path(zone: Name, key: Key) -> str:

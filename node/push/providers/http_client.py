@@ -173,7 +173,7 @@ class HttpApi:
         """Return the error for a status; ``text`` is the message, and ``wait_s`` the delay that it asks for."""
         where = self._location()
         if 200 <= status < 300:
-            return PushError("retryable", "garbage", f"{where} answered with something that cannot be read")
+            return PushError("retryable", "garbage", f"{where} sent a response that cannot be read")
         if 300 <= status < 400:
             return PushError(
                 "permanent", "redirect", f"{where} sends elsewhere ({status}); set the URL it means"

@@ -204,7 +204,7 @@ def _next_page(page: Reply, _number: int) -> Mapping[str, str] | None:
 def _row(row: ET.Element) -> Row:
     problem = ""
     if any(row.find(f"{{*}}{tag}") is not None for tag in ("AliasTarget", "SetIdentifier")):
-        problem = "has an alias or a routing policy, which is not ours to replace"
+        problem = "has an alias or a routing policy, which quorumdns does not replace"
     texts = [_text(record, "Value") for record in row.findall("{*}ResourceRecords/{*}ResourceRecord")]
     return Row(_name(row), _text(row, "Type"), int(_text(row, "TTL") or 0), texts, problem=problem)
 

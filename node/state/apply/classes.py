@@ -76,7 +76,7 @@ def name_problem(name: str) -> str | None:
     """Return why a class or a map cannot have this name, or None."""
     if _WORD.fullmatch(name):
         return None
-    return f'"{name[:70]}" is not a name: use up to 63 small letters, digits and hyphens, a letter first'
+    return f'"{name[:70]}" is not a name: use up to 63 lowercase letters, digits and hyphens, starting with a letter'
 
 
 def _class_problem(definition: ClientClass) -> str | None:
@@ -141,7 +141,7 @@ def check_restored(rows: dict[str, ClassState], content: State) -> None:
     """Raise ``ValueError`` unless classes of a backup fit those that came before."""
     classes = content.classes.update(rows)
     if len({row.number for row in classes.values() if 0 < row.number <= CLASSES_MAX}) != len(classes):
-        raise ValueError("its client classes do not fit together")
+        raise ValueError("its client classes conflict")
     if problem := networks_problem(classes):
         raise ValueError(problem)
 
@@ -477,5 +477,5 @@ def restored_rows(kind: str, rows: list[Any], content: State, index: int) -> dic
         fits = all(row.class_name in content.classes and row.zone in content.zones for row in rows)
         problems = list(map(_rrset_problem, rows)) if fits else []
     if not fits or any(problems):
-        raise ValueError(next(filter(None, problems), "its client classes do not fit together"))
+        raise ValueError(next(filter(None, problems), "its client classes conflict"))
     return restored

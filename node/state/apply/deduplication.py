@@ -37,7 +37,7 @@ def apply_once(
     # Example: the proposer began at index 90, and the results up to index 100 are gone. Its first attempt may have
     # been applied at 95, so applying this one could repeat the write.
     if result is None and request_id.since < _cache_for(state, request_id).forgotten_index:
-        result = Refused(index, "stale", "this may be a repetition of what is forgotten")
+        result = Refused(index, "stale", "this may repeat a request whose result is no longer kept")
     if result is not None:
         return Applied(with_index(state, index), result, Changed())
     applied = first_time(state, index, entry)
@@ -58,7 +58,7 @@ def find_result(state: State, request_id: RequestId, index: int = 0) -> Result |
     row = cache.rows[number]
     if row.digest != request_id.digest:
         text = f"the key {request_id.key} was used for another request"
-        return Refused(index, "key-reused", text, "take a new key for a new request")
+        return Refused(index, "key-reused", text, "use a new key for each new request")
     return row.result
 
 

@@ -44,7 +44,7 @@ def report_notification(draft: Draft, command: ReportNotification) -> Result:
             _store(draft, command, Receiver(draft.state.events_next, draft.index))
         return draft.accepted()
     if receiver is None:
-        return draft.refused("not-found", f"nothing is known of a receiver {command.receiver}")
+        return draft.refused("not-found", f"there is no receiver {command.receiver}")
     if command.outcome == "failed":
         after = _record_failure(draft, command, receiver)
     else:

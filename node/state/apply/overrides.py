@@ -361,7 +361,7 @@ def _put_overrides(
         return draft.refused(
             "conflict",
             f"this would leave {to_text(fqdn)} without {which}: {out} of {len(after.endpoints)} endpoints would be out of DNS",
-            "take out one by one, or add --allow-empty",
+            "take them out one at a time, or add --allow-empty",
         )
     return None
 
@@ -399,7 +399,7 @@ def _by_service(
 
 def _endpoints_problem(draft: Draft, endpoints: tuple[EndpointKey, ...]) -> Refused | None:
     if not 1 <= len(endpoints) <= ENDPOINTS_MAX:
-        return draft.refused("invalid", f"a command is about 1 to {ENDPOINTS_MAX} endpoints")
+        return draft.refused("invalid", f"a command can change 1 to {ENDPOINTS_MAX} endpoints")
     for endpoint in endpoints:
         service_state = draft.state.services.get(endpoint.fqdn)
         if service_state is None:

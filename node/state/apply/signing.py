@@ -376,7 +376,7 @@ def roll_key(draft: Draft, command: RollKey) -> Result:
     if error is None and signing.nsec3 and command.key.algorithm == RSASHA1:
         error = draft.refused("invalid", "a key of the algorithm RSASHA1 cannot be used with NSEC3 (RFC 5155)")
     if error is None and command.key.tag in [key.tag for key in signing.keys]:
-        error = draft.refused("conflict", "a present key has the same tag; take another new key")
+        error = draft.refused("conflict", "an existing key has the same tag; generate a different key")
     if error:
         return error
     signing = msgspec.structs.replace(

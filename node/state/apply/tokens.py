@@ -36,7 +36,7 @@ def token_problem(token: ApiToken, *, is_session: bool = False) -> str | None:
             f"{token.name[:63]!r} cannot be the name of a token: letters, digits, dots and hyphens, 63 at most"
         )
     if token.name in RESERVED:
-        return f"{token.name} is no name for a token: events call others so"
+        return f"{token.name} is a reserved name and cannot be used for a token"
     if len(token.sha256) != _DIGEST_BYTES:
         return f"a SHA-256 has {_DIGEST_BYTES} bytes, not {len(token.sha256)}"
     return None if is_session else scopes_problem(token.scopes)
@@ -209,8 +209,8 @@ def lockout(draft: Draft, name: str) -> Refused | None:
         )
     return draft.refused(
         "conflict",
-        f"{name[:63]} is the last administrator without an end",
-        "make another administrator first (qdns token create NAME --scope admin), or do this over the Unix socket",
+        f"{name[:63]} is the last administrator without an expiry date",
+        "create another administrator first (qdns token create NAME --scope admin), or do this over the Unix socket",
     )
 
 

@@ -31,7 +31,7 @@ def user_problem(user: User) -> str | None:
     if not _NAME.fullmatch(user.name) or user.name in RESERVED:
         return f"{user.name[:100]!r} cannot be the name of a user: letters, digits, dots, hyphens, + and @, 100 at most"
     if user.password and not HASH.fullmatch(user.password):
-        return "the hash of the password is not one that qdns makes: Argon2id with m=19456, t=2, p=1"
+        return "the password hash must be Argon2id with m=19456, t=2, p=1"
     token_problems = filter(None, map(token_problem, user.tokens))
     return scopes_problem(user.scopes) or next(token_problems, None)
 

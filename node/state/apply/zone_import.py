@@ -70,7 +70,7 @@ def _start(draft: Draft, command: StageImport) -> StagedImport | Refused:
         return draft.refused("invalid", f"the id of an import has 1 to {ID_CHARACTERS_MAX} characters")
     if command.part:
         hint = "import the zone again"
-        return draft.refused("precondition", f"there is no import {command.id} to go on with", hint)
+        return draft.refused("precondition", f"there is no import {command.id} to continue", hint)
     imports = draft.state.imports.items()
     rivals = sorted((other.index, id_) for id_, other in imports if other.zone.name == command.zone)
     if len(rivals) >= ZONE_IMPORTS_MAX:
@@ -106,7 +106,9 @@ def commit(draft: Draft, command: CommitImport) -> Result:
         return draft.refused("conflict", f"{staged.parts} of {command.parts} parts are there")
     zone = draft.state.zones.get(command.zone)
     if (zone is None) != (staged.base_serial is None):
-        return draft.refused("precondition", f"the zone {to_text(command.zone)} came or went meanwhile")
+        return draft.refused(
+            "precondition", f"the zone {to_text(command.zone)} was created or deleted in the meantime"
+        )
     draft.put_import(command.id, None)
     if zone is None:
         return _create(draft, command, staged)

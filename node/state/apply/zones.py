@@ -356,7 +356,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
         return error
     tenants = sorted(to_text(fqdn) for fqdn in services_in(draft, command.zone) if fqdn not in zone.aliases)
     if tenants:
-        return draft.refused("conflict", f"the service {tenants[0]} lives in the zone", "delete it first")
+        return draft.refused("conflict", f"the service {tenants[0]} is still in the zone", "delete it first")
     draft.drop_zone(command.zone)
     leases.end_zone_leases(draft, command.zone)
     was_signed = command.zone in draft.state.signing
@@ -570,7 +570,7 @@ def serial_problem(draft: Draft, zone: Zone, expected: int) -> Refused:
     """Refuse because the zone has another serial."""
     text = to_text(zone.name)
     return draft.refused(
-        "precondition", f"{text} has serial {zone.serial} now, not {expected}: it changed meanwhile"
+        "precondition", f"{text} has serial {zone.serial} now, not {expected}: it changed in the meantime"
     )
 
 
@@ -721,7 +721,7 @@ class _ChangeMerger:
             return None
         rrset, edit = self._overlay[self._zone.name, type_], self._edits.get((self._zone.name, type_))
         if rrset is None or rrset.disabled or (edit is not None and not edit.has_enabled):
-            return self._draft.refused("conflict", f"a zone cannot be without its {type_to_text(type_)} record")
+            return self._draft.refused("conflict", f"a zone must keep its {type_to_text(type_)} record")
         return None
 
 

@@ -185,7 +185,7 @@ def with_restored(log: AuditLog, rows: list[tuple[int, AuditEntry]]) -> AuditLog
     """Add entries of a backup as they are. Later entries continue the chain. Raises ``ValueError``."""
     numbers = [log.next - 1, *(number for number, _ in rows)]
     if numbers != sorted(set(numbers)):
-        raise ValueError("the entries of the audit log are not in their order")
+        raise ValueError("the entries of the audit log are out of order")
     if not rows:
         return log
     log, (number, newest) = with_rows(log, rows), rows[-1]

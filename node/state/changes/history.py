@@ -148,5 +148,5 @@ def _zone_at(now: Zone | None, since: list[Event], index: int) -> Zone | str | N
     # The zone's history must reach back to the first change after the index, without an import in between.
     if replaced is not None or events[0].data["serial"] not in {str(delta.serial_to) for delta in deltas}:
         behind = replaced or (now.history[0].index if now.history else events[-1].index)
-        return f"the records before index {behind} are unknown: the present ones are shown"
+        return f"the records before index {behind} are unknown: the current ones are shown"
     return zone_at(now, index)

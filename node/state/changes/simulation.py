@@ -121,7 +121,7 @@ def _notes(service_state: ServiceState, other: Service) -> tuple[str, ...]:
                 f"fewer than {pluralize(before, f'{word} probe')} in a row were never voted on: what these would have made is not known"
             )
     if now.check != other.check or (now.interval_ms, now.timeout_ms) != (other.interval_ms, other.timeout_ms):
-        notes.append("checks, intervals and timeouts cannot be played again: probes are not in the log")
+        notes.append("checks, intervals and timeouts cannot be simulated: single probes are not stored")
     return tuple(notes)
 
 

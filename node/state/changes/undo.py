@@ -178,10 +178,10 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
 def _keep_missing(builder: _ChangeBuilder, entry: AuditEntry, changes: AuditedChanges) -> None:
     for name in changes.class_maps:
         builder.keep(
-            "class", f"map {name}", "former maps are not kept: use qdns class load or qdns class unload"
+            "class", f"map {name}", "previous maps are not kept: use qdns class load or qdns class unload"
         )
     if changes.missing:
-        builder.keep("record", entry.events[0][1], f"the former records are unknown: {changes.missing}")
+        builder.keep("record", entry.events[0][1], f"the previous records are unknown: {changes.missing}")
     for owner, type_ in entry.rrsets if entry.lost_changes else ():
         builder.keep(
             "record", f"{plain(owner)} {type_to_text(type_)}", "was changed; the values are no longer kept"
@@ -218,7 +218,7 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
             _undo_object(builder, change)
     for kind, name, _ in entry.events:
         if kind == "tsig.changed":
-            builder.keep("tsig", name, "former versions of a key are not kept")
+            builder.keep("tsig", name, "previous versions of a key are not kept")
     _keep_missing(builder, entry, changes)
     _mark_limited_aliases(builder, changes)
     return builder.finish()

@@ -70,7 +70,7 @@ class SecondaryState(Row[SecondaryZone], frozen=True):
 
 
 class PromoteZone(ZoneCommand, frozen=True):
-    """Make a secondary zone the cluster's own. A catalog is deleted, and its members are promoted."""
+    """Turn a secondary zone into a primary zone. A catalog is deleted, and its members are promoted."""
 
     is_step = True
 

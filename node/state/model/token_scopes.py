@@ -90,7 +90,7 @@ def read_scope(text: str) -> Scope:
     words = text.split() if len(text) <= CHARACTERS_MAX else []
     word, *conditions = words or [""]
     if word not in _INCLUDES:
-        raise BadScope(f"{text[:CHARACTERS_MAX]!r} is no scope; one begins with {', '.join(WORDS)}")
+        raise BadScope(f"{text[:CHARACTERS_MAX]!r} is not a scope; a scope begins with {', '.join(WORDS)}")
     given = dict(_condition(word, condition) for condition in conditions)
     if len(given) != len(conditions):
         raise BadScope(f"{text!r} says one thing twice")

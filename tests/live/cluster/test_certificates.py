@@ -169,7 +169,7 @@ def test_renew_and_revoke_while_the_cluster_runs(cluster: TlsCluster) -> None:
 
 
 def test_node_of_another_ca_is_refused(cluster: TlsCluster, tmp_path: Path) -> None:
-    reason = "this cluster's authority did not make"
+    reason = "this cluster's CA did not issue"
     cluster.init(tmp_path / "foreign")
     cluster.start("ns1", "ns2")
     cluster.start("ns3", folder=tmp_path / "foreign")

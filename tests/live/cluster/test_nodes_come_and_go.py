@@ -58,7 +58,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     shutil.rmtree(cluster.folder / "data" / "ns3")
     cluster.start("ns3")
     wait_until(
-        lambda: "another data directory" in cluster.qdns("status", by="ns2", code=ANY_HEALTH),
+        lambda: "lost its data" in cluster.qdns("status", by="ns2", code=ANY_HEALTH),
         "the refusal",
         every_s=0.5,
     )
@@ -115,7 +115,7 @@ def test_force_new_cluster(cluster: LocalCluster) -> None:
     cluster.configure("ns1", "ns1", "ns3")
     cluster.start("ns1")
     wait_until(
-        lambda: "holds the log of another cluster" in (cluster.folder / "ns1.log").read_text(),
+        lambda: "has the data of another cluster" in (cluster.folder / "ns1.log").read_text(),
         "the refusal of old data",
     )
     cluster.kill("ns1")

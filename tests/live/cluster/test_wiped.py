@@ -21,7 +21,7 @@ pytestmark = [
 WRITERS = 9
 NOBODY_LEADS_S = 4.0
 """Many election timeouts, and longer than founding a cluster takes."""
-REFUSED = "comes with another data directory than this cluster knows it by"
+REFUSED = "lost its data"
 
 
 def test_wiped_node_does_not_vote(tmp_path: Path) -> None:

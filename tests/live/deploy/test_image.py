@@ -161,4 +161,4 @@ def test_pods_of_the_stateful_set_form_a_cluster(podman: list[str], lab: Lab, tm
     qdns = [*podman, "exec", "--env=QDNS_TOKEN_FILE=/etc/quorumdns/secrets/api-token", "pod1-quorumdns", "qdns"]
     run(*qdns[:-1], "/opt/quorumdns/bin/python", "-c", "import node.cli.sources.octodns")
     run(*qdns, "zone", "create", "example.org", "--ns", "ns.example.net")
-    wait_until(lambda: ask(Lab.address(3), 53, "example.org", "NS"), "another node answers")
+    wait_until(lambda: ask(Lab.address(3), 53, "example.org", "NS"), "is not the node that")

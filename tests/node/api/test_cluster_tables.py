@@ -328,7 +328,7 @@ def test_undo_keeps_a_target_with_its_later_token(cluster: FakeCluster) -> None:
     assert (409, ["3"]) == (undone.status_code, list(node.pusher.settings.tokens.values()))
 
 
-@pytest.mark.parametrize(("secret", "text"), [(SECRET, "accepts the key"), ("c2VjcmV0", "another secret")])
+@pytest.mark.parametrize(("secret", "text"), [(SECRET, "accepts the key"), ("c2VjcmV0", "a different secret")])
 def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, text: str) -> None:
     api = Node(cluster).api(cluster)
     assert 404 == api.call("POST", "/v1/tsig/dyn/test").status_code

@@ -49,7 +49,9 @@ def test_api_refuses_sessions(api: Api, method: str, path: str, body: Any) -> No
     for session in (session_of(api), token_session_of(api)):
         index = api.cluster.state.index
         refused = api.call(method, path, json=body, headers=bearer(session))
-        assert (403, True) == (refused.status_code, "a session alone cannot" in refused.text), refused.text
+        assert (403, True) == (refused.status_code, "this action needs confirmation" in refused.text), (
+            refused.text
+        )
         assert index == api.cluster.state.index
 
 

@@ -41,7 +41,7 @@ def test_chart(values: list[int | None]) -> None:
     assert all(TOP <= y <= HEIGHT - BOTTOM for y in points)
     runs = sum(value is not None and (not at or values[at - 1] is None) for at, value in enumerate(values))
     assert runs == path.count("M")
-    expected = f"{known[-1]} ms at last, {min(known)} to {max(known)} ms" if known else "nothing measured"
+    expected = f"now {known[-1]} ms, {min(known)} to {max(known)} ms" if known else "nothing measured"
     if len(set(known)) == 1:
         expected = f"{known[0]} ms throughout"
     assert expected == drawn.lines[0].text

@@ -40,7 +40,7 @@ def stored(api: Api) -> tuple[str, str]:
 @pytest.mark.parametrize("type_", ["NS", "SOA"])
 def test_apex_cannot_be_disabled(api: Api, type_: str) -> None:
     refused = patch(api, disabled("EXTEND", "example.org.", type_, *records(api, "example.org.", type_)))
-    assert (422, True) == (refused.status_code, "cannot be without" in refused.text)
+    assert (422, True) == (refused.status_code, "must keep its" in refused.text)
     assert not any(rrset.disabled for rrset in api.cluster.state.zones[ZONE].iter_rrsets())
 
 

@@ -71,7 +71,7 @@ def test_address(api: Api) -> None:
     assert "www.example.org.: 192.0.2.10 is not published" in gone["endpoints"][0]["lines"][0]["text"]
     here = api.get("/v1/explain?name=2001:DB8:0::12").json()
     assert ["www.example.org. AAAA 2001:db8::12"] == here["records"]
-    assert "of no service" in api.get("/v1/explain?name=192.0.2.99").json()["lines"][1]["text"]
+    assert "of any service" in api.get("/v1/explain?name=192.0.2.99").json()["lines"][1]["text"]
     assert "not published" in api.get("/query?name=192.0.2.10").text
 
 

@@ -69,7 +69,7 @@ def test_records_are_not_replaced_by_nothing(
     assert api.call("DELETE", f"{APP_PATH}?keep_records=true").is_success
     resolver.answers |= {(LB, A): ipv4, (LB, AAAA): ipv6}
     refused = api.put(f"{APP_PATH}?replace_records=true", json=body(LB))
-    assert (409, True) == (refused.status_code, "the present addresses would be lost" in refused.text)
+    assert (409, True) == (refused.status_code, "the current addresses would be lost" in refused.text)
     assert (bytes([192, 0, 2, 7]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
     resolver.put(LB, "192.0.2.1")
     assert api.put(f"{APP_PATH}?replace_records=true", json=body(LB)).is_success
@@ -79,7 +79,7 @@ def test_records_are_not_replaced_by_nothing(
 @pytest.mark.parametrize("answer", ["addresses", "cname"])
 def test_service_keeps_its_endpoints_if_the_new_one_does_not_exist(api: Api, answer: str) -> None:
     refused = api.put(WWW_PATH, json=body(LB) | {"answer": answer})
-    assert (409, True) == (refused.status_code, "the present addresses would be lost" in refused.text)
+    assert (409, True) == (refused.status_code, "the current addresses would be lost" in refused.text)
 
 
 def test_loop_through_foreign_cnames_is_refused(api: Api, resolver: StubResolver) -> None:

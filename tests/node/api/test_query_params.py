@@ -103,7 +103,7 @@ def test_fields(api: Api) -> None:
     for wrong in ("nmae", "name,", ""):
         refused = api.get(f"{RECORDS}?fields={wrong}")
         assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
-        assert "known are name, type, ttl, rdatas," in refused.json()["detail"]
+        assert "use one of: name, type, ttl, rdatas," in refused.json()["detail"]
 
 
 LISTS = {
@@ -120,7 +120,7 @@ def test_unknown_parameters(api: Api, pattern: str) -> None:
     path += "&" if "?" in path else "?"
     refused = api.get(f"{path}vredict=down")
     assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
-    assert LISTS[pattern] == refused.json()["detail"].partition("known are ")[2].split(", ")
+    assert LISTS[pattern] == refused.json()["detail"].partition("use one of: ")[2].split(", ")
     assert 200 == api.get(f"{path}min_index=1&consistency=leader&limit=5").status_code
 
 

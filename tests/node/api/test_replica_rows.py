@@ -144,5 +144,5 @@ def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypat
 def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> None:
     become_replica(with_replicas(cluster), halt=Halt(1, "Upgrade it."))
     status = read_status(cluster.context(node="r0"), {})
-    assert "DNS answers from log index" in headline(status)
+    assert "answers DNS queries from old data" in headline(status)
     assert headline(status | {"zones": []}).endswith("it has no zones to answer from")

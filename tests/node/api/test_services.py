@@ -91,7 +91,7 @@ def test_conditions_are_checked_when_applied(api: Api) -> None:
     assert "not inside its zone" in refused.json()["detail"]
     refused = api.put("/v1/services/a.example.net", json={"healthcheck": "{}:80"})
     assert 422 == refused.status_code
-    assert "none of this cluster's zones" in refused.json()["detail"]
+    assert "not in any zone of this cluster" in refused.json()["detail"]
 
 
 def test_zone_of_others(api: Api) -> None:

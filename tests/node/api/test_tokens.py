@@ -96,18 +96,18 @@ def test_loopback_after_last_token(kept: Api) -> None:
 @pytest.mark.parametrize(
     ("name", "given", "said"),
     [
-        ("ci", body("records:wirte"), "is no scope"),
+        ("ci", body("records:wirte"), "is not a scope"),
         ("ci", body("admin zone=example.org"), "nothing can follow"),
         ("ci", body("records:write zone=example.org zone=example.net"), "one thing twice"),
         ("ci", body("records:write type=NONSENSE"), "NONSENSE"),
         ("ci", body("records:write name=a..b"), "a..b"),
         ("ci", body(), "/scopes"),
-        ("ci", body(""), "is no scope"),
-        ("ci", body("  "), "is no scope"),
-        ("ci", body("x" * 400), "is no scope"),
+        ("ci", body(""), "is not a scope"),
+        ("ci", body("  "), "is not a scope"),
+        ("ci", body("x" * 400), "is not a scope"),
         ("ci", {"sha256": "AB", "scopes": ["read"]}, "/sha256"),
         ("a b", body("read"), "cannot be the name"),
-        ("local", body("read"), "events call others so"),
+        ("local", body("read"), "is a reserved name"),
         ("ci", body("read", secret=ADMIN), "another token has this secret"),
     ],
 )

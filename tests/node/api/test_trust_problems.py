@@ -53,9 +53,9 @@ def test_unusable_certificate() -> None:
 
 def test_refused_node() -> None:
     """Two nodes that refuse a third for one reason make one line."""
-    refusals = {"ns3": "has a certificate that has expired"}
+    refusals = {"ns3": "has an expired certificate"}
     found = told(NodeStatus("ns1", refusals=refusals), NodeStatus("ns2", refusals=refusals), NodeStatus("ns3"))
-    text = "ns1, ns2: no connection to ns3: it has a certificate that has expired"
+    text = "ns1, ns2: no connection to ns3: it has an expired certificate"
     assert [("node_refused", "warning", text)] == found
 
 
@@ -83,7 +83,7 @@ def test_problems_in_status(cluster: FakeCluster) -> None:
     """A peer's refusals come from its answer. Its clock is known without one."""
     cluster.replica = replace(cluster.replica, clock=ClockStatus(offsets_s={"ns1": 0.0, "ns2": 7.0}))
     own = read_node(cluster.context())
-    third = own | {"name": "ns3", "role": "follower", "refusals": {"ns2": "has another shared secret"}}
+    third = own | {"name": "ns3", "role": "follower", "refusals": {"ns2": "has a different shared secret"}}
     status = read_status(cluster.context(), {"ns3": PeerAnswer(third)})
     assert {"clock_off", "node_refused"} <= {each["code"] for each in status["problems"]}
     assert [0.0, 7.0, None] == [each["clock_offset_s"] for each in status["nodes"]]

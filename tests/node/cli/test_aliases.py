@@ -105,6 +105,6 @@ def test_export_says_that_services_become_static(run_commands: RunCommands) -> N
     *_, with_service, _, without = run_commands(
         LB, SET_ALIAS, "zone export example.org", "service delete www.example.org --yes", "zone export example.org"
     )  # fmt: skip
-    assert "warning: the file has only the present records of 1 service," in with_service.err
+    assert "warning: the file has only the current records of 1 service," in with_service.err
     assert "\n; Services are written as their present records" in with_service.out
     assert (0, "", False) == (without.code, without.err, "; Services" in without.out)

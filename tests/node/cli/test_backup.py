@@ -61,7 +61,7 @@ def test_standard_output(serve: Serve, capfdbinary: pytest.CaptureFixture[bytes]
         (small_backup()[:-1], "cut off after"),
         (small_backup()[:300], "cut off after"),
         (small_backup().replace(b"ns2", b"ns8"), "damaged"),
-        (b"", "no backup of quorumdns"),
+        (b"", "not a quorumdns backup"),
         (small_backup().replace(b"backup 1", b"backup 3"), "has format 3"),
     ],
 )

@@ -71,11 +71,11 @@ def test_unfit_mmdb(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="of the kind GeoIP2-Anonymous-IP"):
         classes(mmdb(tmp_path, {"country_code": "DE"}, "GeoIP2-Anonymous-IP"), "country")
     path = mmdb(tmp_path, {"country_code": "DE"})
-    with pytest.raises(ValueError, match="no codes of regions"):
+    with pytest.raises(ValueError, match="no region codes"):
         classes(path, "region", "south=DE-BY")
     for size, text in (
         (path.stat().st_size, "no values for --by asn"),
-        (100, "not a whole MMDB"),
+        (100, "not a complete MMDB"),
         (3 * 10**8, "300 MB"),
     ):
         with path.open("r+b") as file:
@@ -155,7 +155,7 @@ def test_csv_of_databases(tmp_path: Path, text: str, by: str, expected: str) -> 
 
 def test_cut_gzip_file(tmp_path: Path) -> None:
     (tmp_path / "file.csv.gz").write_bytes(gzip.compress(IPINFO.encode())[:-9])
-    with pytest.raises(ValueError, match="not a whole gzip file"):
+    with pytest.raises(ValueError, match="not a complete gzip file"):
         classes(tmp_path / "file.csv.gz", "country")
 
 
@@ -173,7 +173,7 @@ def test_csv_of_geolite2(tmp_path: Path) -> None:
         classes(blocks, "country")
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(f"{locations}3,en,EU,Europe,,\n")
     assert ("de - us", "eu eu na") == (classes(blocks, "country"), classes(blocks, "continent"))
-    with pytest.raises(ValueError, match="no codes of regions"):
+    with pytest.raises(ValueError, match="no region codes"):
         classes(blocks, "region")
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(
         "geoname_id,continent_code,country_iso_code,subdivision_1_iso_code,subdivision_2_iso_code\n"

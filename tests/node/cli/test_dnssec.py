@@ -114,4 +114,4 @@ def test_hints_about_the_ds_name_the_parent_zone(run_commands: RunCommands) -> N
         "record remove sub.example.org NS --zone example.org",
     )
     assert "--zone example.org" in below.err
-    assert run_commands(without_ns.err.partition("hint: qdns ")[2])[0].out.startswith("deleted")
+    assert run_commands(without_ns.err.partition("hint: qdns ")[2])[0].out.startswith("DS records deleted")

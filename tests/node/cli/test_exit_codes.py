@@ -168,7 +168,7 @@ def test_13_unconfirmed_write(qdns: Qdns, serve: Serve) -> None:
     path = "/v1/zones/-/rrsets/www.example.net/A?wait=all"
     node = serve(scene("degraded") | {f"DELETE {path}": late, f"PATCH {path}": done})
     result = qdns("record", "remove", "www.example.net", "A", "--wait", "all")
-    assert (13, True) == (result.code, result.out.startswith("deleted  www.example.net. A"))
+    assert (13, True) == (result.code, result.out.startswith("A records deleted: www.example.net. A"))
     assert "have not confirmed it\n  ns3: timed out 192.0.2.3:7380\n" in result.err
     assert 0 == qdns("record", "add", "www.example.net", "A", "192.0.2.1", "--wait", "all").code
     assert [path, path] == [each.target for each in node.writes]
@@ -197,7 +197,7 @@ def test_read_from_next_node_if_first_is_not_ready(qdns: Qdns, serve: Serve) -> 
     first = serve({"GET /v1/status": problem(503, "not_ready", "this node is starting")})
     second = serve("healthy")
     result = qdns("status", "--api", f"{first.url},{second.url}")
-    assert (0, True) == (result.code, result.out.startswith("prod   healthy"))
+    assert (0, True) == (result.code, result.out.startswith("Cluster prod is healthy"))
 
 
 def test_full_disk(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -85,7 +85,7 @@ def test_watch_on_terminal_redraws_screen(steps: list[Any]) -> None:
     clear, first, second = written
     assert "\x1b[2J" == clear
     assert first == second
-    assert first.startswith("\x1b[Hprod   degraded")
+    assert first.startswith("\x1b[HCluster prod is degraded")
     assert first.endswith("\x1b[K\x1b[J")
     assert first.count("\n") < 24
 

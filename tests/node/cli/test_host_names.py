@@ -44,8 +44,8 @@ def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: Fak
     shown, listed, explained, by_address, found, as_json = run_commands(
         f"service show {NAME}",
         "service list",
-        f"explain {NAME}/{LB} AAAA",
-        "explain 192.0.2.7",
+        f"explain {NAME}/{LB} AAAA -v",
+        "explain 192.0.2.7 -v",
         "find 192.0.2.7",
         f"service show {NAME} --json",
     )
@@ -70,7 +70,7 @@ def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> Non
     report(cluster, ns1="192.0.2.7", ns2="192.0.2.7")
     report(cluster, ns1="", ns2="")
     assert [("host_unresolved", "warning", NAME)] == problems(cluster)
-    status, shown = run_commands("status", f"service show {NAME}")
+    status, shown = run_commands("status -v", f"service show {NAME}")
     assert f"{NAME}: {LB} does not resolve" in status.out
     assert "1 unresolved" in status.out
     assert "its last addresses stay for up to 60 minutes" in shown.out
@@ -134,7 +134,7 @@ def test_cname_answer(run_commands: RunCommands) -> None:
     _, shown, explained = run_commands(
         f"service create {NAME} a.cdn.example b.cdn.example --answer cname --mode active-standby --check tcp://{{}}:443",
         f"service show {NAME}",
-        f"explain {NAME}",
+        f"explain {NAME} -v",
     )
     assert "CNAME" in shown.out.splitlines()[0]
     assert f"the CNAME of {NAME}. follows the health of a service" in explained.out
@@ -144,7 +144,7 @@ def test_cname_answer(run_commands: RunCommands) -> None:
 def test_alias_is_explained(run_commands: RunCommands, cluster: FakeCluster) -> None:
     run_commands(f"record set {NAME} ALIAS {LB}")
     report(cluster, ns1="192.0.2.7", ns2="192.0.2.7")
-    (explained,) = run_commands(f"explain {NAME}")
+    (explained,) = run_commands(f"explain {NAME} -v")
     assert f"it is an ALIAS of {LB}" in explained.out
     assert "ns3 has no result" in explained.out
     assert "verdict" not in explained.out

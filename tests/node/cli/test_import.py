@@ -75,7 +75,7 @@ def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
         "- skipped: only resolvers need it: .",
         "- skipped: secondary zone: import it from its primary, or: qdns zone follow: example.edu",
         "is binary: transfer the zone, or convert it with named-compilezone -f raw: example.info",
-        "# allow-transfer is not taken over: set [dns] allow_transfer: example.com",
+        "# allow-transfer is not imported: set [dns] allow_transfer: example.com",
         "! loss: the newest updates are only in the journal: run rndc sync -clean, and copy the files again",
         "    example.net: old/var/named/net, line 7: 192.0.2.300 is not an IPv4 address",
         "2 zones: 2 new, 5 skipped; 8 records",
@@ -159,7 +159,7 @@ def test_zone_that_the_source_lacks(run_commands: RunCommands) -> None:
     [
         (f"{ZONE}@ WINS L2 C900 ( 192.0.2.9 )\n", "6: WINS is left out"),
         (f"{ZONE}@ WINS L2 C900 ( 192.0.2.9 )\n$INCLUDE empty\n", "line 6: WINS is left out"),
-        (f";; Domain: new.test.\n;; Exported: 2026-01-01\n{ZONE}", "export of Cloudflare"),
+        (f";; Domain: new.test.\n;; Exported: 2026-01-01\n{ZONE}", "Cloudflare export"),
     ],
 )
 def test_zone_import_refuses_losses(

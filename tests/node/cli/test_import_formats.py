@@ -123,7 +123,7 @@ CASES = {
 
 
 def read(source: str) -> tuple[Preview, str]:
-    """Return the preview before the cluster is asked, and all that is said of what is not taken over."""
+    """Return the preview before the cluster is asked, and all that is said of what is not imported."""
     preview = read_zones(read_source(source, SourceOptions()), ())
     lines = [*preview.notes, *(f"{zone.name}: {zone.reason}" for zone in preview.skipped)]
     for losses in preview.losses.values():
@@ -187,7 +187,7 @@ def test_powerdns_sqlite() -> None:
     assert "@ 60 IN SOA ns1 hostmaster 1 10800 3600 604800 3600" in preview.files["example.org"]
     assert SIGNED in told
     Path("broken.sqlite3").write_bytes(Path("pdns.sqlite3").read_bytes()[:5000])
-    with pytest.raises(Failure, match="is not a database of PowerDNS"):
+    with pytest.raises(Failure, match="is not a PowerDNS database"):
         read("broken.sqlite3")
 
 

@@ -311,7 +311,7 @@ def test_subdivision(run_commands: RunCommands, cluster: FakeCluster) -> None:
     (command,) = re.findall("qdns (class load .* --by region .*)", preview)
     write({"countries.csv": "network,country_code,as_domain\n100.0.0.0/8,US,x\n"})
     (refused,) = run_commands(command.replace("CITIES.mmdb", "countries.csv"))
-    assert (2, True) == (refused.code, "no codes of regions" in refused.err)
+    assert (2, True) == (refused.code, "no region codes" in refused.err)
     load_maps(run_commands, preview)
     assert ["region-us-ca", "country-us", "country-us"] == nearest(cluster, clients=STATES)
     assert ["country-us"] * 3 == nearest(cluster, ONE, clients=STATES)
@@ -395,7 +395,7 @@ def test_health_checks_need_route53(run_commands: RunCommands) -> None:
     write_route53()
     write({"shop.test.zone": f"@ 60 SOA {SOA}\n"})
     (result,) = run_commands("import shop.test.zone --health-checks checks.json")
-    assert (2, True) == (result.code, "only for zones of Route 53" in result.err)
+    assert (2, True) == (result.code, "only for Route 53 zones" in result.err)
 
 
 def write_dynamic(pools: dict[str, Any], rules: list[dict[str, Any]]) -> None:

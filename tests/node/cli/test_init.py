@@ -96,7 +96,7 @@ def test_nothing_is_overwritten(cluster: Qdns) -> None:
     before = {path: Path(path).read_bytes() for path in files_with_modes()}
     result = cluster("init", "--cluster", "other", "--node", "ns9=192.0.2.9")
     assert 7 == result.code
-    assert "not overwritten" in result.err
+    assert "not be overwritten" in result.err
     assert "  cluster.toml" in result.err
     assert before == {path: Path(path).read_bytes() for path in files_with_modes()}
 

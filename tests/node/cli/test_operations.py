@@ -36,8 +36,8 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
     )
     assert (0, "") == (result.code, result.err)
     assert (
-        "drained  www.example.com 192.0.2.10   out of DNS at index 48230; clients notice within about 5 s (TTL)\n"
-        "drained  www.example.com 192.0.2.11   out of DNS at index 48230\n"
+        "Endpoint www.example.com/192.0.2.10 drained: out of DNS; clients notice within about 5 s (TTL)\n"
+        "Endpoint www.example.com/192.0.2.11 drained: out of DNS\n"
         "ends 14:45:12\nundo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
     ) == result.out
     (request,) = node.writes
@@ -47,11 +47,17 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
 
 def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
     detail = "this would leave www.example.com. without any record: 3 of 3 endpoints would be out of DNS"
-    serve({"POST /v1/overrides": problem(409, "conflict", detail, "take out one by one, or add --allow-empty")})
+    serve(
+        {
+            "POST /v1/overrides": problem(
+                409, "conflict", detail, "take them out one at a time, or add --allow-empty"
+            )
+        }
+    )
     result = qdns("endpoint", "drain", "www.example.com/*")
     assert 7 == result.code
     assert "without any record" in result.err
-    assert "hint: take out one by one, or add --allow-empty" in result.err
+    assert "hint: take them out one at a time, or add --allow-empty" in result.err
 
 
 @pytest.mark.parametrize(
@@ -97,7 +103,7 @@ def test_failover(qdns: Qdns, serve: Serve) -> None:
     reply = response(endpoint("192.0.2.21", published=True), endpoint("192.0.2.20", kind="down"))
     serve({f"PUT {WWW}/failover": reply})
     assert (
-        "www.example.com: 192.0.2.21 published, 192.0.2.20 withdrawn   index 48230\n"
+        "www.example.com: 192.0.2.21 published, 192.0.2.20 withdrawn\n"
         "undo: qdns service failover www.example.com --auto\n"
     ) == qdns("service", "failover", "www.example.com", "--to", "192.0.2.21").out
     assert 2 == qdns("service", "failover", "www.example.com").code
@@ -111,7 +117,7 @@ def test_maintenance(qdns: Qdns, serve: Serve) -> None:
     result = qdns("service", "maintenance", "www.example.com", "on", "--for", "1h", "--start", "2h")
     assert (
         "www.example.com: frozen in DNS (2 of 3 in DNS) until 15:12:00; probes continue, no alerts, no pushes"
-        "   index 48230\nundo: qdns undo 48230\n"
+        "\nundo: qdns undo 48230\n"
     ) == result.out
     assert {"for_s": 3600.0, "from_at": "2026-11-22T16:12:03Z"} == node.writes[0].body
     assert "maintenance ended" in qdns("service", "maintenance", "www.example.com", "off").out
@@ -149,8 +155,8 @@ def test_status_has_one_line_for_many_replicas(qdns: Qdns, serve: Serve) -> None
     nodes += [replica | {"name": f"edge{number}", "lag_entries": number} for number in range(30)]
     nodes[-1]["state"] = "halted"
     serve(answers)
-    status = qdns("status").out
-    assert "3 of 3 nodes, 29 of 30 replicas, quorum ok" in status
+    status = qdns("status", "-v").out
+    assert "3 of 3 nodes, 29 of 30 replicas running" in status
     assert "30 replicas: ● 29 connected  ! 1 halted, largest lag 29" in status
     assert "edge7" not in status
     assert "edge7" in qdns("node", "list").out

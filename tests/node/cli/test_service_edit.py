@@ -86,7 +86,7 @@ def test_edit(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     node = serve_service(serve)
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 5')")
     result = qdns(*WORDS, "--reason", "flaps")
-    assert (0, "set  service www.example.com   serial 2026112208   index 48300\nundo: qdns undo 48300\n") == (
+    assert (0, "Service www.example.com changed\nundo: qdns undo 48300\n") == (
         result.code,
         result.out,
     )
@@ -106,7 +106,7 @@ def test_text_has_definition_only(editor: Editor, qdns: Qdns, serve: Serve) -> N
     editor.steps("")
     qdns(*WORDS)
     (text,) = editor.shown()
-    assert text.startswith("# Service www.example.com as of index 48001.")
+    assert text.startswith("# Service www.example.com.")
     assert "verdict" not in text
     assert "index" not in json.loads(text[text.index("{") :])
 
@@ -125,7 +125,7 @@ def test_unchanged_text_is_not_sent(step: str, editor: Editor, qdns: Qdns, serve
     node = serve_service(serve)
     editor.steps(step)
     result = qdns(*WORDS)
-    assert (0, "unchanged  service www.example.com   index 48001\n") == (result.code, result.out)
+    assert (0, "Service www.example.com unchanged\n") == (result.code, result.out)
     assert [] == node.writes
     assert [] == editor.drafts_left()
 

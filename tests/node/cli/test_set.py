@@ -29,7 +29,7 @@ def test_set_keeps_other_settings(
         f"{kind} show {name} --json",
     )
     assert "nothing to change" in empty.err
-    assert all(result.out.startswith("changed") for result in changed), changed
+    assert all(" changed\n" in result.out for result in changed), changed
     row = json.loads(shown.out)
     assert expected == {key: row.get("definition", row)[key] for key in expected}
 

@@ -53,7 +53,7 @@ def test_import(run_commands: RunCommands, cluster: FakeCluster) -> None:
         without_yes.code,
         "example.org was not changed: confirmation needs a terminal" in without_yes.err,
     )
-    assert (0, True) == (first.code, "imported  example.org  7 records" in first.out), first
+    assert (0, True) == (first.code, "Zone example.org imported: 7 records" in first.out), first
     assert (0, True) == (second.code, "unchanged" in second.out)
     assert ["example", "mail", "ns1", "old", "www"] == names_in_zone(cluster.state)
 

@@ -126,7 +126,7 @@ BROKEN = {
         '[[api.tokens]]\nname = "a"\ntoken = "env:T"\nscopes = ["read", "records:wirte"]\n',
         4,
         19,
-        "is no scope; one begins with read, records:write",
+        "is not a scope; a scope begins with read, records:write",
     ),
     "a scope with a condition that it cannot have": (
         '[[api.tokens]]\nname = "a"\ntoken = "env:T"\nscopes = ["acme name=x.example.org"]\n',

@@ -103,7 +103,7 @@ def test_reason_for_name() -> None:
         ("nothing.example.org", A, "nothing.example.org. does not exist in the zone example.org."),
         ("x.wild.example.org", A, "the wildcard *.wild.example.org. stands for it"),
         ("alias.example.org", A, "it has a CNAME to www.example.org."),
-        ("loop.example.org", A, "the aliases go round in a circle"),
+        ("loop.example.org", A, "the aliases form a loop"),
         ("deep.example.org", A, "has no records of its own"),
         ("off.example.org", TXT, "1 record of type TXT disabled"),
         ("short.example.org", TXT, "is leased for 90 s"),
@@ -130,11 +130,11 @@ def test_reason_for_withdrawn_endpoint() -> None:
         "192.0.2.1 is not published: it is down",
         "not drained, not forced, not in maintenance",
         "verdict down since 2023-11-14",
-        "0 of 3 nodes say up, 2 down, 1 nothing; the rule is that a majority must say down",
+        "down on 2 of 3 nodes, no result from 1; the rule is that a majority must say down",
         "▼ n1 fra  HTTP 503",
         "· n3  no vote",
         "fail-open does not apply: 2 of 3 counted endpoints are up, fail_open is 50%",
-        "each after 2 good probes in a row: about 1 s after it works",
+        "each after 2 good probes in a row: about 1 s after it recovers",
         "push target knot does not have it yet",
         "192.0.2.2 is published: it is undecided",
     ):
@@ -148,7 +148,7 @@ def test_reason_for_override() -> None:
     assert "drained since" in cluster.text("www.example.org")
     assert "by alice: work, until 2023-11-14 22:23:20 UTC" in cluster.text("www.example.org")
     cluster.do(SetMaintenance(WWW, True))
-    assert "maintenance keeps DNS as it was" in cluster.text("www.example.org")
+    assert "DNS is frozen during maintenance" in cluster.text("www.example.org")
 
 
 def test_reason_for_fail_open_and_kept_verdict() -> None:
@@ -259,11 +259,11 @@ def test_explain_at_earlier_index() -> None:
     text = "\n".join(
         line.text for each in explain_at(cluster.state, WWW, A, down).endpoints for line in each.lines
     )
-    for expected in ("it is down", "▼ n2 ams  HTTP 503", "0 of 3 nodes say up, 2 down", "· n3  no vote"):
+    for expected in ("it is down", "▼ n2 ams  HTTP 503", "down on 2 of 3 nodes", "· n3  no vote"):
         assert expected in text, text
     endpoint = explain_at(cluster.state, WWW, A, drained).endpoints[0]
     assert (False, "drained") == (endpoint.published, endpoint.reason)
-    assert f"(index {drained}) by alice: work" in endpoint.lines[1].text
+    assert "UTC by alice: work" in endpoint.lines[1].text
     zone_lines = [line.text for line in explain_at(cluster.state, WWW, A, down).lines]
     assert any("example.org.: the zone was deleted at index" in each for each in zone_lines), zone_lines
     with pytest.raises(HistoryUnavailable):

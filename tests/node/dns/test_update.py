@@ -240,7 +240,7 @@ def test_prerequisites(case: str, build: Build, rcode: str) -> None:
             "NOERROR",
             "www.example. CNAME was ignored",
         ),
-        (lambda u: u.add("alias", 60, "A", "192.0.2.9"), "all", "example.", "NOERROR", "beside a CNAME"),
+        (lambda u: u.add("alias", 60, "A", "192.0.2.9"), "all", "example.", "NOERROR", "coexist with a CNAME"),
         (lambda u: u.delete("@", "NS"), "all", "example.", "NOERROR", "a zone keeps its SOA and NS"),
     ],
 )

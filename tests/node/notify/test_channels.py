@@ -150,8 +150,8 @@ def test_chat(tmp_path: Path) -> None:
     with serving(receiver.server):
         assert "ntfy" == asyncio.run(send_chat(Chat(f"ntfy://{address}/hidden-topic"), NOTIFICATION))
     body = json.loads(receiver.requests[0][1])
-    assert "[prod] endpoint.down www.example.com 192.0.2.10" == body["title"]
-    assert "up -> down (2 of 3 nodes: connection refused)" == body["message"]
+    assert "www.example.com: 192.0.2.10 is down (connection refused)" == body["title"]
+    assert "up -> down (2 of 3 nodes: connection refused)\nCluster: prod" == body["message"]
     with pytest.raises(NotificationError, match="onnection error") as closed:
         asyncio.run(send_chat(Chat(f"ntfy://{address}/hidden-topic"), NOTIFICATION))
     assert "hidden" not in str(closed.value)
@@ -269,7 +269,7 @@ def test_mail() -> None:
     first, second = server.messages
     assert first == second
     message = email.message_from_bytes(first, policy=email.policy.default)
-    assert "[prod] notification.test x Bcc: evil@test: a . b and 1 more" == message["Subject"]
+    assert "[prod] x Bcc: evil@test: a . b and 1 more" == message["Subject"]
     assert None is message["Bcc"]
     assert ("dns@example.net", "ops@example.net, b@example.net", "auto-generated") == (
         message["From"],
@@ -343,4 +343,4 @@ def test_timeout_of_slow_mail_server(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_subject_of_single_event() -> None:
     channel = Mail("127.0.0.1", 25, "none", "a@b", ("c@d",))
-    assert build_message(channel, [NOTIFICATION])["Subject"].endswith("(2 of 3 nodes: connection refused)")
+    assert build_message(channel, [NOTIFICATION])["Subject"].endswith("192.0.2.10 is down (connection refused)")

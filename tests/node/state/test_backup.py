@@ -55,7 +55,7 @@ def test_wrong_length_is_detected() -> None:
     for length in range(len(data)):
         with pytest.raises(BadBackup):
             BackupReader(io.BytesIO(data[:length])).survey()
-    with pytest.raises(BadBackup, match="something follows its end"):
+    with pytest.raises(BadBackup, match="extra data after its end"):
         BackupReader(io.BytesIO(data + b"\n")).survey()
 
 
@@ -83,5 +83,5 @@ def test_mismatched_header_is_rejected() -> None:
     state = seeded().state
     other = make_header(msgspec.structs.replace(state, index=state.index + 1), "prod", "ns1", "1.0.0", 1)
     data = b"".join(encode(other, snapshot.dump(state)))
-    with pytest.raises(BadBackup, match="its header does not fit its contents"):
+    with pytest.raises(BadBackup, match="its header does not match its contents"):
         BackupReader(io.BytesIO(data)).survey()

@@ -48,7 +48,7 @@ def test_details_of_withdrawal() -> None:
     for expected in (
         "www.example.org. had 192.0.2.1, 192.0.2.2 in DNS, and has 192.0.2.2",
         "192.0.2.1 is not published: it is down",
-        "0 of 3 nodes say up, 2 down, 1 nothing; the rule is that a majority must say down",
+        "down on 2 of 3 nodes, no result from 1; the rule is that a majority must say down",
         "▼ n1  HTTP 503",
         "▼ n3  HTTP 503",
     ):
@@ -63,10 +63,7 @@ def test_details_of_operator_changes() -> None:
     cluster = TwoEndpoints()
     assert "the service is new" in text_of(entry_details(cluster.state, cluster.state.index))
     details = cluster.do_and_explain(SetOverrides((EndpointKey(WWW, ONE),), "drain"))
-    assert (
-        "drained since 2023-11-14 22:13:20 UTC (index 3) by alice: work, until an operator ends it"
-        in text_of(details)
-    )
+    assert "drained since 2023-11-14 22:13:20 UTC by alice: work, until an operator ends it" in text_of(details)
     details = cluster.do_and_explain(PutEndpoint(WWW, Endpoint("192.0.2.9")))
     assert "its definition changed: 192.0.2.9 added" in text_of(details)
     assert "192.0.2.9 is published: it is undecided" in text_of(details)

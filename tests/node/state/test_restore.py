@@ -159,7 +159,7 @@ FIRST = pieces(seeded().state)[:2]
     [
         (b"", "cannot be restored"),
         (b"\xff", "cannot be restored"),
-        (encode("format", 1), "not in their order"),
+        (encode("format", 1), "out of order"),
         (encode("unheard", []), "an unknown part 'unheard'"),
         (FIRST[1], "is in it twice"),
         (encode("rrsets", [(1, rrset("www", "A", "192.0.2.1"))] * 2), "is in it twice"),

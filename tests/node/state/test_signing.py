@@ -209,7 +209,7 @@ def test_an_import_from_before_a_new_key_is_refused() -> None:
     assert cluster.step == "retire"
     result = cluster.do(CommitImport(ZONE, "x", 1)).result
     assert isinstance(result, Refused)
-    assert "it changed meanwhile" in result.detail
+    assert "it changed in the meantime" in result.detail
 
 
 def test_a_key_of_another_zone_is_refused_on_all_nodes() -> None:

@@ -108,7 +108,7 @@ def test_commit_fails_after_concurrent_change(cluster: Cluster) -> None:
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
     cluster.do(ChangeZone(ZONE, (AddRdatas(rrset("b", "A", "192.0.2.1")),)))
     zone = cluster.state.zones[ZONE]
-    assert "it changed meanwhile" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
+    assert "it changed in the meantime" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
     assert zone is cluster.state.zones[ZONE]
 
 
@@ -131,7 +131,7 @@ def test_parts_are_validated(cluster: Cluster) -> None:
     for change, fragment in (
         (PutRRset(rrset("www", "A", "192.0.2.99")), "belongs to the service"),
         (PutRRset(rrset("a.example.com.", "A", "192.0.2.99")), "not inside the zone"),
-        (DeleteRRset(ZONE, NS), "cannot be without"),
+        (DeleteRRset(ZONE, NS), "must keep its"),
     ):
         assert fragment in refusal(cluster.do(stage(0, change)).result)[1]
         assert 0 == len(cluster.state.imports)
@@ -149,7 +149,7 @@ def test_import_creates_zone(cluster: Cluster) -> None:
 def test_commit_fails_after_zone_was_created(cluster: Cluster) -> None:
     cluster.do(stage(0, rrset("a.example.net.", "A", "192.0.2.1"), zone=OTHER, create=SETTINGS))
     cluster.do(PutZone(OTHER, SETTINGS))
-    assert "came or went" in refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[1]
+    assert "was created or deleted" in refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[1]
     assert "not-found" == refusal(cluster.do(stage(0, id_="k", zone=from_text("example.com"))).result)[0]
     assert "precondition" == refusal(cluster.do(stage(0, id_="k", zone=OTHER, if_serial=77)).result)[0]
 
@@ -236,5 +236,5 @@ def test_if_serial(cluster: Cluster) -> None:
     change = ChangeZone(ZONE, (PutRRset(rrset("a", "A", "192.0.2.2")),), if_serial=serial)
     assert ("precondition", True) == (
         refusal(cluster.do(change).result)[0],
-        "it changed meanwhile" in refusal(cluster.do(change).result)[1],
+        "it changed in the meantime" in refusal(cluster.do(change).result)[1],
     )

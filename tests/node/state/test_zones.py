@@ -92,7 +92,7 @@ TWO_CONFLICTS = (
         (ChangeZone(ZONE, (DeleteRRset(ZONE, SOA),)), "conflict", "without its SOA"),
         (ChangeZone(ZONE, (DeleteRRset(ZONE, NS),)), "conflict", "without its NS"),
         (ChangeZone(from_text("example.net"), ()), "not-found", "there is no zone example.net."),
-        (DeleteZone(ZONE), "conflict", "the service www.example.org. lives in the zone"),
+        (DeleteZone(ZONE), "conflict", "the service www.example.org. is still in the zone"),
         (PutZone(ZONE, SETTINGS, if_index=0), "precondition", "it exists already"),
     ],
 )

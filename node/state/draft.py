@@ -257,6 +257,7 @@ class Draft:
             self.note_aliases(before or Zone(zone.name, 0), zone, touched)
         if before is None:
             self.created.add(zone.name)
+            self.put_row("zone_created_ms", zone.name, self.entry.at_ms)
             self._restore_removed_records(zone.name)
             self.delegate(zone)
         else:
@@ -339,7 +340,7 @@ class Draft:
         self.note_aliases(before, Zone(name, 0))
         self.end_imports(name)
         self.update(zones=self.state.zones.delete(name))
-        for table in ("serial_policies", "zone_metadata"):
+        for table in ("serial_policies", "zone_created_ms", "zone_metadata"):
             if name in getattr(self.state, table):
                 self.put_row(table, name, None)
         for owner in sorted(owner for owner in scan(self.state.class_rrsets) if owner.endswith(name)):

@@ -597,6 +597,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     imports: "Map[str, StagedImport]" = Map()
     serial_policies: "Map[Name, Policy]" = Map()
     """Zones with a policy other than ``increment``."""
+    zone_created_ms: "Map[Name, int]" = Map()
+    """When zones were created, for query statistics. Zones from a backup have no row."""
     zone_metadata: "Map[Name, ZoneMetadata]" = Map()
     """Sorted by key; only zones that have some."""
     catalogs: "Map[Name, Row[Catalog]]" = Map()

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from node.stats.samples import DAY_S
 
 FILE_NAME = "traffic.sqlite"
-VERSION = 1
+VERSION = 2
 BYTES_MAX = 256 * 2**20
 ALL_ZONES = " "
 """The zone of the figures for the whole node. No name is written like this."""
@@ -45,6 +45,7 @@ Topic = Literal["name", "zone", "client", "class", "type", "name-client"]
 """What a table of top keys counts. A key is the rcode, a space and the value; ``name-client`` has two values."""
 
 # The column ``tier`` has the ``span_s`` of a tier, or ``OPEN``.
+# The table ``zones`` tells since when a zone's name has traffic, so that readers notice a former zone of that name.
 SCHEMA = f"""
 BEGIN;
 CREATE TABLE counts (tier INT, start_s INT, zone TEXT, rcode TEXT, queries INT,
@@ -52,6 +53,7 @@ CREATE TABLE counts (tier INT, start_s INT, zone TEXT, rcode TEXT, queries INT,
 CREATE TABLE recorded (tier INT, start_s INT, seconds REAL, PRIMARY KEY (tier, start_s)) WITHOUT ROWID;
 CREATE TABLE tops (tier INT, start_s INT, zone TEXT, topic TEXT, size INT, floor INT, counts TEXT, credits TEXT,
     PRIMARY KEY (tier, start_s, zone, topic));
+CREATE TABLE zones (zone TEXT PRIMARY KEY, first_s INT, last_day INT) WITHOUT ROWID;
 CREATE TABLE queried (bit INTEGER PRIMARY KEY, day INT);
 CREATE TABLE recent (number INTEGER PRIMARY KEY, time_s REAL, name TEXT, type INT, rcode TEXT, zone TEXT,
     client_class TEXT, network TEXT, protocol TEXT, weight INT);

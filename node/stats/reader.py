@@ -21,6 +21,8 @@ STALE_S = 60
 SAMPLES_MAX = 500
 _CHARACTERS_MAX = 90_000
 """Space for the keys of a report, and half as much for its samples: other nodes accept only short responses."""
+_FLUSH_DELAY_S = 30
+"""Traffic counts for the time of its flush, which can be this much later."""
 _COUNTS = msgspec.json.Decoder(dict[str, int])
 
 
@@ -32,6 +34,8 @@ class Question(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=Tr
     """The period for counts and top keys; 0 for none."""
     zones: tuple[str, ...] | None = None
     """None for all traffic."""
+    created_s: dict[str, int] = {}
+    """When some of ``zones`` were created. The traffic of a former zone with such a name is left out."""
     name: Annotated[str, Meta(max_length=PATTERN_CHARACTERS_MAX)] = ""
     """A pattern. It works for counts, samples and the topics ``name`` and ``client``; the last needs ``zones``."""
     rcode: str = ""
@@ -92,6 +96,14 @@ class _Reader:
         self._starts_s = question.starts_s
         self._zones = json.dumps((ALL_ZONES,) if question.zones is None else question.zones)
         self._period_values = (OPEN, question.tier.span_s, self._starts_s.start)
+        self._own_from_s = self._find_recreated_zones()
+
+    def _find_recreated_zones(self) -> dict[str, int]:
+        """Return the earliest start of a period without traffic of a former zone, for zones that had one."""
+        created_s = self._question.created_s
+        statement = "SELECT zone, first_s FROM zones WHERE zone IN (SELECT value FROM json_each(?))"
+        rows = self._execute(statement, (json.dumps(list(created_s)),))
+        return {zone: created_s[zone] + _FLUSH_DELAY_S for zone, first_s in rows if first_s < created_s[zone]}
 
     def read(self, node: str) -> Report:
         question = self._question
@@ -123,14 +135,16 @@ class _Reader:
                 by_step, step = report.counts.setdefault(rcode, {}), self._step_of(start_s)
                 by_step[step] = by_step.get(step, 0) + queries
 
-    def _select_counts(self) -> sqlite3.Cursor:
+    def _select_counts(self) -> Iterator[tuple[int, str, str, int]]:
         # With all starts listed, SQLite jumps to the rows of the zones. With a range it would read those of all zones.
         statement = (
             "SELECT start_s, zone, rcode, queries FROM counts WHERE tier IN (?, ?)"
             " AND start_s IN (SELECT start_s FROM recorded WHERE start_s >= ?)"
             " AND zone IN (SELECT value FROM json_each(?))"
         )
-        return self._execute(statement, (*self._period_values, self._zones))
+        for start_s, zone, rcode, queries in self._execute(statement, (*self._period_values, self._zones)):
+            if start_s >= self._own_from_s.get(zone, 0):
+                yield start_s, zone, rcode, queries
 
     def _iter_counts(self) -> Iterator[tuple[int, str, int]]:
         if not self._question.name:
@@ -153,13 +167,14 @@ class _Reader:
         starts_s += [row[0] for row in self._execute("SELECT start_s FROM recorded WHERE tier = ?", (OPEN,))]
         # The plus sign keeps SQLite from using the range, with which it would read the rows of all zones.
         statement = (
-            "SELECT start_s, counts FROM tops WHERE tier IN (?, ?) AND +start_s >= ? AND topic = ?"
+            "SELECT start_s, zone, counts FROM tops WHERE tier IN (?, ?) AND +start_s >= ? AND topic = ?"
             " AND start_s IN (SELECT value FROM json_each(?)) AND zone IN (SELECT value FROM json_each(?))"
         )
-        for start_s, text in self._execute(
+        for start_s, zone, text in self._execute(
             statement, (*self._period_values, topic, json.dumps(starts_s), self._zones)
         ):
-            yield start_s, _COUNTS.decode(text)
+            if start_s >= self._own_from_s.get(zone, 0):
+                yield start_s, _COUNTS.decode(text)
 
     def _read_top(self, topic: Topic, wanted_rcode: str) -> dict[str, int]:
         question = self._question
@@ -193,7 +208,8 @@ class _Reader:
         for row in self._execute("SELECT * FROM recent WHERE number > ? ORDER BY number DESC", (after or 0,)):
             sample = Sample(*row[1:])
             is_wanted = (zones is None or sample.zone in zones) and question.rcode in ("", sample.rcode)
-            if not is_wanted or not self._pattern.matches(sample.name):
+            is_former = sample.time_s < question.created_s.get(sample.zone, 0)
+            if is_former or not is_wanted or not self._pattern.matches(sample.name):
                 continue
             characters_left -= len(sample.name) + len(sample.zone)
             if len(report.samples) == min(question.limit, SAMPLES_MAX) or characters_left < 0:

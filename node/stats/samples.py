@@ -63,3 +63,8 @@ def name_bit(wire: bytes) -> int:
     wildcard such as ``*.example.com``, or the delegation. It sets none for the target of a CNAME, or for glue.
     """
     return hash_name(wire) >> 64 - _NAME_HASH_BITS
+
+
+def transfer_mark(zone: bytes) -> bytes:
+    """Return the bytes whose ``name_bit`` a transfer of a zone sets. They are not a name: no label is that long."""
+    return b"\xff" + zone

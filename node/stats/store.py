@@ -164,6 +164,8 @@ class Store:
         connection.execute(_ADD_SECONDS, (OPEN, start_s, _advance_progress(connection, now_s)))
         rows = [(OPEN, start_s, zone, rcode, queries) for (zone, rcode), queries in batch.counts.items()]
         connection.executemany(_ADD_COUNT, rows)
+        zones = {zone for zone, _ in batch.counts}
+        connection.executemany(_NOTE_ZONE, [(zone, int(now_s), int(now_s) // DAY_S) for zone in zones])
         _merge_tables(connection, OPEN, start_s, batch.tables)
         _append_recent(connection, batch.recent, now_s)
         for day, bits in batch.bits.items():
@@ -178,6 +180,7 @@ class Store:
             for table in ("counts", "recorded", "tops"):
                 statement = f"DELETE FROM {table} WHERE tier = ? AND start_s < ?"
                 connection.execute(statement, (tier.span_s, tier.first_s(now_s, tier.span_s)))
+        connection.execute("DELETE FROM zones WHERE last_day < ?", (now_s // DAY_S - NAME_DAYS,))
         for tables in (("tops",), ("counts", "recorded")):
             while _used_pages(connection) > self._pages_max * 0.75:
                 oldest = f"SELECT tier, start_s FROM {tables[0]} WHERE tier != {OPEN} ORDER BY start_s LIMIT 1"
@@ -190,6 +193,10 @@ class Store:
 
 _ADD_COUNT = (
     "INSERT INTO counts VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET queries = queries + excluded.queries"
+)
+_NOTE_ZONE = (
+    "INSERT INTO zones VALUES (?, ?, ?)"
+    " ON CONFLICT DO UPDATE SET last_day = excluded.last_day WHERE last_day < excluded.last_day"
 )
 _ADD_SECONDS = (
     "INSERT INTO recorded VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET seconds = seconds + excluded.seconds"

@@ -7,7 +7,7 @@ leads to it was.
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from node.api.context import ApiContext
@@ -17,10 +17,10 @@ from node.dns.tree_walk import NAME_STARTS, locate, targets_of
 from node.state.state import State
 from node.stats.database import NAME_DAYS
 from node.stats.reader import Question
-from node.stats.samples import DAY_S, name_bit
+from node.stats.samples import DAY_S, name_bit, transfer_mark
 from node.util.text import pluralize
 from node.zone.name import Name, is_within, iter_ancestors, plain
-from node.zone.rrset import CNAME, DNAME, A
+from node.zone.rrset import CNAME, DNAME, A, RRset
 from node.zone.zone import Zone
 
 SOURCES_MAX = 100
@@ -34,24 +34,34 @@ _CACHED_NAMES_MAX = 5_000
 _SEARCHES_MAX = 4
 
 
+def _find_answering(zone: Zone, name: Name) -> list[Name]:
+    """Return a name of the zone, and the wildcard, delegation or DNAME that answers for it."""
+    return list(dict.fromkeys((name, locate(zone, name, A).owner)))
+
+
+def _iter_targets(zone: Zone, rrset: RRset) -> Iterator[Name]:
+    """Yield the names of the zone whose records can follow an RRset in a response."""
+    targets = [Name(rrset.rdatas[0].lower())] if rrset.type in (CNAME, DNAME) else targets_of(rrset)
+    for target in targets:
+        if is_within(target, zone.name):
+            yield from _find_answering(zone, target)
+
+
 def _find_references(zone: Zone) -> References:
     references = References()
     for name, node in zone.nodes.items():
         for rrset in node.plain:
             if rrset.type == DNAME:
                 references.redirected.update((name, Name(rrset.rdatas[0].lower())))
-            elif rrset.type == CNAME or rrset.type in NAME_STARTS:
-                targets = [Name(rrset.rdatas[0].lower())] if rrset.type == CNAME else targets_of(rrset)
-                for target in targets:
-                    if is_within(target, zone.name):
-                        answering = target if target in zone.nodes else locate(zone, target, A).owner
-                        references.owners[answering].add(name)
+            if rrset.type in (CNAME, DNAME) or rrset.type in NAME_STARTS:
+                for target in _iter_targets(zone, rrset):
+                    references.owners[target].add(name)
     return references
 
 
 def _find_sources(zone: Zone, references: References, name: Name) -> list[Name]:
     """Return the name, and those whose answers can have its records. The search ends after ``SOURCES_MAX``."""
-    sources = list(dict.fromkeys((name, locate(zone, name, A).owner if name in zone.nodes else name)))
+    sources = _find_answering(zone, name)
     seen = set(sources)
     for source in sources:  # the list grows meanwhile
         for owner in references.owners.get(source, ()):
@@ -69,14 +79,17 @@ def _find_unseen_uses(state: State, zone: Zone) -> set[str]:
     for service_state in state.whole.services.values():
         for host_name, host in service_state.hosts.items():
             names.add(host_name.removesuffix("."))
-            names.update(map(plain, host.names))
+            for name in host.names:
+                if is_within(name, zone.name):
+                    names.update(map(plain, _find_answering(zone, name)))
     for class_rrsets in state.class_rrsets.values():
         for rrset in (row.rrset for row in class_rrsets if row.zone == zone.name):
-            targets = [Name(rrset.rdatas[0].lower())] if rrset.type == CNAME else targets_of(rrset)
-            names.update(
-                plain(locate(zone, target, A).owner) for target in targets if is_within(target, zone.name)
-            )
+            names.update(map(plain, _iter_targets(zone, rrset)))
     return names
+
+
+def _is_in_child_zone(state: State, zone: Zone, name: Name) -> bool:
+    return any(len(above) > len(zone.name) and above in state.whole.zones for above in iter_ancestors(name))
 
 
 def _find_other_servers(context: ApiContext, zone: Name) -> str:
@@ -102,8 +115,14 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
         unseen_uses, bits, doubts = _find_unseen_uses(state, zone), {}, {}
         for name in names:
             sources = _find_sources(zone, references, name)
-            bits[name] = [name_bit(source) for source in sources]
-            if len(sources) > SOURCES_MAX:
+            # The bits of a child zone's names tell of its traffic, and it may be another client's.
+            own_sources = [source for source in sources if not _is_in_child_zone(state, zone, source)]
+            bits[name] = [name_bit(source) for source in own_sources]
+            if name not in own_sources:
+                doubts[name] = "another zone answers for it"
+            elif sources == [name] and name not in zone.nodes and name not in state.class_rrsets:
+                doubts[name] = "it does not exist"
+            elif len(sources) > SOURCES_MAX:
                 doubts[name] = "too many records point at it"
             elif any(plain(source) in unseen_uses for source in sources):
                 doubts[name] = "an ALIAS, a service or a record for a class points at it"
@@ -112,25 +131,37 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
         return bits, doubts
 
     bits, doubts = await asyncio.to_thread(find_bits)
-    wanted = dict.fromkeys(name_bits[0] for name_bits in bits.values())
+    transfer_bit = name_bit(transfer_mark(zone.name))
+    wanted = dict.fromkeys([transfer_bit, *(name_bits[0] for name_bits in bits.values() if name_bits)])
     for name_bits in bits.values():
         wanted.update(dict.fromkeys(name_bits))
     asked = frozenset(islice(wanted, BITS_MAX))
     traffic = await ask_nodes(context, Question(now_s, bits=tuple(sorted(asked))))
+    created_s = state.whole.zone_created_ms.get(zone.name, 0) // 1000
+
+    def find_last_day(own_bits: list[int]) -> int | None:
+        days = [report.days[bit] for report in traffic.reports for bit in own_bits if bit in report.days]
+        return max((day for day in days if day >= created_s // DAY_S), default=None)
+
     zone_doubt = _find_other_servers(context, zone.name)
+    transfer_day = find_last_day([transfer_bit])
+    if transfer_day is not None and now_s // DAY_S - transfer_day <= NAME_DAYS:
+        zone_doubt = zone_doubt or "the zone was transferred, so it may have secondaries"
     if traffic.missing:
         zone_doubt = zone_doubt or f"no statistics from {', '.join(node.node for node in traffic.missing)}"
     youngest = max(traffic.reports, key=lambda report: report.complete_since_s)
     known_s = max(0, min(int(now_s - youngest.complete_since_s), NAME_DAYS * DAY_S))
+    limit = f"{youngest.name} has statistics for"
+    zone_age_s = max(0, now_s - created_s)
+    if zone_age_s // DAY_S < known_s // DAY_S:
+        limit = "the zone has been in this cluster for"
+    known_s = min(known_s, zone_age_s)
     rows = {}
     for name, name_bits in bits.items():
-        days = [report.days[bit] for report in traffic.reports for bit in name_bits if bit in report.days]
         doubt = zone_doubt or doubts.get(name, "")
         if not asked.issuperset(name_bits):
             doubt = doubt or "too many records point at it"
-        rows[name] = _describe(
-            name, now_s, max(days, default=None), 0 if doubt else known_s, doubt, youngest.name
-        )
+        rows[name] = _describe(name, now_s, find_last_day(name_bits), 0 if doubt else known_s, doubt, limit)
     return rows
 
 
@@ -157,8 +188,8 @@ async def refresh_last_queried(context: ApiContext, zone: Zone, names: Iterable[
     await asyncio.wait([task], timeout=wait_s)
 
 
-def _describe(name: Name, now_s: int, day: int | None, known_s: int, doubt: str, youngest: str) -> LastQueried:
-    """``known_s`` is the time for which all queries are known; ``youngest`` is the node that limits it."""
+def _describe(name: Name, now_s: int, day: int | None, known_s: int, doubt: str, limit: str) -> LastQueried:
+    """``known_s`` is the time for which all queries are known; ``limit`` starts the reason why it is not longer."""
     days_ago = None if day is None else max(0, now_s // DAY_S - day)
     if day is not None and days_ago is not None and days_ago <= NAME_DAYS:
         idle_s = max(0, now_s - (day + 1) * DAY_S)
@@ -167,7 +198,7 @@ def _describe(name: Name, now_s: int, day: int | None, known_s: int, doubt: str,
             return LastQueried(plain(name), days_ago, idle_s, text, "", f"{plain(name)} was queried {text}.")
     whole_days = known_s // DAY_S
     age = pluralize(whole_days, "day") if whole_days else "less than a day"
-    reason = doubt or f"{youngest} has statistics for {age}"
+    reason = doubt or f"{limit} {age}"
     if whole_days:
         text, sentence = f"not in {age}", f"{plain(name)} was not queried in the last {age}."
     else:

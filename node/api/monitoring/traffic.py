@@ -90,9 +90,20 @@ async def read_own_report(context: ApiContext, question: Question) -> Report:
     return await asyncio.to_thread(read_report, context.dns.stats_directory, context.node, question)
 
 
+def _find_new_zones(state: State, question: Question) -> dict[str, int]:
+    """Return ``Question.created_s``. It is only for limited clients: a former zone may have been another client's."""
+    if not isinstance(state, ZoneView):
+        return {}
+    created_s = {plain(zone): state.whole.zone_created_ms.get(zone, 0) // 1000 for zone in state.zones}
+    # Samples have no period: on a quiet node they can be of any age.
+    first_s = question.starts_s.start - DAY_S if question.after is None else 0
+    return {zone: created_s[zone] for zone in question.zones or () if created_s.get(zone, 0) > first_s}
+
+
 async def ask_nodes(context: ApiContext, question: Question, *, asks_replicas: bool = True) -> Traffic:
     """Return the traffic of the cluster. The caller limits the question to the client's zones."""
     state, replicas = context.state(), context.cluster.status().replica_names
+    question = msgspec.structs.replace(question, created_s=_find_new_zones(state, question))
     path = f"{NODE_PATH}?question={quote(msgspec.json.encode(question), safe=',:')}"
     own, answers = await asyncio.gather(
         read_own_report(context, question), context.peers.ask(path, replicas if asks_replicas else ())

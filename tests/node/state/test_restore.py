@@ -304,6 +304,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "index",
         "format",
         "vote_epochs",
+        "zone_created_ms",
         "events",
         "events_next",
         "learners",

@@ -22,7 +22,7 @@ from node.stats.collector import read_sample, take_counts, take_name_bits, take_
 from node.stats.dnstap import encode_frames
 from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, CaptureMemory, Ring
 from node.stats.recorder import AnsweredQuery, Recorder, Sampler
-from node.stats.samples import DAY_S, NO_ZONE, Sample, name_bit
+from node.stats.samples import DAY_S, NO_ZONE, Sample, name_bit, transfer_mark
 from node.zone.name import Name, from_text
 from tests.node.dns.tables import LOOPBACK, AnswerTable, packet
 from tests.node.dns.zones import view, zones
@@ -51,18 +51,18 @@ class Answerer:
     def __init__(self, *, is_compiled: bool) -> None:
         self._is_compiled = is_compiled
         self._table = AnswerTable(ZONES)
-        self._server = DnsServer(DnsSettings(()), lambda: view(ZONES))
+        self.server = DnsServer(DnsSettings(()), lambda: view(ZONES))
         self.memory = new_memory(self._record_main_process)
         self._table.native.use_capture(self.memory, 0)
 
     def _record_main_process(self, fd: int) -> None:
-        self._server.record = Capture(fd, Path("/nowhere"), self._server.view, "ns1").record
+        self.server.record = Capture(fd, Path("/nowhere"), self.server.view, "ns1").record
 
     def ask(self, query: bytes, address: bytes = LOOPBACK) -> bytes:
         if self._is_compiled:
             response: object = self._table.native.answer(query, address)
         else:
-            response = self._server.answer_datagram(query, str(ipaddress.ip_address(address)))
+            response = self.server.answer_datagram(query, str(ipaddress.ip_address(address)))
         assert isinstance(response, bytes)
         return response
 
@@ -131,6 +131,14 @@ def test_query_is_recorded(
 def test_samples_have_networks_only(answerer: Answerer, address: str, network: str) -> None:
     answerer.ask(WWW, ipaddress.ip_address(address).packed)
     assert [network] == [sample.network for sample in answerer.samples()]
+
+
+def test_transfer_marks_its_zone() -> None:
+    answerer, zone = Answerer(is_compiled=False), from_text("example.")
+    answerer.server._answer(packet(zone, 252), "192.0.2.1", "tcp")  # refused
+    assert set() == bits_of(take_name_bits(answerer.memory, time.time()))
+    answerer.server._answer(packet(zone, 252), "127.0.0.1", "tcp")
+    assert {name_bit(transfer_mark(zone))} == bits_of(take_name_bits(answerer.memory, time.time()))
 
 
 def test_counts_are_exact_and_few_samples_estimate_them() -> None:

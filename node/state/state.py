@@ -219,6 +219,7 @@ class User(msgspec.Struct, frozen=True):
     password: str
     subject: str
     tokens: tuple[ApiToken, ...]
+    totp: bytes = b""
 
 
 class TokenSession(msgspec.Struct, frozen=True):
@@ -228,6 +229,18 @@ class TokenSession(msgspec.Struct, frozen=True):
     """The SHA-256 of the session's secret."""
     token_sha256: bytes
     expires_ms: int
+
+
+class Totp(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The second factor of a user; see ``node.api.auth.totp``."""
+
+    sealed: bytes
+    """The secret, encrypted for this user."""
+    used_step: int = 0
+    """Time step of the last accepted code. Only later codes are accepted."""
+    failures: int = 0
+    """Wrong codes since then."""
+    locked_until_ms: int = 0
 
 
 class UserState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -242,16 +255,19 @@ class UserState(msgspec.Struct, frozen=True, omit_defaults=True):
     tokens: tuple[TokenState, ...] = ()
     """Sessions, which have no scopes of their own, and tokens; oldest first."""
     index: int = 0
-    """Log index at which the name, scopes or password last changed."""
+    """Log index at which the name, scopes, password or second factor last changed."""
     at_ms: int = 0
     actor: str = ""
     """The author of that change."""
+    totp: Totp | None = None
 
     @property
     def spec(self) -> User:
         """The definition, as a ``Row`` has it."""
         tokens = tuple(row.spec for row in self.tokens if row.spec.scopes)
-        return User(self.name, self.scopes, self.password, self.subject, tokens)
+        return User(
+            self.name, self.scopes, self.password, self.subject, tokens, self.totp.sealed if self.totp else b""
+        )
 
 
 SigningStep = Literal[

@@ -270,6 +270,11 @@ def token_name(secret: str) -> str:
     return secret.removeprefix("qdns_").rpartition("_")[0]
 
 
+def session_name(secret: str) -> str:
+    """Return the name that a user's session has in the log."""
+    return token_name(secret).partition("/")[2]
+
+
 def new_user_token(user: str, name: str, scopes: tuple[str, ...], expires_ms: int) -> tuple[str, ApiToken]:
     """Return the secret of a new session or token of a user, and what the log stores of it."""
     secret = f"qdns_{user}/{name}_{secrets.token_hex(32)}"
@@ -397,7 +402,8 @@ class TokenUses:
 def find_user_by_password(context: ApiContext, request: Request, name: str, password: str) -> UserState | None:
     """Return the user if the password is right. Raises ``Problem`` after too many attempts.
 
-    Takes as long for an unknown user. Call it in the thread for passwords.
+    Takes as long for an unknown user. Call it in the thread for passwords. If the user has a second factor, the caller
+    must also call ``node.api.auth.totp.use_code``.
 
     While many addresses guess the password of a user, each has one try a minute. So nobody can lock the user out.
     """

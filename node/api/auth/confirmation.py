@@ -1,8 +1,9 @@
 """A session alone cannot give access that outlives it: the person must confirm such a request.
 
-The confirmation is what the session began with: the password or the token. It comes with the request and counts only
-for that one, so there is no time in which a stolen session has more rights. Users of an identity provider log in there
-again. Their browser then gets a second cookie for a few minutes, which is useless without the session.
+The confirmation is what the session began with: the token, or the password with a code of its second factor, if it has
+one. It comes with the request and counts only for that one, so there is no time in which a stolen session has more rights.
+Users of an identity provider log in there again.
+Their browser then gets a second cookie for a few minutes, which is useless without the session.
 
 The dispatcher calls ``confirm`` before the handler if a secret came with the request, and ``require_confirmation`` for
 each command. Handlers that give access without a command, such as the download of a backup, call it themselves. Clients
@@ -12,6 +13,8 @@ that send a token never confirm: the token already outlives any session.
 import hashlib
 import hmac
 import time
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Literal
 
 import structlog
@@ -20,6 +23,7 @@ from node.api.auth.authentication import find_user_by_password, read_cookie, req
 from node.api.auth.authorization import needed_scopes
 from node.api.auth.check_permissions import has_privileged_probe
 from node.api.auth.token_sessions import find_token_session, hash_secret
+from node.api.auth.totp import WrongCode, use_code
 from node.api.context import ApiContext
 from node.api.http.http_types import Identity, Request
 from node.api.http.problem_details import Problem
@@ -31,28 +35,29 @@ from node.state.model.command_types import Delete, Put
 from node.state.state import State, UserState
 
 HEADER = "qdns-confirmation"
+CODE_HEADER = "qdns-confirmation-code"
 COOKIE = "qdns_confirmed"
 COOKIE_S = 300
 logger = structlog.get_logger()
 
-Method = Literal["password", "token", "oidc"]
+Method = Literal["password", "password and code", "token", "oidc"]
 
 
 class Unconfirmed(Problem):
     """The request of a session needs a confirmation, and has none or a wrong one."""
 
-    def __init__(self, method: Method, *, is_wrong: bool = False) -> None:
+    def __init__(self, method: Method, *, error: str = "") -> None:
         hint = f"send the {method} in the header Qdns-Confirmation, or use a token in place of the session"
+        if method == "password and code":
+            hint = "send the headers Qdns-Confirmation and Qdns-Confirmation-Code, or use a token in place of the session"
         if method == "oidc":
             detail = "a session alone cannot do this; log in at the identity provider again"
             hint = "open /login/oidc?confirm, or use a token in place of the session"
-        elif is_wrong:
-            detail = f"this is not the {method} with which you logged in"
         else:
             detail = f"a session alone cannot do this; enter your {method} again"
-        super().__init__("forbidden", detail, hint)
+        super().__init__("forbidden", error or detail, hint)
         self.method = method
-        self.is_wrong = is_wrong
+        self.is_wrong = bool(error)
 
 
 def gives_access(context: ApiContext, identity: Identity, command: Command) -> bool:
@@ -86,7 +91,7 @@ def missing_confirmation(context: ApiContext, request: Request) -> Method | None
     if user is None:  # the session of a token has no user
         return "token"
     if not user.subject:  # only users of an identity provider have one
-        return "password"
+        return "password and code" if user.totp else "password"
     return None if _has_logged_in_again(context, request, user) else "oidc"
 
 
@@ -97,30 +102,49 @@ def require_confirmation(context: ApiContext, request: Request, command: Command
         raise Unconfirmed(method)
 
 
-def confirm(context: ApiContext, request: Request, secret: str) -> None:
-    """Check the password or token that came with a request, with the limits of a log-in. Raises ``Problem``.
+async def confirm(
+    context: ApiContext,
+    request: Request,
+    run: Callable[[Callable[[], UserState | None]], Awaitable[UserState | None]],
+) -> None:
+    """Check the confirmation that came with a request, if any, with the limits of a log-in. Raises ``Problem``.
 
-    Call it in the thread for passwords.
+    ``run`` calls a function in the thread for passwords.
     """
-    method = missing_confirmation(context, request)
+    secret = request.confirmation or request.headers.get(HEADER, "")
+    method = missing_confirmation(context, request) if secret else None
     if method is None:
         return
     if method == "oidc":
         raise Unconfirmed(method)  # such a user has no password here; only the cookie confirms
+    user = await run(partial(_check_secret, context, request, method, secret))
+    if user is not None and user.totp is not None:
+        code = request.confirmation_code or request.headers.get(CODE_HEADER, "")
+        if not code:
+            raise Unconfirmed("password and code")
+        try:
+            await use_code(context, request, user, code)
+        except WrongCode as problem:
+            raise Unconfirmed("password and code", error=problem.detail) from None
+    request.is_confirmed = True
+
+
+def _check_secret(context: ApiContext, request: Request, method: Method, secret: str) -> UserState | None:
+    """Return the user of a right password, or None for a right token. Raises ``Problem``."""
     attempts, now_s = context.login_attempts, time.monotonic()
     wait_s = attempts.wait_s(request.network, now_s)
     if wait_s:
         raise too_many_logins(f"from {request.network}", wait_s)
-    if method == "password":
-        is_right = find_user_by_password(context, request, request.identity.user, secret) is not None
-    else:
+    if method == "token":
         session = find_token_session(context, request_secret(request) or "")
-        is_right = session is not None and hmac.compare_digest(hash_secret(secret), session.token_sha256)
-    if not is_right:
-        attempts.add(request.network, now_s)
-        logger.warning("login.failed", client=request.client, path=request.path)
-        raise Unconfirmed(method, is_wrong=True)
-    request.is_confirmed = True
+        if session is not None and hmac.compare_digest(hash_secret(secret), session.token_sha256):
+            return None
+    elif user := find_user_by_password(context, request, request.identity.user, secret):
+        return user
+    attempts.add(request.network, now_s)
+    logger.warning("login.failed", client=request.client, path=request.path)
+    noun = "token" if method == "token" else "password"
+    raise Unconfirmed(method, error=f"this is not the {noun} with which you logged in")
 
 
 def confirmation_cookie(context: ApiContext, user: UserState, *, is_https: bool) -> str:

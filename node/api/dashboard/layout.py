@@ -179,6 +179,7 @@ def read_form(context: ApiContext, request: Request) -> None:
             raise Problem("bad_request", "this is not a preview of the dashboard") from None
     # The confirmation is taken out of the form, so that no page shows it again or repeats it in a hidden field.
     request.confirmation = sent.pop("confirmation", "")
+    request.confirmation_code = sent.pop("confirmation_code", "")
     request.form = sent
     request.form_lists = {
         key: [value.strip() for value in values] for key, values in fields.items() if key in sent

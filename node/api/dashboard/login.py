@@ -7,24 +7,39 @@ from collections.abc import Callable
 from functools import partial
 from urllib.parse import parse_qs, urlsplit
 
+import msgspec
 import structlog
 from starlette.responses import RedirectResponse, Response
 
 from node.api.auth import authentication
 from node.api.auth.authentication import BadToken
 from node.api.auth.token_sessions import SESSION_MS, end_token_session, start_token_session
+from node.api.auth.totp import WrongCode, use_code
 from node.api.context import ATTEMPTS_MAX, ApiContext
-from node.api.dashboard.layout import render_problem_page, static_file
+from node.api.dashboard.layout import render_problem_page, render_template, static_file
 from node.api.http.http_types import Compute, Identity, Proposal, Reply, Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.state.model.command_types import AddUserToken, PutUser, RevokeUserTokens
 from node.state.state import UserState
+from node.zone.keys import CannotDecrypt, Keyring
 
 logger = structlog.get_logger()
 _COOKIE_FLAGS = "Path=/; HttpOnly; SameSite=Strict"
 OWN_PAGE = re.compile(r"/(?![/\\])[\x21-\x7e]{0,2000}")
 """A path of this site: two slashes would name another one."""
+TICKET_MS = 300_000
+_TICKET = b"login ticket"
+
+
+class _Ticket(msgspec.Struct):
+    """Proof of a right password, which the form for the code carries. Only this process can encrypt and read it."""
+
+    user: str
+    index: int
+    """The version of the user, so a new password makes it invalid."""
+    expires_ms: int
+    next_path: str
 
 
 @Route("GET", "/static/{name}", None, documented=False)
@@ -44,6 +59,8 @@ def log_in(context: ApiContext, request: Request) -> Reply:
     except ValueError:
         raise Problem("bad_request", "this is not the form to log in") from None
     user, password, secret = (fields.get(key, [""])[0].strip() for key in ("user", "password", "token"))
+    if "ticket" in fields:
+        return _log_in_with_code(context, request, fields["ticket"][0], fields.get("code", [""])[0])
     if user:
         return Compute(partial(_log_in_user, context, request, user, password), kind="passwords")
     identity = authentication.find_identity(context, secret)
@@ -56,12 +73,38 @@ async def _log_in_token(context: ApiContext, request: Request, token: str, name:
     return _enter(request, await start_token_session(context, token, name))
 
 
-def _log_in_user(context: ApiContext, request: Request, name: str, password: str) -> Proposal:
+def _log_in_user(context: ApiContext, request: Request, name: str, password: str) -> Proposal | Response:
     user = authentication.find_user_by_password(context, request, name, password)
     if user is None:
         raise BadToken("unauthorized", "Wrong name or password.")
     count_attempt(context, f"to log in as {name}")
-    return start_session(context, request, user, partial(_enter, request))
+    if user.totp is None:
+        return start_session(context, request, user, partial(_enter, request))
+    ticket = _Ticket(user.name, user.index, context.cluster.now_ms() + TICKET_MS, asked_page(request))
+    return _ask_for_code(Keyring(context.form_key).encrypt(_TICKET, msgspec.json.encode(ticket)).hex())
+
+
+def _ask_for_code(sealed_ticket: str, error: str = "") -> Response:
+    return render_template("login_code.html.j2", status_code=401, ticket=sealed_ticket, error=error)
+
+
+async def _log_in_with_code(
+    context: ApiContext, request: Request, sealed_ticket: str, code: str
+) -> Proposal | Response:
+    expired = BadToken("unauthorized", "This log-in has expired. Enter your password again.")
+    try:
+        text = Keyring(context.form_key).decrypt(_TICKET, bytes.fromhex(sealed_ticket))
+    except (CannotDecrypt, ValueError):
+        raise expired from None
+    ticket = msgspec.json.decode(text, type=_Ticket)
+    user = context.state().users.get(ticket.user)
+    if user is None or user.index != ticket.index or context.cluster.now_ms() >= ticket.expires_ms:
+        raise expired
+    try:
+        await use_code(context, request, user, code)
+    except WrongCode as problem:
+        return _ask_for_code(sealed_ticket, problem.detail)
+    return start_session(context, request, user, partial(_enter, request, next_path=ticket.next_path))
 
 
 def start_session(
@@ -99,9 +142,9 @@ def count_attempt(context: ApiContext, what: str, limit: int = ATTEMPTS_MAX) -> 
     attempts.add(what, now_s)
 
 
-def _enter(request: Request, secret: str) -> Response:
+def _enter(request: Request, secret: str, next_path: str = "") -> Response:
     cookie = login_cookie(secret, is_https=is_https(request))
-    return RedirectResponse(asked_page(request), 303, {"Set-Cookie": cookie})
+    return RedirectResponse(next_path or asked_page(request), 303, {"Set-Cookie": cookie})
 
 
 def login_cookie(secret: str, *, is_https: bool) -> str:
@@ -137,8 +180,9 @@ async def log_out(context: ApiContext, request: Request) -> Response:
     if identity is not None and identity.user:
         request.identity = identity
         try:
-            session_name = authentication.token_name(secret).partition("/")[2]
-            await request.submit(request, RevokeUserTokens(identity.user, (session_name,)))
+            await request.submit(
+                request, RevokeUserTokens(identity.user, (authentication.session_name(secret),))
+            )
         except Problem as problem:
             logger.warning("logout.failed", user=identity.user, detail=problem.detail)
     return RedirectResponse("/", 303, {"Set-Cookie": f"{authentication.COOKIE}=; {_COOKIE_FLAGS}; Max-Age=0"})

@@ -181,6 +181,8 @@ class Request:
     """Why the form was rejected, when its page is shown again."""
     confirmation: str = field(default="", repr=False)
     """The password or token that was entered again in a form."""
+    confirmation_code: str = field(default="", repr=False)
+    """The code of the second factor that came with it."""
     is_confirmed: bool = False
     """Whether the client has confirmed the request with the right password or token."""
     warnings: list[str] = field(default_factory=list)

@@ -27,6 +27,7 @@ class UserBody(Body):
 
     scopes: Scopes | None = None
     password_hash: _PasswordHash | None = None
+    reset_totp: Annotated[bool, Meta(description="remove the second factor, which ends all sessions")] = False
 
 
 class UserStatus(Status):
@@ -35,6 +36,7 @@ class UserStatus(Status):
     name: str
     scopes: tuple[str, ...]
     password: Annotated[bool, Meta(description="whether the user has one")]
+    totp: Annotated[bool, Meta(description="whether the password has a second factor")]
     sessions: int
     changed_at: Timestamp
     changed_by: str
@@ -51,6 +53,7 @@ class UserStatus(Status):
                 name=user.name,
                 scopes=user.scopes,
                 password=bool(user.password),
+                totp=user.totp is not None,
                 sessions=sum(session.expires_ms > now_ms for session in sessions),
                 changed_at=format_time(user.at_ms),
                 changed_by=user.actor,
@@ -69,7 +72,13 @@ def put_user(context: ApiContext, request: Request) -> Proposal:
     name, body = request.values["name"], read_model(UserBody, request)
     require_not_file_token(context, name)
     scopes = None if body.scopes is None else normalize_scopes(body.scopes)
-    command = PutUser(name, scopes, body.password_hash, keeps_administrator=has_no_other_way(context, request))
+    command = PutUser(
+        name,
+        scopes,
+        body.password_hash,
+        keeps_administrator=has_no_other_way(context, request),
+        totp=b"" if body.reset_totp else None,
+    )
     return USERS.propose(context, request, name, command)
 
 

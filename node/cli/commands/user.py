@@ -15,6 +15,7 @@ COLUMNS = (
     Column("NAME", "name"),
     Column("SCOPES", lambda row: "; ".join(row["scopes"]), flexible=True),
     Column("PASSWORD", lambda row: "yes" if row["password"] else "no", raw=lambda row: row["password"]),
+    Column("TOTP", lambda row: "yes" if row["totp"] else "no", raw=lambda row: row["totp"]),
     Column("SESSIONS", "sessions"),
     age_column("CHANGED", "changed_at"),
     Column("BY", "changed_by"),
@@ -66,14 +67,19 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
 @click.option(
     "--password", "has_password", is_flag=True, help="Ask for a new password, which ends all sessions."
 )
+@click.option("--reset-totp", is_flag=True, help="Remove the second factor, which ends all sessions.")
 @write_options
-def set_user(session: Session, name: str, scopes: tuple[str, ...], has_password: bool) -> None:
-    """Change the scopes or password of a user."""
-    if not scopes and not has_password:
+def set_user(
+    session: Session, name: str, scopes: tuple[str, ...], has_password: bool, reset_totp: bool
+) -> None:
+    """Change a user's scopes or credentials."""
+    if not scopes and not has_password and not reset_totp:
         raise usage("nothing to change", f"qdns user set {name} --password")
     body: Json = {"scopes": list(scopes)} if scopes else {}
     if has_password:
         body["password_hash"] = _read_password_hash(name)
+    if reset_totp:
+        body["reset_totp"] = True
     path = object_path(USER, name)
     present = session.client.get(path)
     reply = session.client.write("PUT", path, body, unchanged_since=present["index"])

@@ -14,15 +14,19 @@ from node.state.apply.zones import check_index
 from node.state.draft import Draft
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command_base import applies
-from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens
+from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens, TryTotpCode
 from node.state.model.token_scopes import covers
-from node.state.state import Refused, Result, TokenState, User, UserState
+from node.state.state import Refused, Result, TokenState, Totp, User, UserState
 from node.util.passwords import HASH
 
 USERS_MAX = 1_000
 SESSIONS_MAX = 10
 """Maximum sessions of one user. A further one ends the oldest."""
 USER_TOKENS_MAX = 10
+WRONG_CODES_MAX = 5
+"""After so many wrong codes in a row, a user must wait. Each further one doubles the time."""
+LOCK_MS_MIN = 30_000
+LOCK_MS_MAX = 3_600_000
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.@+-]{0,98}[A-Za-z0-9])?")
 
 
@@ -38,7 +42,7 @@ def user_problem(user: User) -> str | None:
 
 @applies(PutUser)
 def put_user(draft: Draft, command: PutUser) -> Result:
-    """Create or change the user; another password ends all sessions."""
+    """Create or change the user; another password or second factor ends the sessions."""
     state, name = draft.state, command.name
     old = state.users.get(name)
     error = check_index(draft, command.if_index, old.index if old is not None else 0)
@@ -58,6 +62,7 @@ def put_user(draft: Draft, command: PutUser) -> Result:
         before,
         scopes=before.scopes if command.scopes is None else command.scopes,
         password=before.password if command.password is None else command.password,
+        totp=_changed_totp(before, command),
     )
     reason = user_problem(after.spec)
     if reason is not None:
@@ -65,17 +70,55 @@ def put_user(draft: Draft, command: PutUser) -> Result:
     if after == old:
         return draft.accepted()
     has_new_password = after.password != before.password
-    if has_new_password:
-        after = msgspec.structs.replace(after, tokens=tuple(row for row in after.tokens if row.spec.scopes))
+    has_new_totp = after.spec.totp != before.spec.totp
+    if has_new_password or has_new_totp:
+        kept = tuple(row for row in after.tokens if row.spec.scopes or row.spec.name == command.kept_session)
+        after = msgspec.structs.replace(after, tokens=kept)
     _store(draft, after, is_definition=True)
     parts = []
     if after.scopes != before.scopes:
         parts.append(", ".join(after.scopes))
     if has_new_password:
         parts.append("new password")
+    if has_new_totp:
+        parts.append("new second factor" if after.totp else "second factor removed")
     draft.add_event("user.changed" if old else "user.created", name, "; ".join(parts))
     refusal = lockout(draft, name) if command.keeps_administrator else None
     return refusal or draft.accepted()
+
+
+def _changed_totp(user: UserState, command: PutUser) -> Totp | None:
+    if command.totp is not None:
+        return Totp(command.totp, command.totp_step) if command.totp else None
+    if user.totp is not None and command.password not in (None, user.password):
+        return Totp(user.totp.sealed, user.totp.used_step)  # the wrong codes came with the former password
+    return user.totp
+
+
+@applies(TryTotpCode)
+def try_totp_code(draft: Draft, command: TryTotpCode) -> Result:
+    """Use up a right code, or count a wrong one. Both are accepted, as a refusal would store nothing."""
+    user, now_ms = draft.state.users.get(command.user), draft.entry.at_ms
+    if user is None or user.totp is None or user.index != command.if_index:
+        return draft.refused("conflict", f"the user {command.user} has changed")
+    if now_ms < user.totp.locked_until_ms:
+        return draft.refused("forbidden", "too many wrong codes")
+    if command.step is None:
+        failures = user.totp.failures + 1
+        totp = Totp(user.totp.sealed, user.totp.used_step, failures, _lock_end_ms(failures, now_ms))
+    elif command.step > user.totp.used_step:
+        totp = Totp(user.totp.sealed, command.step)
+    else:
+        return draft.refused("forbidden", "this code has been used already")
+    _store(draft, msgspec.structs.replace(user, totp=totp))
+    return draft.accepted()
+
+
+def _lock_end_ms(failures: int, now_ms: int) -> int:
+    if failures < WRONG_CODES_MAX:
+        return 0
+    doublings = min(failures - WRONG_CODES_MAX, 16)
+    return now_ms + min(LOCK_MS_MIN << doublings, LOCK_MS_MAX)
 
 
 def _apply(draft: Draft, edit: Edit[User]) -> Refused | None:

@@ -104,6 +104,24 @@ class PutUser(BaseCommand, frozen=True):
     """Issuer and subject at the OpenID Connect provider. Another subject cannot log in as this user."""
     if_index: int | None = None
     keeps_administrator: bool = False
+    totp: bytes | None = None
+    """The encrypted secret of a second factor; empty: remove it. Both end the user's sessions."""
+    totp_step: int = 0
+    """Time step of the code that confirmed the new secret."""
+    kept_session: str = ""
+    """Name of a session that does not end: the one in which the user changes the second factor."""
+
+
+class TryTotpCode(BaseCommand, frozen=True):
+    """Use up a code of a user's second factor, or count a wrong one. Refused while the user must wait."""
+
+    is_automatic = True
+
+    user: str
+    step: int | None
+    """Time step of the code; None if it is wrong."""
+    if_index: int
+    """The version of the user whose password and secret were compared."""
 
 
 class AddUserToken(BaseCommand, frozen=True):

@@ -164,7 +164,8 @@ def test_session_does_not_open_the_api(api: Api, is_user_last: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    "fields", [{"action": "log-out"}, {"action": "password", "current": PASSWORD, "password": PASSWORD * 2}]
+    "fields",
+    [{"action": "log-out"}, {"action": "password", "confirmation": PASSWORD, "password": PASSWORD * 2}],
 )
 def test_thief_cannot_keep_the_user_from_ending_the_session(api: Api, fields: dict[str, str]) -> None:
     """Both sessions share the limit for changes of the account, and the quota of writes."""
@@ -174,7 +175,7 @@ def test_thief_cannot_keep_the_user_from_ending_the_session(api: Api, fields: di
         send(api, stolen, "/tokens", own="on", name="thief", scopes="read", confirmation="")
     with patch.object(WriteRates, "wait_s", return_value=60.0):
         assert 429 == api.put("/v1/zones/example.net", json={}, headers=bearer(stolen)).status_code
-        assert 303 == send(api, own, **fields, confirmation="").status_code
+        assert 303 == send(api, own, **{"confirmation": "", **fields}).status_code
     assert 401 == api.get("/v1/status", headers=bearer(stolen)).status_code
 
 

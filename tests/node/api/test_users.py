@@ -108,10 +108,10 @@ def test_own_tokens(users: Api) -> None:
 
 def test_password_change_needs_present_password(users: Api) -> None:
     secret, new = session_of(users), "another long password"
-    refused = send(users, secret, action="password", current="wrong", password=new)
-    assert (422, True) == (refused.status_code, "not your password" in refused.text)
+    refused = send(users, secret, action="password", confirmation="wrong", password=new)
+    assert (403, True) == (refused.status_code, "not the password" in refused.text)
     assert new not in refused.text
-    assert 303 == send(users, secret, action="password", current=PASSWORD, password=new).status_code
+    assert 303 == send(users, secret, action="password", password=new).status_code
     assert 401 == users.get("/v1/status", headers=bearer(secret)).status_code
     assert [401, 303] == [log_in(users, password=each).status_code for each in (PASSWORD, new)]
 

@@ -96,6 +96,7 @@ from node.state.model.command_types import (
     SetOverrides,
     SignZone,
     Target,
+    TryTotpCode,
     UnsignZone,
     WithdrawnVote,
     WithdrawVotes,
@@ -212,6 +213,8 @@ COMMANDS: tuple[Command, ...] = (
     KeepSignatures(ZONE, 1_700_000_000, 7, (WWW,), complete=True, longest_ttl=60, valid_until_s=1_701_000_000),
     ReportPush("knot", "ns1", 8, ok=True, failures=(RecordFailure(ZONE, WWW, 1, "refused", "why"),), failed=1),
     PutUser("alice", ("write",), "hash", if_index=9, keeps_administrator=True),
+    PutUser("alice", totp=b"encrypted", totp_step=7, kept_session="0a1b"),
+    TryTotpCode("alice", 8, 9),
     USER.delete("alice", 10),
     AddUserToken(
         "alice", ApiToken("0a1b", b"\x01" * 32, (), 5), 9, PutUser("alice", ("read",), subject="issuer 1")
@@ -276,7 +279,7 @@ HISTORY: tuple[Command, ...] = (
     DeleteEndpoint(WWW, "192.0.2.3"),
     ReportNotification("ops", "ns1", "started"),
     TOKEN.put(ApiToken("admin", b"\x04" * 32, ("admin",))),
-    PutUser("alice", ("write",)),
+    PutUser("alice", ("write",), totp=b"encrypted", totp_step=7),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
     SetZoneMetadata(ZONE, (("account", ("acme",)),)),

@@ -213,8 +213,6 @@ COMMANDS: tuple[Command, ...] = (
     KeepSignatures(ZONE, 1_700_000_000, 7, (WWW,), complete=True, longest_ttl=60, valid_until_s=1_701_000_000),
     ReportPush("knot", "ns1", 8, ok=True, failures=(RecordFailure(ZONE, WWW, 1, "refused", "why"),), failed=1),
     PutUser("alice", ("write",), "hash", if_index=9, keeps_administrator=True),
-    PutUser("alice", totp=b"encrypted", totp_step=7, kept_session="0a1b"),
-    TryTotpCode("alice", 8, 9),
     USER.delete("alice", 10),
     AddUserToken(
         "alice", ApiToken("0a1b", b"\x01" * 32, (), 5), 9, PutUser("alice", ("read",), subject="issuer 1")
@@ -242,6 +240,8 @@ COMMANDS: tuple[Command, ...] = (
     EndTokenSession(b"\x01" * 32),
     SetServiceDefaults(ServiceDefaults(ttl=30, interval_ms=10_000)),
     ReportAddresses("ns1", (AddressReport(WWW, "lb.cloud.example", (), "a loop"),)),
+    PutUser("alice", totp=b"encrypted", totp_step=7, kept_session="0a1b"),
+    TryTotpCode("alice", 8, 9),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))

@@ -27,6 +27,7 @@ import node.api.dashboard.zone_history
 import node.api.dashboard.zone_records
 import node.api.dashboard.zone_settings
 import node.api.dashboard.zones
+import node.api.dyndns
 import node.api.etcd.reads
 import node.api.etcd.writes
 import node.api.external_dns

@@ -71,6 +71,10 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
     """
     is_open = context.trusted_loopback and is_loopback(request.client) and not has_tokens(context)
     secret = request_secret(request)
+    if request.route.is_get_write:
+        if secret is None:
+            raise Problem("unauthorized", "a token is required", _HINT, headers=_CHALLENGE)
+        return _identify_token(context, request, secret)
     if secret is not None and not is_open:
         return _identify_token(context, request, secret)
     if request.client.startswith(UNIX):

@@ -35,6 +35,7 @@ _PATHS = {
     "/v1/class-rrsets": ".",
     "/v1/zones/{zone}/rrsets/{name}/{type}": "for/{class}",
     "/v1/acme": "present cleanup",
+    "/nic": "update",
     "/v1/audit": ". {index}/undo",
     "/v1/events": ". {index}",
     "/v1/records": "plan apply",

@@ -126,6 +126,8 @@ class Operation:
     """Whether the body has secrets: the log then gets no digest of it, which could be guessed."""
     is_form: bool = False
     """Whether the body is a dashboard form, authenticated by the cookie."""
+    is_get_write: bool = False
+    """Whether a GET writes. Any page can make a browser send one, so only a token in a header authenticates it."""
     makes_entry: bool = True
     """Whether a write is one log entry: only these accept an Idempotency-Key and can be part of a batch."""
     answers_early: bool = False
@@ -208,7 +210,7 @@ class Request:
     @property
     def is_write(self) -> bool:
         """Whether it may change something."""
-        return self.method not in SAFE_METHODS
+        return self.method not in SAFE_METHODS or self.route.is_get_write
 
     @property
     def is_dry_run(self) -> bool:

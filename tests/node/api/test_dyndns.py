@@ -1,0 +1,122 @@
+"""The DynDNS2 protocol."""
+
+import base64
+import hashlib
+
+import pytest
+
+from node.api.context import Token
+from node.zone.name import from_text
+from node.zone.rrset import AAAA, A, rdata_to_text
+from raft.proposal import NotCommitted
+from tests.node.api.conftest import ZONE, Api, FakeCluster
+
+HOME = "home.example.org"
+TOKENS = (
+    Token(
+        "router",
+        hashlib.sha256(b"qdns_router").hexdigest(),
+        (f"records:write zone=example.org name={HOME} type=A,AAAA",),
+    ),
+    Token("admin", hashlib.sha256(b"qdns_admin").hexdigest(), ("admin",)),
+)
+
+
+def basic(secret: str) -> dict[str, str]:
+    return {"Authorization": f"Basic {base64.b64encode(f'any:{secret}'.encode()).decode()}"}
+
+
+@pytest.fixture(name="api")
+def fixture_api(cluster: FakeCluster) -> Api:
+    return Api(cluster, tokens=TOKENS)
+
+
+def update(api: Api, query: str, secret: str = "qdns_router", **headers: str) -> str:
+    return api.call("GET", f"/nic/update?{query}", headers=basic(secret) | headers).text
+
+
+def addresses(api: Api, type_: int = A, name: str = HOME) -> list[str]:
+    rrset = api.cluster.state.zones[ZONE].get(from_text(name), type_)
+    return [rdata_to_text(type_, rdata) for rdata in rrset.rdatas] if rrset else []
+
+
+def test_only_a_change_is_written(api: Api) -> None:
+    assert "good 192.0.2.7\n" == update(api, f"hostname={HOME}&myip=192.0.2.7&wildcard=NOCHG")
+    index = api.cluster.state.index
+    assert "nochg 192.0.2.7\n" == update(api, f"hostname={HOME}&myip=192.0.2.7")
+    assert (index, ["192.0.2.7"]) == (api.cluster.state.index, addresses(api))
+
+
+def test_ip_versions_are_independent(api: Api) -> None:
+    assert "good 192.0.2.7,2001:db8::7\n" == update(api, f"hostname={HOME}&myip=192.0.2.7,2001:db8::7")
+    assert "good 2001:db8::8\n" == update(api, f"hostname={HOME}&myip=&myipv6=2001:db8::8")
+    assert (["192.0.2.7"], ["2001:db8::8"]) == (addresses(api), addresses(api, AAAA))
+
+
+def test_default_is_address_of_client(api: Api) -> None:
+    assert "badagent\n" == update(api, f"hostname={HOME}", Forwarded="for=192.0.2.9")
+    assert "good 127.0.0.1\n" == update(api, f"hostname={HOME}&myip=")
+    assert ["127.0.0.1"] == addresses(api)
+
+
+def test_ttl_and_comment_stay(api: Api) -> None:
+    path, admin = f"/v1/zones/example.org/rrsets/{HOME}/A", basic("qdns_admin")
+    api.call("PUT", path, json={"ttl": 77, "rdatas": ["192.0.2.1"], "comment": "router"}, headers=admin)
+    update(api, f"hostname={HOME}&myip=192.0.2.7")
+    row = api.call("GET", path, headers=admin).json()
+    assert (77, "router", ["192.0.2.7"]) == (row["ttl"], row["comment"], row["rdatas"])
+
+
+def test_each_host_has_a_line(api: Api) -> None:
+    hosts = f"other.example.org,{HOME},home,a..b,home.example.net"
+    assert "nohost\ngood 192.0.2.7\nnotfqdn\nnotfqdn\nnohost\n" == update(
+        api, f"hostname={hosts}&myip=192.0.2.7"
+    )
+    assert [] == addresses(api, name="other.example.org")
+    query = f"hostname=a.example.org,{HOME},b.example.org&myip=192.0.2.7"
+    assert "good 192.0.2.7\nnochg 192.0.2.7\ngood 192.0.2.7\n" == update(api, query, "qdns_admin")
+    assert ["192.0.2.7"] == addresses(api, name="a.example.org") == addresses(api, name="b.example.org")
+
+
+@pytest.mark.parametrize(
+    ("query", "word"),
+    [
+        ("myip=192.0.2.7", "notfqdn"),
+        (f"hostname={HOME}&myip=good", "badagent"),
+        (f"hostname={HOME}&myip=0.0.0.0", "badagent"),
+        (f"hostname={HOME}&myip=192.0.2.7,192.0.2.8", "badagent"),
+        (f"hostname={HOME}&offline=YES", "badagent"),
+        (f"hostname={HOME}&dry_run=true", "badagent"),
+        (f"hostname={','.join([HOME] * 21)}", "numhost"),
+    ],
+)
+def test_bad_request_changes_nothing(api: Api, query: str, word: str) -> None:
+    assert (f"{word}\n", []) == (update(api, query), addresses(api))
+
+
+@pytest.mark.parametrize("tokens", [(), TOKENS])
+@pytest.mark.parametrize("headers", [{}, {"Cookie": "qdns_token=qdns_admin"}, basic("wrong")])
+def test_token_is_required(cluster: FakeCluster, tokens: tuple[Token, ...], headers: dict[str, str]) -> None:
+    """Any page can make a browser send a GET, also to loopback."""
+    api = Api(cluster, tokens=tokens)
+    response = api.call("GET", f"/nic/update?hostname={HOME}", headers=headers)
+    assert (401, "badauth\n", []) == (response.status_code, response.text, addresses(api))
+    assert response.headers["WWW-Authenticate"].startswith("Basic ")
+
+
+def test_other_sites_and_head_change_nothing(api: Api) -> None:
+    assert "badauth\n" == update(api, f"hostname={HOME}", **{"Sec-Fetch-Site": "cross-site"})
+    assert 400 == api.call("HEAD", f"/nic/update?hostname={HOME}", headers=basic("qdns_router")).status_code
+    assert [] == addresses(api)
+
+
+def test_name_of_service_is_refused(api: Api) -> None:
+    assert "nohost\n" == update(api, "hostname=www.example.org&myip=192.0.2.7", "qdns_admin")
+
+
+def test_no_success_without_quorum(api: Api) -> None:
+    """This node may be behind, so it cannot even tell that nothing has changed."""
+    update(api, f"hostname={HOME}&myip=192.0.2.7")
+    api.cluster.refusal = NotCommitted("no-quorum", "")
+    for address in ("192.0.2.7", "192.0.2.8"):
+        assert "911\n" == update(api, f"hostname={HOME}&myip={address}")

@@ -19,7 +19,7 @@ def test_manual_page() -> None:
     )
     for name, (_, help_) in COMMANDS.items():
         if help_:
-            assert f".SS qdns {name}" in done.stdout, name
+            assert f".SS qdns {name}".replace("-", r"\-") in done.stdout, name
     for part in ("EXIT STATUS", "ENVIRONMENT", "FILES"):
         assert f".SH {part}" in done.stdout
     if shutil.which("man") is None:

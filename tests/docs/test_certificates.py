@@ -1,4 +1,4 @@
-"""The printed ``qdns init`` commands create and maintain the certificates of a cluster."""
+"""The printed commands create and maintain the certificates of a cluster."""
 
 import re
 import shlex
@@ -26,7 +26,7 @@ def test_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (create,) = blocks(page, "", heading="Certificates")
     run(create)
     section = page.read_text().partition("\n## Certificates\n")[2].partition("\n## ")[0]
-    steps = re.findall(r"`(qdns init -[^`]+)`", section)
+    steps = re.findall(r"`(qdns cert [^`]+)`", section)
     assert 6 == len(steps)
     nodes = ("ns1", "ns2", "ns3")
     for step in steps:

@@ -39,6 +39,8 @@ from node.state.model.command_types import (
 )
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import Receiver
+from node.stats.samples import Sample
+from node.stats.store import Store
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
@@ -61,7 +63,7 @@ NO_JSON = ("/v1/zones/{zone}/file", "/v1/backup")
 
 
 @pytest.fixture(name="full", scope="module")
-def _full() -> Api:
+def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
     """An API of a cluster that has some of everything that can be shown, also what is rarely there."""
     cluster = FakeCluster()
     cluster.do(SEED)
@@ -93,8 +95,11 @@ def _full() -> Api:
         certificate=CertificateStatus(0, NOW_MS / 1000, ""),
         refusals=(("ns2", "was removed"),),
     )
+    stats_directory = tmp_path_factory.mktemp("stats")
+    _store_one_query(stats_directory)
     api = Api(
         cluster,
+        dns__stats_directory=stats_directory,
         tables__seal=lambda kind, data: SealedTable(kind, data["name"], b"encrypted"),
         tables__change=lambda sealed, _changes: sealed,
         tables__push_target=lambda data: (Target(data["name"], "rfc2136"), None),
@@ -116,6 +121,17 @@ def _full() -> Api:
     api.context.replication_history.record(cluster.replica, NOW_MS)
     api.client_address = "unix:root"
     return api
+
+
+def _store_one_query(directory: Path) -> None:
+    now_s = NOW_MS // 1000
+    store = Store(directory)
+    store.add_samples(
+        [Sample(now_s, "a.example.org", A, "NOERROR", "example.org", "", "192.0.2.0/24", "udp", 1)]
+    )
+    store.add_counts({("example.org", "NOERROR"): 1})
+    store.flush(now_s)
+    store.close()
 
 
 async def _changed(*_: object, **__: object) -> Committed:

@@ -56,7 +56,8 @@ def options_of(command: click.Command) -> dict[str, click.Option]:
     """Return the visible options by each of their names, without the common ones."""
     options = {}
     for param in command.get_params(click.Context(command)):
-        if isinstance(param, click.Option) and not isinstance(param, CommonOption) and not param.hidden:
+        is_common = isinstance(param, CommonOption) or param.name == "help"
+        if isinstance(param, click.Option) and not is_common and not param.hidden:
             options |= dict.fromkeys((*param.opts, *param.secondary_opts), param)
     return options
 

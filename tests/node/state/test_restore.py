@@ -322,6 +322,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "services",
         "service_defaults",
     }
+    restored |= {"settings", "oidc", "oidc_secret", "status_page", "incidents"}
     restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage", "watchers", "service_ancestors"}
     restored |= {
         "targets",

@@ -56,9 +56,9 @@ class Node:
         return self.share.shed + (self.workers.shed_count() if self.workers else 0)
 
 
-async def until(condition: Callable[[], object]) -> None:
+async def until(condition: Callable[[], object], pause_s: float = 0.001) -> None:
     while not condition():  # noqa: ASYNC110 - no event tells
-        await asyncio.sleep(0.001)
+        await asyncio.sleep(pause_s)
 
 
 @asynccontextmanager
@@ -217,7 +217,8 @@ def test_burst_is_shed_only_if_it_takes_long(tmp_path: Path, cost_s: float, is_s
         async with running(node, tmp_path) as client:
             for _ in range(256):  # the kernel's smallest usual buffer holds these
                 client.send(FLOOD)
-            await until(lambda: len(answered) + node.shed_count() + node.share.waiting == 256)
+            # Look in every turn of the loop: during a real pause, waiting jobs would advance the simulated clock.
+            await until(lambda: len(answered) + node.shed_count() + node.share.waiting == 256, pause_s=0)
             assert is_shed == bool(node.shed_count())
             assert not is_shed or node.now_s < WAIT_S_MAX
 

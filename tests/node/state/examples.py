@@ -96,6 +96,7 @@ from node.state.model.command_types import (
     SetOverrides,
     SignZone,
     Target,
+    TryTotpCode,
     UnsignZone,
     WithdrawnVote,
     WithdrawVotes,
@@ -239,6 +240,8 @@ COMMANDS: tuple[Command, ...] = (
     EndTokenSession(b"\x01" * 32),
     SetServiceDefaults(ServiceDefaults(ttl=30, interval_ms=10_000)),
     ReportAddresses("ns1", (AddressReport(WWW, "lb.cloud.example", (), "a loop"),)),
+    PutUser("alice", totp=b"encrypted", totp_step=7, kept_session="0a1b"),
+    TryTotpCode("alice", 8, 9),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))
@@ -276,7 +279,7 @@ HISTORY: tuple[Command, ...] = (
     DeleteEndpoint(WWW, "192.0.2.3"),
     ReportNotification("ops", "ns1", "started"),
     TOKEN.put(ApiToken("admin", b"\x04" * 32, ("admin",))),
-    PutUser("alice", ("write",)),
+    PutUser("alice", ("write",), totp=b"encrypted", totp_step=7),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
     SetZoneMetadata(ZONE, (("account", ("acme",)),)),

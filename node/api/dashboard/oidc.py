@@ -26,6 +26,7 @@ from node.api.http.routes import Route
 from node.api.oidc_client import OidcClient, read_client
 from node.api.v1.tokens import has_no_other_way
 from node.state.model.command_types import PutUser
+from node.state.model.token_scopes import covers
 from node.state.state import UserState
 from node.util.http_client import Limits, fetch
 from node.util.tls import trusting_context
@@ -108,6 +109,9 @@ def _finish(context: ApiContext, settings: OidcClient, request: Request) -> Prop
     is_tls = request.is_tls or login.get("redirect_uri", "").startswith("https:")
     if "confirm" in login:
         _require_fresh_login(context, user, subject, claims)
+        # A confirmed session can create tokens, which outlive the scopes that its user has lost since the log-in.
+        if not all(covers(scopes, scope) for scope in user.scopes):
+            raise Problem("forbidden", "your roles have changed since you logged in", "log out and in again")
         text = f"Confirmed for {COOKIE_S // 60} minutes. Close this tab, and continue in the other one."
         return PlainTextResponse(
             text, headers={"Set-Cookie": confirmation_cookie(context, user, is_https=is_tls)}

@@ -38,14 +38,26 @@ def _lockout(draft: Draft, edit: Edit[Oidc] | Edit[SealedTable]) -> Refused | No
     return draft.refused("conflict", detail, "first run: qdns token create NAME --scope admin")
 
 
+def _grants(provider: Oidc | None) -> set[tuple[str, str, str, str]]:
+    """Return who gets what: the issuer, a claim, its value and one scope."""
+    if provider is None:
+        return set()
+    return {
+        (provider.issuer, role.claim, role.value, scope) for role in provider.roles for scope in role.scopes
+    }
+
+
 def _apply_oidc(draft: Draft, edit: Edit[Oidc]) -> Refused | None:
-    """Store the provider. The sessions that a former provider began end, and a deleted one takes its secret with it."""
+    """Store the provider. A deleted one takes its secret with it.
+
+    If somebody may have lost a scope, the sessions of all its users end: only a log-in tells who has which claims.
+    """
     if refusal := _lockout(draft, edit):
         return refusal
     store_setting(draft, edit)
     if edit.after is None and edit.key in draft.state.oidc_secret:
         draft.put_row(OIDC_SECRET.table, edit.key, None)
-    if edit.before is not None and (edit.after is None or edit.after.issuer != edit.before.issuer):
+    if _grants(edit.before) - _grants(edit.after):
         for name, user in sorted(draft.state.users.items()):
             sessions = [row for row in user.tokens if not row.spec.scopes]
             if user.subject and sessions:  # such a user has no tokens besides the sessions

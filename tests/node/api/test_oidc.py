@@ -193,9 +193,9 @@ def test_requests_are_limited_by_address(api: Api) -> None:
 
 
 def test_confirmation_needs_a_fresh_login(api: Api, provider: Provider) -> None:
+    api.cluster.do(OIDC.put(Oidc(provider.issuer, "qdns", (OidcRole("dns-admins", ("admin",)),))))
     session = log_in(api, provider).headers.get_list("set-cookie")[0].partition(";")[0]
     log_in(api, provider, preferred_username="bob", sub="2")
-    api.cluster.do(PutUser("alice", ("admin",)))
     path, now_s = "/login/oidc?confirm", api.cluster.now_ms // 1000
 
     def backup_status(confirmed: httpx.Response) -> int:
@@ -215,3 +215,20 @@ def test_confirmation_needs_a_fresh_login(api: Api, provider: Provider) -> None:
     assert 200 == backup_status(confirmed)
     api.cluster.now_ms += 300_000
     assert 403 == backup_status(confirmed)
+
+
+def test_sessions_end_with_their_role(api: Api, provider: Provider) -> None:
+    log_in(api, provider)
+    api.cluster.do(OIDC.put(Oidc(provider.issuer, "qdns", (*ROLES, OidcRole("ops", ("admin",))))))
+    assert api.cluster.state.users["alice"].tokens
+    api.cluster.do(OIDC.put(Oidc(provider.issuer, "qdns", ROLES[1:])))
+    assert not api.cluster.state.users["alice"].tokens
+
+
+def test_demoted_user_cannot_confirm(api: Api, provider: Provider) -> None:
+    """Else the session of a former administrator could create a token that never ends."""
+    log_in(api, provider)
+    claims = {"auth_time": api.cluster.now_ms // 1000, "email": "a@example.org", "email_verified": True}
+    assert 200 == log_in(api, provider, None, "/login/oidc?confirm", **claims).status_code
+    refused = log_in(api, provider, None, "/login/oidc?confirm", groups=[], **claims)
+    assert (403, None) == (refused.status_code, refused.headers.get("set-cookie"))

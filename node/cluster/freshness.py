@@ -94,7 +94,7 @@ class Freshness:
     def outdated_reason(self) -> str:
         """Return why the answers may be outdated; an empty text if they are current, or if there are none."""
         status = self._cluster.status()
-        if _is_in_contact(status) or not self.has_data() or self.is_expired():
+        if is_in_contact(status) or not self.has_data() or self.is_expired():
             return ""
         why = "still catching up with the leader" if status.has_quorum else "no contact with a leader"
         return f"{why}; answering from data that was current {self._contact.age_s():.0f} s ago"
@@ -113,7 +113,7 @@ class Freshness:
     def _note_contact(self) -> None:
         # The status may be old: the Raft thread does not update it while it hangs in a write to the disk.
         status_age_s = self._cluster.blocked_s() or 0.0
-        if _is_in_contact(self._cluster.status()):
+        if is_in_contact(self._cluster.status()):
             self._contact.note(status_age_s)
 
     async def keep_saved(self) -> None:
@@ -135,5 +135,6 @@ class Freshness:
             await asyncio.to_thread(self._contact.save)
 
 
-def _is_in_contact(status: RaftStatus) -> bool:
+def is_in_contact(status: RaftStatus) -> bool:
+    """Return whether a node has caught up, and follows the changes of the cluster."""
     return status.ready and status.has_quorum and status.halt is None

@@ -21,6 +21,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.monitoring.status_page import public_status
 from node.api.v1.settings import INCIDENTS, delete_page_definition, put_page_definition, show_single
+from node.cluster.freshness import is_in_contact
 from node.state.apply.status_page import INCIDENT, STATUS_PAGE
 from node.state.kinds import SINGLE_KEY
 from node.state.model.status_page_types import Incident, StatusPage
@@ -41,14 +42,15 @@ def get_status_page(context: ApiContext, _request: Request) -> Response:
     definition = STATUS_PAGE.get(state)
     if definition is None:
         raise Problem("not_found", "this cluster has no public status page")
+    is_current = is_in_contact(context.cluster.status())
     # Edits show at once, changes of health within CACHE_MS.
-    key = (now_ms // CACHE_MS, STATUS_PAGE.index_of(state, SINGLE_KEY), state.incidents)
+    key = (now_ms // CACHE_MS, STATUS_PAGE.index_of(state, SINGLE_KEY), state.incidents, is_current)
     if cache.key != key:
         days_of = partial(context.prober.history.availability, span="90d")
         rendered = render_template(
             "status_page.html.j2",
             definition=definition,
-            status=public_status(state, definition, days_of, now_ms),
+            status=public_status(state, definition, days_of, now_ms, is_current=is_current),
             now_ms=now_ms,
             format_time=_format_time,
         )

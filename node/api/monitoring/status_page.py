@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import Literal
 
 from node.probe.history import Bar, uptime_percent
+from node.state.apply.health_evaluation import current_selection
 from node.state.model.status_page_types import Incident, StatusPage
 from node.state.state import State, is_service
 from node.zone.name import Name
@@ -48,9 +49,12 @@ class PublicStatus:
 
 
 def public_status(
-    state: State, page: StatusPage, days_of: Callable[[Name], Sequence[Bar]], now_ms: int
+    state: State, page: StatusPage, days_of: Callable[[Name], Sequence[Bar]], now_ms: int, *, is_current: bool
 ) -> PublicStatus:
-    """Combine the health checks with the incidents that people have reported."""
+    """Combine the health checks with the incidents that people have reported.
+
+    Without ``is_current``, the node gets no new verdicts, and its old ones must not pass for the present.
+    """
     current, planned, past = [], [], []
     for incident in sorted((row.spec for row in state.incidents.values()), key=lambda spec: -spec.began_ms):
         ended_ms = incident.ended_ms(now_ms)
@@ -63,7 +67,8 @@ def public_status(
     services = []
     for entry in page.services:
         reported = [incident.impact for incident in current if entry.service in incident.services]
-        condition = _worst([_checked_condition(state, entry.service), *reported])
+        checked = _checked_condition(state, entry.service) if is_current else "unknown"
+        condition = _worst([checked, *reported])
         bars = days_of(entry.service)
         services.append(
             ServiceStatus(entry.title, condition, uptime_percent(bars), [_day(bar) for bar in bars])
@@ -86,7 +91,10 @@ def _checked_condition(state: State, fqdn: Name) -> Condition:
     if stored.is_down:
         return "outage"
     has_verdict = any(endpoint.verdict != "undecided" for _, endpoint in stored.endpoints)
-    return "up" if has_verdict or stored.overrides else "unknown"
+    if not has_verdict and not stored.overrides:
+        return "unknown"
+    # ``is_down`` leaves out the endpoints that an operator has drained or forced down, which may be all.
+    return "up" if current_selection(stored).counted else "outage"
 
 
 def _day(bar: Bar) -> tuple[Condition, str]:

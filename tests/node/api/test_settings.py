@@ -1,7 +1,10 @@
 """The settings of the cluster and the status page."""
 
 import re
+from dataclasses import replace
 from typing import Any
+
+import pytest
 
 from node.api.oidc_client import read_client
 from node.state.apply.settings import OIDC, SETTINGS
@@ -94,3 +97,29 @@ def test_forms(api: Api, cluster: FakeCluster) -> None:
         roles="groups=x: read",
     )
     assert all(text in api.get("/settings/cluster").text for text in ("192.0.2.2:53", "groups=x: read"))
+
+
+@pytest.fixture(name="green_api")
+def _green_api(api: Api, cluster: FakeCluster) -> Api:
+    api.put("/v1/status-page", json={"services": ["Web shop=www.example.org"]})
+    cluster.vote("192.0.2.10", True)
+    assert "All systems operational" in api.get("/status").text
+    return api
+
+
+def test_status_page_of_a_node_without_quorum(green_api: Api, cluster: FakeCluster) -> None:
+    cluster.replica = replace(cluster.replica, has_quorum=False)
+    assert "The state of some systems is unknown" in green_api.get("/status").text
+    cluster.replica = replace(cluster.replica, has_quorum=True)
+    assert "All systems operational" in green_api.get("/status").text
+
+
+@pytest.mark.parametrize(("override", "body"), [("drain", {}), ("force", {"verdict": "down"})])
+def test_status_page_with_all_endpoints_withdrawn(
+    green_api: Api, cluster: FakeCluster, override: str, body: dict[str, str]
+) -> None:
+    for address in ("192.0.2.10", "192.0.2.11", "2001:db8::12"):
+        path = f"/v1/services/www.example.org/endpoints/{address}/{override}"
+        green_api.put(path, json=body | {"allow_empty": True}).raise_for_status()
+    cluster.now_ms += 5_000
+    assert "Some systems are down" in green_api.get("/status").text

@@ -427,4 +427,6 @@ def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | No
         message = _MESSAGE_KEYS.decrypt(text.encode(), bytes.fromhex(request.query[_MESSAGE])).decode()
     except (KeyError, CannotDecrypt, ValueError):
         message = "Saved."
-    return {"index": int(text), "text": message, "can_undo": entry is not None and entry.changes != b""}
+    # Anybody can write such a link, and the message does not say whose change one click would undo.
+    can_undo = entry is not None and entry.actor == request.identity.name and entry.changes != b""
+    return {"index": int(text), "text": message, "can_undo": can_undo}

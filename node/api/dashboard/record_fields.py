@@ -9,7 +9,7 @@ from node.api.http.names import read_host, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import data_text
 from node.util.field_types import write_duration
-from node.zone.name import BadName, Name, from_text, is_within, plain, to_text
+from node.zone.name import BadName, Name, from_text, is_within, plain, relative_text, to_text
 from node.zone.rrset import CAA, SOA, TXT, BadRdata, rdata_from_input, ttl_from_text, type_to_text
 
 
@@ -137,6 +137,15 @@ def read_owner(text: str, apex: Name) -> Name:
     if not is_within(name, apex):
         raise invalid_body([("/name", f"{to_text(name)} is not in {plain(apex)}")])
     return name
+
+
+def write_owner(name: Name, apex: Name) -> str:
+    """Write the name of a record as ``read_owner`` reads it.
+
+    In example.org, ``www.example.org.example.org`` stays in full: its short form would be read as ``www``.
+    """
+    text = relative_text(name, apex)
+    return text if read_owner(text, apex) == name else to_text(name)
 
 
 def read_seconds(sent: Mapping[str, str], field: str) -> int | None:

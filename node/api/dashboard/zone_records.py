@@ -18,10 +18,17 @@ from node.api.context import ApiContext
 from node.api.dashboard import record_fields
 from node.api.dashboard.badges import Badge, health_badge
 from node.api.dashboard.layout import form, page, redirect_after
-from node.api.dashboard.paging import read_page
+from node.api.dashboard.paging import PAGE_ROWS, read_page
 from node.api.dashboard.preview import propose_or_preview
 from node.api.dashboard.record_edits import RecordLookup, ZoneEdit, record_key
-from node.api.dashboard.record_fields import field_values, read_data, read_owner, read_seconds, write_seconds
+from node.api.dashboard.record_fields import (
+    field_values,
+    read_data,
+    read_owner,
+    read_seconds,
+    write_owner,
+    write_seconds,
+)
 from node.api.dashboard.zones import render_zone_page, zone_path
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.names import default_ttl, named_zone, read_type
@@ -161,7 +168,7 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
         }
     rrset = record.rrset
     fields = {
-        "name": relative_text(rrset.name, zone.name),
+        "name": write_owner(rrset.name, zone.name),
         "ttl": write_seconds(rrset.ttl),
         "comment": rrset.comment,
     }
@@ -252,6 +259,8 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
     keys = dict.fromkeys(request.form_lists.get("selected", ()))
     if not keys:
         raise Problem("invalid", "select at least one record")
+    if len(keys) > PAGE_ROWS:  # each key costs a pass over its RRset, which can have thousands of records
+        raise Problem("invalid", f"select at most {PAGE_ROWS} records")
     records = [RecordLookup(state, zone, key).require_unchanged("Select the records again.") for key in keys]
     edit, count, notes = ZoneEdit(state, zone), pluralize(len(records), "record"), []
     if request.form["action"] == "delete-selected":

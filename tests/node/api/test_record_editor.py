@@ -261,3 +261,28 @@ def test_the_delegation_has_a_badge_only_if_the_parent_is_here(api: Api) -> None
     assert "Delegation matches" in api.get("/zones/sub.example.org").text
     put(api, "sub", "NS", "old.example.net")
     assert "Parent has other name servers" in api.get("/zones/sub.example.org").text
+
+
+@pytest.mark.parametrize("name", ["shop.example.org", "example.org"])
+def test_an_untouched_form_keeps_a_name_that_repeats_the_zone(api: Api, name: str) -> None:
+    put(api, name, "A", "192.0.2.77")
+    [key] = keys(api, "192.0.2.77")
+    [shown] = re.findall(r'name="name"[^>]* value="([^"]*)"', api.get(PATH, params={"edit": key}).text)
+    assert 303 == post(api, record=key, name=shown, type="A", ipv4="192.0.2.78").status_code
+    assert ["192.0.2.78"] == rdatas(api, name)
+
+
+def test_a_selection_has_at_most_one_page(api: Api) -> None:
+    """Each key costs a pass over its RRset, which can have thousands of records."""
+    put(api, "a", "A", "192.0.2.77")
+    version = keys(api, "192.0.2.77")[0].rpartition("/")[2]
+    selected = [f"a.example.org./A/{number}/{version}" for number in range(101)]
+    refused = post(api, action="delete-selected", step="commit", selected=selected)
+    assert "at most 100 records" in refused.text
+    assert ["192.0.2.77"] == rdatas(api, "a")
+
+
+def test_a_link_offers_no_undo_of_the_change_of_another_client(api: Api) -> None:
+    rrset = make_rrset(from_text("a", ZONE), A, 60, [bytes(4)])
+    index = api.cluster.do(ChangeZone(ZONE, (PutRRset(rrset),)), actor="colleague").index
+    assert f"/undo/{index}" not in api.get(PATH, params={"done": index}).text

@@ -100,6 +100,8 @@ def check_parameters(request: Request) -> None:
         if schema is None:
             if name == "dry_run" and request.is_write:  # ignoring it would make the change
                 raise Problem("bad_request", f"{request.method} {request.route.pattern} has no dry run")
+            if name.lower() in ("dry_run", "dry-run", "dryrun") and request.is_write:
+                raise Problem("bad_request", f"unknown parameter {name}", "write dry_run=true")
             if "limit" in schemas:  # only lists have it
                 raise Problem("bad_request", f"unknown parameter {name[:40]}; known are {', '.join(schemas)}")
         elif text not in schema.get("enum", (text,)):

@@ -120,6 +120,8 @@ def with_state(context: ApiContext, state: State) -> ApiContext:
 
 def _step(context: ApiContext, request: Request, operation: Operation) -> Step:
     """Return the command of an operation. Raises ``Problem``."""
+    if "?" in operation.path:  # it would become a part of the name, and ``?dry_run=true`` would make a change
+        raise Problem("invalid", "the path of an operation cannot have a query", "add it to /v1/batch itself")
     route, values = find_route(operation.method, operation.path)
     if operation.method in SAFE_METHODS or not operation.path.startswith("/v1/") or route.scope is None:
         raise Problem("invalid", f"{operation.method} {operation.path} is not a write of /v1")

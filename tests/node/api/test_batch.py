@@ -150,3 +150,13 @@ def test_each_operation_needs_its_scope(cluster: FakeCluster) -> None:
 def test_limits(api: Api, operations: list[dict[str, Any]]) -> None:
     """A batch holds something, and not more than its limit."""
     assert 422 == post(api, *operations).status_code
+
+
+def test_operation_with_a_query(api: Api) -> None:
+    operation = {
+        "method": "PUT",
+        "path": "/v1/zones/new.test?dry_run=true",
+        "body": {"nameservers": ["a.test"]},
+    }
+    refused = api.call("POST", "/v1/batch", json={"operations": [operation]})
+    assert (422, 1) == (refused.status_code, len(api.cluster.state.zones))

@@ -169,3 +169,9 @@ def test_patterns_are_not_cached(api: Api, path: str) -> None:
     before = fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
     assert 200 == api.get(path % f"*never-asked-before-{len(path)}*").status_code
     assert before == fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize("name", ["dry-run", "dryRun", "DRY_RUN"])
+def test_misspelled_dry_run_changes_nothing(cluster: FakeCluster, name: str) -> None:
+    refused = Api(cluster).call("DELETE", "/v1/services/www.example.org", params={name: "true"})
+    assert (400, 1) == (refused.status_code, len(cluster.state.services))

@@ -241,7 +241,14 @@ class ClusterTables:
             raise invalid_body(
                 [("/password", "give the password again for another server, user or encryption")]
             )
-        if not changed_keys:
+        if sealed.kind == "receiver" and "secret" in present and "secret" not in changes and "url" in changes:
+            raise invalid_body([("/secret", "give the signing secret again with a URL")])
+        # A secret always counts as a change, or a dry run would tell whether a guess is right.
+        has_secret = any(
+            changes.get(key) is not None
+            for key in _SECRET_KEYS[TsigTable if sealed.kind == "tsig" else NotifyTable]
+        )
+        if not changed_keys and not has_secret:
             return sealed  # encrypting it again would give other bytes, and so look like a change
         return self.seal(
             sealed.kind, {key: value for key, value in (present | changes).items() if value is not None}

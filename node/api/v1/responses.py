@@ -51,6 +51,16 @@ def propose_write(
     return Proposal(command, write_response, refuse)
 
 
+def require_seen_version(request: Request, index: int) -> None:
+    """Refuse a partial change whose ``If-Match`` is newer than ``index``, this node's version. Raises ``Problem``.
+
+    The condition would hold in the log, but the kept keys would be the old ones, such as a secret that was replaced.
+    The dispatcher lets the node catch up and tries again.
+    """
+    if (read_condition(request, lambda: index) or 0) > index:
+        raise Problem("precondition", f"If-Match failed: the object last changed at index {index}")
+
+
 def write_response(
     _state: State, accepted: Accepted, returns: type[Written] = Written, **more: object
 ) -> Response:

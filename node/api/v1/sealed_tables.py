@@ -16,7 +16,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_named, read_object
-from node.api.v1.responses import propose_write
+from node.api.v1.responses import propose_write, require_seen_version
 from node.api.v1.rows import Row
 from node.state.apply.sealed_tables import SEALED_KINDS
 from node.state.model.command_types import SealedKind
@@ -60,6 +60,7 @@ def patch_table(context: ApiContext, request: Request, kind: SealedKind, name: s
     if row is None:
         detail = f"there is no {SEALED_KINDS[kind].noun} {name[:100]}"
         raise Problem("not_found", detail, SEALED_KINDS[kind].list_command)
+    require_seen_version(request, row.index)
     table = context.tables.change(row.spec, read_object(request))
     proposal = propose_write(context, request, SEALED_KINDS[kind].put(table), partial(_show_table, kind, name))
     if "if-match" in request.headers or "if-none-match" in request.headers:

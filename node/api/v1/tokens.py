@@ -17,6 +17,7 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.http.sockets import UNIX
 from node.api.v1.kinds import Status, add_routes
+from node.api.v1.responses import require_seen_version
 from node.api.v1.rows import format_day, format_time
 from node.state.apply.tokens import TOKEN, find_token
 from node.state.model.command_types import ApiToken, RevokeUserTokens
@@ -146,6 +147,7 @@ def patch_token(context: ApiContext, request: Request) -> Proposal:
     row = context.state().tokens.get(name)
     if row is None:
         raise Problem("not_found", f"there is no token {name}", TOKEN.list_command)
+    require_seen_version(request, row.index)
     token = row.spec
     if body.scopes is not None:
         token = structs.replace(token, scopes=normalize_scopes(body.scopes))

@@ -112,7 +112,8 @@ def create_receiver(session: Session, receiver: str, type_: str, **options: Any)
 def set_receiver(session: Session, receiver: str, **options: Any) -> None:
     """Change a notification receiver.
 
-    What you do not give stays, also the secrets. Another mail server, user or encryption needs the password again.
+    What you do not give stays, also the secrets. Another mail server, user or encryption needs the password again,
+    and another URL the signing secret.
     """
     secrets = _take_secrets(options, needs_url=False)
     patch(session, RECEIVER, receiver, given_keys(options) | secrets)

@@ -30,6 +30,7 @@ from tests.support.api.cluster_tables import Node
 from tests.support.api.forms import fields as form_fields
 from tests.support.api.forms import send
 from tests.support.api.previews import commit
+from tests.support.api.tokens import bearer, digest_of
 from tests.support.push.scripted_server import ScriptedServer, reply
 
 SECRET = base64.b64encode(b"a TSIG secret that nobody knows!").decode()
@@ -364,3 +365,43 @@ def test_undo_of_a_batch_names_the_key_that_stays(cluster: FakeCluster) -> None:
     index = api.call("POST", "/v1/batch", json={"operations": operations}).json()["index"]
     changes = api.get(f"/v1/audit/{index}/undo").json()["changes"]
     assert {"new": "removed", "old": "left"} == {each["name"]: each["change"] for each in changes}
+
+
+def test_patch_confirms_no_guess_of_a_secret(cluster: FakeCluster) -> None:
+    api = Node(cluster).api(cluster)
+    mail = {"type": "mail", "server": "mail.test:587", "sender": "a@mail.test", "to": ["b@mail.test"]}
+    api.put("/v1/notify/ops", json=mail | {"user": "ops", "password": "right"}).raise_for_status()
+    right, wrong = (
+        api.call("PATCH", "/v1/notify/ops?dry_run=true", json={"password": guess}).json()
+        for guess in ("right", "wrong")
+    )
+    assert right["changed"] == wrong["changed"]
+    assert "password again" in api.call("PATCH", "/v1/notify/ops", json={"server": "thief.test:587"}).text
+    assert not api.call("PATCH", "/v1/notify/ops", json={"user": "ops"}).json()["changed"]
+
+
+def test_patch_keeps_the_signing_secret_from_another_url(cluster: FakeCluster) -> None:
+    """Whoever gets signed webhooks can send them on to the real receiver."""
+    api, path = Node(cluster).api(cluster), "/v1/notify/ops"
+    api.put(path, json={"type": "webhook", "url": "https://hook.test", "secret": SECRET}).raise_for_status()
+    assert "secret again" in api.call("PATCH", path, json={"url": "https://thief.test"}).text
+    assert api.call("PATCH", path, json={"url": "https://new.test", "secret": SECRET}).json()["changed"]
+
+
+@pytest.mark.parametrize("kind", ["tsig", "tokens"])
+def test_patch_on_a_node_that_is_behind_keeps_the_new_secret(cluster: FakeCluster, kind: str) -> None:
+    """The client has read the version with the new secret from another node."""
+    api = Node(cluster).api(cluster, tokens=(Token("root", digest_of("qdns_admin_1"), ("admin",)),))
+    if kind == "tsig":
+        first, second, change = KEY, KEY | {"secret": "bmV3"}, {"transfer": False}
+    else:
+        first, second = ({"sha256": digit * 64, "scopes": ["admin"]} for digit in "12")
+        change = {"scopes": ["read"]}
+    path, headers = f"/v1/{kind}/ci", bearer("qdns_admin_1")
+    api.put(path, json=first, headers=headers).raise_for_status()
+    behind = cluster.state
+    api.put(path, json=second, headers=headers).raise_for_status()
+    current, rotation = cluster.state, cluster.entries[-1].command
+    cluster.state, cluster.before = behind, lambda: cluster.do(rotation)
+    patched = api.call("PATCH", path, json=change, headers=headers | {"If-Match": f'"{current.index}"'})
+    assert 412 == patched.status_code, patched.text

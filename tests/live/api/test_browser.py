@@ -115,7 +115,7 @@ def test_menu_of_a_phone_works_without_the_script(cluster: FakeCluster) -> None:
 
 def test_undo_takes_one_click(cluster: FakeCluster) -> None:
     name = from_text("new.example.org")
-    cluster.do(ChangeZone(ZONE, (PutRRset(make_rrset(name, 16, 60, [b"\x01x"])),)), actor="admin")
+    cluster.do(ChangeZone(ZONE, (PutRRset(make_rrset(name, 16, 60, [b"\x01x"])),)), actor="local")
     location = redirect_with_message("/", cluster.state.index, "TXT record added.").headers["location"]
     errors: list[str] = []
 

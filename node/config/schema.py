@@ -128,7 +128,7 @@ class NotifyTable(Spec, frozen=True):
         WebhookUrl | None,
         Typed("URL"),
         Key(
-            "URL of the webhook or chat service; in the file a reference to it, unless a webhook's has no secret",
+            "URL of the webhook or chat service; in the file, a reference to it, unless a webhook's has no secret",
             hint="The URL of the webhook or chat service",
             example="https://dns.example.net",
         ),
@@ -136,7 +136,7 @@ class NotifyTable(Spec, frozen=True):
     secret: Annotated[
         SecretText | None,
         Key(
-            "secret that signs webhooks; in the file a reference to it",
+            "secret that signs webhooks; in the file, a reference to it",
             label="Signing secret",
             hint="Lets the receiver verify that a webhook comes from this cluster",
             option=None,
@@ -159,7 +159,7 @@ class NotifyTable(Spec, frozen=True):
     password: Annotated[
         SecretText | None,
         Key(
-            "password at the mail server; in the file a reference to it",
+            "password at the mail server; in the file, a reference to it",
             hint="The password at the mail server",
             option=None,
         ),
@@ -592,7 +592,7 @@ class TsigTable(Spec, frozen=True, kw_only=True):
         Key("HMAC algorithm", public=True),
     ] = "hmac-sha256"
     secret: Annotated[
-        SecretText, Key("secret in base64; in the file a reference to it", hint="In base64", option=None)
+        SecretText, Key("secret in base64; in the file, a reference to it", hint="In base64", option=None)
     ]
     grant: Annotated[
         tuple[GrantEntry, ...],
@@ -682,8 +682,8 @@ class Root(Table):
     catalogs: Annotated[list[Catalog], Key("catalog zones")] = field(default_factory=list)
     health: Annotated[HealthSettings, Key("defaults of services")] = default_text({})
     checks: Annotated[ChecksTable, Key("settings for probes from this machine")] = default_text({})
-    egress: Annotated[EgressTable, Key("where limited clients can make this node connect to")] = default_text(
-        {}
+    egress: Annotated[EgressTable, Key("addresses that limited clients can make this node connect to")] = (
+        default_text({})
     )
     services: Annotated[list[Service], Key("names with health-checked addresses")] = field(default_factory=list)
     classes: Annotated[list[ClientClass], Key("clients that get the same answers")] = field(

@@ -92,7 +92,7 @@ def read_failback(text: str) -> Failback:
     if text == "manual":
         return Failback("manual")
     if not text[:1].isdigit():
-        raise ValueError(f'"{text}" is no failback: auto, manual, or a time like 10m')
+        raise ValueError(f'"{text}" is not a failback setting: auto, manual, or a time like 10m')
     return Failback("after", parse_duration_ms(text))
 
 

@@ -448,7 +448,7 @@ class Prober:
                 late_percent=round(meter.late_percent, 1),
                 longest_delay_ms=round(meter.schedule_delay_s * 1000),
                 load_factor=round(meter.load_factor, 2),
-                detail="probes start late: votes come later than the settings promise",
+                detail="probes start late: failures are detected later than configured",
             )
         elif was_behind and not self._is_behind:
             logger.warning("probe.schedule_recovered", load_factor=round(meter.load_factor, 2))

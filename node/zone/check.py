@@ -230,7 +230,9 @@ class _ZoneCheck:
             )
         for type_ in (A, AAAA, MX):
             if type_ in types and first != b"*" and not _is_host(name):
-                yield Finding("warning", name, type_, "is no host name: letters, digits and - only (RFC 1123)")
+                yield Finding(
+                    "warning", name, type_, "is not a host name: letters, digits and - only (RFC 1123)"
+                )
                 break
         texts = types[TXT].rdatas if TXT in types else ()
         if sum(rdata[1:8].lower() == b"v=spf1 " for rdata in texts) > 1:
@@ -381,7 +383,7 @@ def _soa_findings(soa: RRset) -> Iterator[Finding]:
         yield Finding("warning", soa.name, SOA, f"retry ({retry} s) is not shorter than refresh ({refresh} s)")
     if expire <= refresh + retry:
         yield Finding(
-            "warning", soa.name, SOA, f"expire ({expire} s) is over before a retry ({refresh + retry} s)"
+            "warning", soa.name, SOA, f"expire ({expire} s) ends before a retry ({refresh + retry} s)"
         )
     if negative > _DAY_S:
         yield Finding(

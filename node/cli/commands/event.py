@@ -220,8 +220,8 @@ def _audit_columns() -> tuple[Column, ...]:
 def verify_audit(session: Session, noted: str | None) -> int:
     """Verify that the audit log was not changed.
 
-    Each entry has the hash of the one before it. Note the newest hash outside the cluster, and compare it later with --hash: who can
-    write to all nodes could otherwise compute new hashes for the whole log.
+    Each entry has the hash of the one before it. Note the newest hash outside the cluster, and compare it later with --hash: anyone
+    who can write to all nodes could otherwise compute new hashes for the whole log.
     """
     verified = session.client.get("/v1/audit/verify", **_params(hash=noted))
     text = f"{pluralize(verified['entries'], 'entry', 'entries')} verified. Newest hash: {verified['hash']}"

@@ -71,7 +71,7 @@ def test_healthy_without_asking(cluster: FakeCluster) -> None:
     row = row_of(status, "r7")
     assert ("connected", 2, "1.0", None) == (row["state"], row["lag_entries"], row["version"], row["error"])
     assert [] == status["problems"]
-    assert "3 of 3 nodes, 30 of 30 replicas, quorum ok" in headline(status)
+    assert "3 of 3 nodes, 30 of 30 replicas running" in headline(status)
 
 
 def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:

@@ -11,6 +11,7 @@ from node.api.monitoring.node_status import NodeStatus
 from node.api.monitoring.trust_problems import find_trust_problems
 from node.api.peers import PeerAnswer
 from raft.clocks import ClockStatus
+from raft.errors import Refusal
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, FakeCluster
 from tests.support.api.status import read_node, read_status
@@ -77,6 +78,15 @@ def test_disputed_time_blames_nobody(cluster: FakeCluster) -> None:
     (problem,) = find_clock_problems(replace(cluster.replica, clock=clock))
     assert "clocks_disagree" == problem.code
     assert problem.text.startswith("no majority agrees on the time: ns1 is 900.0 s ahead of ns2;")
+
+
+def test_node_that_lost_its_data(cluster: FakeCluster) -> None:
+    refusals = {"ns2": Refusal("data-directory", "").reason}
+    third = read_node(cluster.context()) | {"name": "ns3", "role": "follower", "refusals": refusals}
+    problems = read_status(cluster.context(), {"ns3": PeerAnswer(third)})["problems"]
+    (problem,) = (problem for problem in problems if problem["code"] == "node_refused")
+    assert problem["text"].startswith("ns2 lost its data")
+    assert ["qdns", "node", "replace", "ns2"] == list(problem["next"])
 
 
 def test_problems_in_status(cluster: FakeCluster) -> None:

@@ -205,6 +205,6 @@ def test_full_disk(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) ->
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     serve(scene("healthy"))
-    monkeypatch.setattr("node.cli.output.Printer.line", full)
+    monkeypatch.setattr("node.cli.output.Printer.heading", full)
     done = qdns("status")
     assert (2, "error: cannot write the output: no space left on device\n") == (done.code, done.err)

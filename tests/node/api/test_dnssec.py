@@ -127,7 +127,7 @@ def key_of(zone: str) -> dict[str, str]:
     [
         ({"algorithm": "rsa"}, "/algorithm must match"),
         ({"keys": [{"private_key": "secret"}]}, "neither a K*.private file"),
-        ({"keys": [{"private_key": rsa_key()}]}, "PEM does not say its algorithm"),
+        ({"keys": [{"private_key": rsa_key()}]}, "PEM does not include its algorithm"),
         ({"keys": [key_of("example.net")]}, "a key of example.net."),
         (
             {"keys": [key_of("example.org") | {"private_key": key_of("example.org")["private_key"]}]},

@@ -145,4 +145,4 @@ def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> 
     become_replica(with_replicas(cluster), halt=Halt(1, "Upgrade it."))
     status = read_status(cluster.context(node="r0"), {})
     assert "answers DNS queries from old data" in headline(status)
-    assert headline(status | {"zones": []}).endswith("it has no zones to answer from")
+    assert headline(status | {"zones": []}).endswith("has no zones to answer from.")

@@ -253,7 +253,7 @@ def test_a_new_signing_secret_needs_the_former_one_for_old_keys() -> None:
         results = [machine_.apply(index, encode(Entry(each, 0))) for index, each in enumerate(commands, 1)]
         assert all(isinstance(each, Accepted) for each in results)
         assert machine_.state == first.state
-    with pytest.raises(RaftError, match="lacks a former one"):
+    with pytest.raises(RaftError, match="lacks a previous one"):
         last.install(last.prepare(list(first.snapshot())))
     rolled = encode(Entry(RollKey(ZONE, keyrings[1].new_key(ZONE), 1_900_000_000), 0))
     assert isinstance(second.apply(3, rolled), Accepted)

@@ -104,7 +104,7 @@ def test_flap_limit_and_failback() -> None:
     assert [FlapLimit(4), None, FlapLimit(6, 600_000, 60_000)] == [each.flap_limit for each in service_]
     after = Failback("after", 600_000)
     assert [after, after, Failback("manual")] == [each.failback for each in service_]
-    assert "is no failback" in errors_of(service('"{}:1"', 'failback = "soon"\n'))[0][2]
+    assert "is not a failback setting" in errors_of(service('"{}:1"', 'failback = "soon"\n'))[0][2]
 
 
 def test_ttl_min_and_separate_families() -> None:

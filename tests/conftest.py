@@ -90,6 +90,14 @@ def _stop_udp_workers(tmp_path_factory: pytest.TempPathFactory):
                 os.kill(int(process.name), signal.SIGTERM)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _hide_configuration_of_user(tmp_path_factory: pytest.TempPathFactory):
+    """After ``qdns login``, the commands of tests would go to the developer's real cluster."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
+        yield
+
+
 @pytest.fixture(autouse=True)
 def _start_without_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     """The faults belong to the process, and every status shows them."""

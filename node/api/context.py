@@ -12,6 +12,7 @@ import time
 from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Any, Literal, Self
 
 from immutables import Map
@@ -132,6 +133,8 @@ class FileSettings:
     """The tokens of the cluster are in the State instead."""
     config_hashes: Mapping[str, str] = field(default_factory=dict)
     """Hashes of the settings that must be equal on all nodes; empty without a file."""
+    ca: Path | None = None
+    """The CA certificates of the API."""
 
 
 @dataclass(slots=True)

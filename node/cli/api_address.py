@@ -48,6 +48,22 @@ def api_urls(flag: str | None, config: Path | None, environ: Mapping[str, str]) 
     return tuple(dict.fromkeys(candidates)) or (DEFAULT_URL,)
 
 
+def urls_with_login(
+    flag: str | None, config: Path | None, environ: Mapping[str, str], login_urls: tuple[str, ...]
+) -> tuple[str, ...]:
+    """Like ``api_urls``, for a user who has logged in at ``login_urls``. Raises ``Failure``.
+
+    A configuration that the user names or has in the current directory has priority, unless it is that of the same
+    cluster. Otherwise ``qdns init --yes`` in a new directory would be followed by experiments on the real cluster.
+    """
+    if flag or environ.get("QDNS_API") or not login_urls:
+        return api_urls(flag, config, environ)
+    if config is None and not environ.get("CONF") and not SEARCH[0].is_file():
+        return login_urls
+    urls = api_urls(None, config, environ)
+    return login_urls if {*urls} & {*login_urls} else urls
+
+
 def shown(url: str) -> str:
     """Return a base URL for messages; that of a Unix socket is ``unix:PATH``."""
     return _UNIX + unquote(url.removeprefix(UNIX_SCHEME)) if url.startswith(UNIX_SCHEME) else url
@@ -70,10 +86,8 @@ def ca_path(
     It is --ca, QDNS_CA, or that of the configuration. The last one is only for the configuration's own nodes: --api or
     QDNS_API can name another cluster. For such URLs a ``cluster.toml`` in the current directory is not used either.
     """
-    if flag is not None:
-        return _readable(flag)
-    if environ.get("QDNS_CA"):
-        return _readable(Path(environ["QDNS_CA"]))
+    if given := given_ca(flag, environ):
+        return given
     secure = [url for url in urls if url.startswith("https:")]
     path = config_path(config, environ)
     if not secure or path is None:
@@ -86,6 +100,13 @@ def ca_path(
         return _ca_of_config(path) if {*secure} <= {*_config_urls(path, environ)} else None
     except Failure:  # with --api the configuration is optional
         return None
+
+
+def given_ca(flag: Path | None, environ: Mapping[str, str]) -> str | None:
+    """Return the path from --ca or QDNS_CA, or None. Raises ``Failure``."""
+    if flag is not None:
+        return _readable(flag)
+    return _readable(Path(environ["QDNS_CA"])) if environ.get("QDNS_CA") else None
 
 
 def _readable(path: Path) -> str:
@@ -210,18 +231,19 @@ def _parse(path: Path) -> Mapping[str, Any]:
 def token(flag: Path | None, environ: Mapping[str, str]) -> str | None:
     """Return the API token from --token-file, QDNS_TOKEN or QDNS_TOKEN_FILE. Raises ``Failure``."""
     if flag is None and environ.get("QDNS_TOKEN"):
-        return _checked(environ["QDNS_TOKEN"].strip(), "QDNS_TOKEN")
+        return checked_token(environ["QDNS_TOKEN"].strip(), "QDNS_TOKEN")
     if flag is None and not environ.get("QDNS_TOKEN_FILE"):
         return None
     path = flag or Path(environ["QDNS_TOKEN_FILE"])
     try:
-        return _checked(path.read_text("utf-8").strip(), str(path))
+        return checked_token(path.read_text("utf-8").strip(), str(path))
     except (OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or "not a text file"
         raise usage(f"cannot read the token file {path}: {reason}") from None
 
 
-def _checked(text: str, source: str) -> str:
+def checked_token(text: str, source: str) -> str:
+    """Return a text that can be a token. Raises ``Failure``."""
     if not text or not text.isascii() or not text.isprintable() or " " in text:
         raise usage(f"{source} does not contain a token (one word of printable ASCII)")
     return text

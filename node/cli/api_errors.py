@@ -100,7 +100,7 @@ EXIT_CODES = {
     "read_only": ExitCode.USAGE,
 }
 _HINTS = {
-    "unauthorized": "use --token-file FILE or QDNS_TOKEN_FILE=FILE",
+    "unauthorized": "use qdns login URL, --token-file FILE or QDNS_TOKEN_FILE=FILE",
     "no_leader": "DNS queries are still answered. Run: qdns status",
     "no_quorum": "DNS queries are still answered. Run: qdns status",
     "outcome_unknown": "run the command again; repeating a set is safe",
@@ -155,7 +155,7 @@ def unknown(url: str, reason: str) -> Failure:
     )
 
 
-_UNTRUSTED = "its certificate is from an unknown CA"
+UNTRUSTED = "its certificate is from an unknown CA"
 _ISSUER_UNKNOWN = (18, 19, 20, 21)
 """X509_V_ERR codes of OpenSSL for self-signed certificates and unknown issuers."""
 
@@ -170,7 +170,7 @@ def unreachable(passed: list[tuple[str, Exception]]) -> Failure:
             "not changed: replicas accept no writes", EXIT_CODES["read_only"], facts=facts, hint=hint
         )
     hint = "check that the node is running, or use another one: --api URL"
-    if any(_UNTRUSTED in fact for fact in facts):
+    if any(UNTRUSTED in fact for fact in facts):
         hint = "use the CA certificate of the cluster, tls/ca.pem on its nodes: --ca FILE or QDNS_CA=FILE"
     return Failure(
         "no voter answered" if replicas else "no node answered", ExitCode.UNREACHABLE, facts=facts, hint=hint
@@ -203,7 +203,7 @@ def reason_of(error: OSError) -> str:
             break
         if isinstance(cause, ssl.SSLCertVerificationError):
             reason = f"invalid certificate: {cause.verify_message}"
-            return _UNTRUSTED if cause.verify_code in _ISSUER_UNKNOWN else reason
+            return UNTRUSTED if cause.verify_code in _ISSUER_UNKNOWN else reason
         if isinstance(cause, OSError) and cause.strerror:
             return cause.strerror.lower()
         cause = _wrapped_error(cause)

@@ -155,16 +155,18 @@ class Client:
         timeout_s: float,
         environ: Mapping[str, str],
         ca: str | None = None,
+        token_urls: tuple[str, ...] | None = None,
         unconfirmed: dict[str, str] | None = None,
         warnings: list[str] | None = None,
         writes: Writes | None = None,
     ) -> None:
         """With ``unconfirmed``, writes wait for all nodes; it receives those that do not confirm in time.
 
-        ``warnings`` receives those of accepted writes.
+        ``warnings`` receives those of accepted writes. With ``token_urls``, only these base URLs get the token.
         """
         self.urls = urls
         self._token = token
+        self._token_urls = token_urls
         self._timeout_s = timeout_s
         self._environ = environ
         is_waiting = unconfirmed is not None
@@ -182,8 +184,6 @@ class Client:
         # --ca has priority over the variables for all servers.
         self._session.verify = ca or environ.get("REQUESTS_CA_BUNDLE") or environ.get("SSL_CERT_FILE") or True
         self._session.headers["Accept"] = "application/json"
-        if token is not None:
-            self._session.headers["Authorization"] = f"Bearer {token}"
 
     def _note_unconfirmed(self, response: requests.Response, **_options: object) -> None:
         if self._unconfirmed is not None and response.status_code == requests.codes.accepted:
@@ -202,7 +202,14 @@ class Client:
 
     def at(self, url: str) -> "Client":
         """Return a client for a single node."""
-        return Client((url,), token=self._token, timeout_s=self._timeout_s, environ=self._environ, ca=self._ca)
+        return Client(
+            (url,),
+            token=self._token,
+            timeout_s=self._timeout_s,
+            environ=self._environ,
+            ca=self._ca,
+            token_urls=self._token_urls,
+        )
 
     def get(self, path: str, **params: object) -> Any:
         """Return the JSON value at a path. Raises ``Failure``."""
@@ -445,6 +452,9 @@ class Client:
         if method in WRITE_METHODS:
             params = {**(params or {}), **self._write_params}
             headers = {**(headers or {}), **_reason_header(self._writes.reason)}
+        may_get_token = self._token_urls is None or any(url.startswith(f"{base}/") for base in self._token_urls)
+        if self._token is not None and may_get_token:
+            headers = {**(headers or {}), "Authorization": f"Bearer {self._token}"}
         try:
             return self._session.request(
                 method,

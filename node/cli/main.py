@@ -182,6 +182,8 @@ SECTIONS: Mapping[str, CommandModules] = {
         "incident": (f"{_PACKAGE}.settings:incident", "Manage incidents on the status page."),
     },
     "Access": {
+        "login": (f"{_PACKAGE}.login:login", "Store the address, CA and token of a cluster."),
+        "logout": (f"{_PACKAGE}.login:logout", "Delete what qdns login has stored."),
         "user": (f"{_PACKAGE}.user:user", "Manage users who log in with a password."),
         "users": (f"{_PACKAGE}.user:list_users", ""),
         "token": (f"{_PACKAGE}.token:token", "Manage API tokens."),

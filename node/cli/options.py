@@ -139,7 +139,7 @@ _CLIENT = (
     _common(
         "--api",
         metavar="URL[,URL]",
-        help="API addresses, tried in order, or unix:PATH (QDNS_API, the local socket, the configuration).",
+        help="API addresses, tried in order, or unix:PATH (QDNS_API, qdns login, the local socket, the configuration).",
     ),
     _common(
         "--token-file",

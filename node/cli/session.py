@@ -108,16 +108,26 @@ class Session:
         """Return a client with its own timeout. Raises ``Failure``."""
         from node.cli import api_address
         from node.cli.client import Client
+        from node.cli.stored_login import read_login
 
         settings = self.settings
-        urls = api_address.api_urls(settings.api, settings.config, self.environ)
+        login = read_login(self.environ)
+        login_urls = login.urls if login else ()
+        urls = api_address.urls_with_login(settings.api, settings.config, self.environ, login_urls)
         token = api_address.token(settings.token_file, self.environ)
-        ca = api_address.ca_path(settings.ca, settings.api, urls, settings.config, self.environ)
+        token_urls = None
+        if login is not None and {*urls} & {*login_urls}:
+            ca = api_address.given_ca(settings.ca, self.environ) or login.ca
+            if token is None:
+                token, token_urls = login.token, login_urls
+        else:
+            ca = api_address.ca_path(settings.ca, settings.api, urls, settings.config, self.environ)
         timeout = self.timeout_s if timeout_s is None else timeout_s
         unconfirmed = self.unconfirmed if settings.wait == "all" else None
         return Client(
             urls,
             token=token,
+            token_urls=token_urls,
             timeout_s=timeout,
             environ=self.environ,
             ca=ca,

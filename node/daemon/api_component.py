@@ -80,6 +80,7 @@ class ApiComponent:
         """Use other tokens and another certificate; the listening addresses stay."""
         file = self._context.file
         file.tokens = secrets.api.tokens
+        file.ca = secrets.api.ca
         file.config_hashes = secrets.api.config_hashes
         if self._certificate is not None and secrets.api_certificate is not None:
             self._certificate.reload(secrets.api_certificate)

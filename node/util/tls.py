@@ -59,14 +59,20 @@ def load_authorities(context: ssl.SSLContext, ca: Path) -> None:
 
 def read_certificates(path: Path) -> "list[x509.Certificate]":
     """Return the certificates in a PEM file; there is at least one. Raises ``BadCertificate``."""
+    try:
+        return parse_certificates(path.read_bytes(), str(path))
+    except OSError as error:
+        raise BadCertificate(f"cannot read {path}: {(error.strerror or '').lower()}") from None
+
+
+def parse_certificates(content: bytes, source: str) -> "list[x509.Certificate]":
+    """Like ``read_certificates``; ``source`` names the content in the error."""
     from cryptography import x509  # noqa: PLC0415 - the TCP worker has only the standard library
 
     try:
-        return x509.load_pem_x509_certificates(path.read_bytes())
-    except OSError as error:
-        raise BadCertificate(f"cannot read {path}: {(error.strerror or '').lower()}") from None
+        return x509.load_pem_x509_certificates(content)
     except ValueError:
-        raise BadCertificate(f"{path} contains no PEM certificate") from None
+        raise BadCertificate(f"{source} contains no PEM certificate") from None
 
 
 def trusting_context(ca: Path | str | None) -> ssl.SSLContext:

@@ -20,6 +20,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.state.model.command_types import AddUserToken, PutUser, RevokeUserTokens
 from node.state.state import UserState
+from node.util.tls import BadCertificate, read_certificates
 
 logger = structlog.get_logger()
 _COOKIE_FLAGS = "Path=/; HttpOnly; SameSite=Strict"
@@ -34,6 +35,22 @@ def get_static(_context: ApiContext, request: Request) -> Response:
     if response is None:
         raise Problem("not_found", "there is no such file")
     return response
+
+
+@Route("GET", "/ca.pem", None, documented=False, is_heavy=True, answers_early=True)
+def get_ca(context: ApiContext, _request: Request) -> Response:
+    """Return the CA certificates of the API. ``qdns login`` shows their fingerprints before it trusts them."""
+    from cryptography.hazmat.primitives.serialization import Encoding  # noqa: PLC0415
+
+    if context.file.ca is None:
+        raise Problem("not_found", "[api] tls has no ca")
+    try:
+        certificates = read_certificates(context.file.ca)
+    except BadCertificate:
+        raise Problem("not_found", "this node cannot read its CA certificates", "qdns config check") from None
+    # The file itself is not sent: it could also contain a key.
+    content = b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)
+    return Response(content, media_type="application/x-pem-file")
 
 
 @Route("POST", "/login", None, render_problem=render_problem_page, documented=False)

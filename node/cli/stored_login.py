@@ -1,0 +1,73 @@
+"""The addresses, CA and token that ``qdns login`` stores in the user's configuration directory."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from node.cli.errors import os_reason, usage
+
+_LOGIN_FILE = "login.json"
+_CA_FILE = "login-ca.pem"
+
+
+@dataclass(frozen=True, slots=True)
+class Login:
+    """Base URLs, the token that only they may get, and the path of their CA certificates (None: the system's)."""
+
+    urls: tuple[str, ...]
+    token: str = field(repr=False)
+    ca: str | None
+
+
+def login_path(environ: Mapping[str, str]) -> Path | None:
+    """Return the path of the file, by the XDG Base Directory Specification; None without a home directory."""
+    for folder in (Path(environ.get("XDG_CONFIG_HOME", "")), Path(environ.get("HOME", ""), ".config")):
+        if folder.is_absolute():
+            return folder / "quorumdns" / _LOGIN_FILE
+    return None
+
+
+def read_login(environ: Mapping[str, str]) -> Login | None:
+    """Return the stored login, or None. Raises ``Failure``."""
+    path = login_path(environ)
+    if path is None:
+        return None
+    try:
+        stored = json.loads(path.read_bytes())
+    except (FileNotFoundError, NotADirectoryError, PermissionError):  # sudo may keep the HOME of another user
+        return None
+    except OSError as error:
+        raise usage(f"cannot read {path}: {os_reason(error)}") from None
+    except ValueError:
+        stored = None
+    match stored:
+        case {"urls": [str(), *_] as urls, "token": str(token), "has_ca": bool(has_ca)} if token.isprintable():
+            return Login(tuple(map(str, urls)), token, str(path.with_name(_CA_FILE)) if has_ca else None)
+    raise usage(f"{path} is damaged", "qdns login URL, or qdns logout")
+
+
+def write_login(path: Path, urls: tuple[str, ...], token: str, ca: bytes | None) -> None:
+    """Replace the stored login. Raises ``Failure``."""
+    from node.cli.atomic_files import PRIVATE, NewFile, unwritable, write_new
+
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise unwritable(error) from None
+    delete_login(path)  # first, so that the former token is never used with the new CA
+    files = {} if ca is None else {path.with_name(_CA_FILE): NewFile(ca, PRIVATE)}
+    stored = {"urls": urls, "token": token, "has_ca": ca is not None}
+    files[path] = NewFile(f"{json.dumps(stored, indent=2)}\n".encode(), PRIVATE)
+    write_new(files)
+
+
+def delete_login(path: Path) -> bool:
+    """Delete the stored login, and return whether there was one. Raises ``Failure``."""
+    try:
+        existed = path.exists()
+        path.unlink(missing_ok=True)
+        path.with_name(_CA_FILE).unlink(missing_ok=True)
+    except OSError as error:
+        raise usage(f"cannot delete {error.filename}: {os_reason(error)}") from None
+    return existed

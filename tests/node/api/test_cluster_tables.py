@@ -308,7 +308,7 @@ def test_the_file_has_priority(cluster: FakeCluster) -> None:
 def test_node_without_the_secret(cluster: FakeCluster) -> None:
     """It continues without the key and says so."""
     assert 200 == Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY).status_code
-    for keyring, reason in ((Keyring(b"1" * 32), "is not the one"), (NO_KEYRING, "is missing")):
+    for keyring, reason in ((Keyring(b"1" * 32), "differs from that"), (NO_KEYRING, "is missing")):
         node = Node(cluster, keyring)
         api = node.api(cluster)
         assert {} == node.pusher.settings.tsig

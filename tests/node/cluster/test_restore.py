@@ -94,8 +94,8 @@ class TestFile:
             (complete[:-5], "cut off"),
             (complete.replace(b"ns2", b"ns8"), "damaged"),
             (complete.replace(b"backup 1\n", b"backup 2\n"), "has format 2"),
-            (b"PK\x03\x04", "no backup"),
-            (b"", "no backup"),
+            (b"PK\x03\x04", "not a quorumdns backup"),
+            (b"", "not a quorumdns backup"),
         ):
             path.write_bytes(data)
             with pytest.raises(CannotRestore, match=reason):

@@ -215,13 +215,13 @@ def test_hostile_keys_in_commands_are_refused() -> None:
     [
         ("Modulus", 2**512 - 1, "1024 to 4096 bits"),
         ("Modulus", 2**20_000 - 1, "1024 to 4096 bits"),
-        ("Modulus", 2**2048 - 1, "do not fit"),
+        ("Modulus", 2**2048 - 1, "are inconsistent"),
         ("PublicExponent", 2**3000, "exponent"),
         ("PublicExponent", 0, "exponent"),
-        ("PublicExponent", 1, "do not fit"),
-        ("PublicExponent", 4, "do not fit"),
-        ("Prime1", 0, "do not fit"),
-        ("Prime1", 1, "do not fit"),
+        ("PublicExponent", 1, "are inconsistent"),
+        ("PublicExponent", 4, "are inconsistent"),
+        ("Prime1", 0, "are inconsistent"),
+        ("Prime1", 1, "are inconsistent"),
         ("Label", 1, "hardware security module"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
@@ -239,7 +239,7 @@ def test_an_rsa_key_whose_factors_are_not_prime_is_refused() -> None:
     text = "".join(
         f"{name}: {base64.b64encode(integer_bytes(number)).decode()}\n" for name, number in numbers.items()
     )
-    with pytest.raises(BadKey, match="do not fit"):
+    with pytest.raises(BadKey, match="are inconsistent"):
         KEYRING.import_key(ZONE, f"Algorithm: 8\n{text}")
 
 

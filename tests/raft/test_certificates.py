@@ -169,7 +169,10 @@ def test_certificate_of_another_node_is_refused_by_the_dialler(tmp_path: Path) -
     [
         ({"role": "admin"}, "is of the admin 'a' of cluster 'c1', and this is the voter 'a'"),
         ({"cluster": "c2"}, "of cluster 'c2'"),
-        ({"days": 1, "now": lambda: LONG_AGO}, "is valid from 2000-12-31 to 2001-01-02.*has expired: renew it"),
+        (
+            {"days": 1, "now": lambda: LONG_AGO},
+            "is valid from 2000-12-31 to 2001-01-02.*has expired: run qdns cert renew",
+        ),
         ({"now": lambda: FAR_OFF}, "not valid yet: synchronize the clock"),
     ],
 )

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from node.cli.main import COMMANDS, Group, cli
+from node.cli.terminal import Terminal, columns_of
 from tests.node.cli.conftest import Qdns, Serve, require_golden
 from tests.node.cli.fake import DATA, FakeNode
 
@@ -132,3 +134,41 @@ def test_config_import_refuses_a_credentials_file_without_credentials(qdns: Qdns
 
 def _normalized(text: str, node: FakeNode) -> str:
     return text.replace(node.url, "http://127.0.0.1:7380").replace(str(DATA), "{data}")
+
+
+WIDTH = 80
+FOR_PEOPLE = {
+    name: case for name, case in CASES.items() if not {"-o", "--json", "--nagios"} & set(case[1].split())
+}
+
+
+@pytest.fixture(name="narrow")
+def fixture_narrow(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", str(WIDTH))
+    monkeypatch.setattr("node.cli.terminal.detect", lambda *_, **__: Terminal(width=WIDTH))
+    monkeypatch.setattr("node.cli.output.detect", lambda *_, **__: Terminal(width=WIDTH))
+
+
+def too_wide(text: str) -> list[str]:
+    """Return the lines that do not fit, except for single words."""
+    return [line for line in text.splitlines() if columns_of(line) > WIDTH and " " in line.strip(" \\")]
+
+
+@pytest.mark.usefixtures("narrow")
+@pytest.mark.parametrize("name", FOR_PEOPLE)
+def test_output_fits(name: str, qdns: Qdns, serve: Serve) -> None:
+    scene, command = FOR_PEOPLE[name]
+    serve(scene)
+    result = qdns(*shlex.split(command))
+    assert result.out + result.err
+    assert [] == too_wide(result.out + result.err)
+
+
+@pytest.mark.usefixtures("narrow")
+@pytest.mark.parametrize("name", COMMANDS)
+def test_help_fits(name: str, qdns: Qdns) -> None:
+    command = cli.get_command(cli.make_context("qdns", ["status"]), name)
+    for words in [[], *([verb] for verb in (command.commands if isinstance(command, Group) else ()))]:
+        text = qdns(name, *words, "--help").out
+        assert text.startswith("Usage:")
+        assert [] == too_wide(text)

@@ -3,6 +3,7 @@
 import io
 import os
 import pty
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -123,3 +124,19 @@ def test_status_on_terminal(serve: Serve) -> None:
     assert "\x1b[31m✕ unreachable\x1b[0m" in text
     assert "COMMIT" in text
     assert "VERSION" not in text
+
+
+def test_text_is_wrapped_with_its_margin() -> None:
+    assert ["#  one two", "#    three"] == Terminal(width=12).lines("#  one two three")
+    assert ["one two three"] == Terminal().lines("one two three")
+
+
+def test_wrapped_command_can_be_copied() -> None:
+    command = "qdns endpoint drain www.example.org/192.0.2.1 --reason 'a new kernel and a new disk' --for 30m"
+    lines = Terminal(width=40).lines(command)
+    assert all(len(line) <= 40 for line in lines)
+    assert shlex.split(command) == shlex.split("\n".join(lines).replace("\\\n", ""))
+
+
+def test_long_word_stays_whole() -> None:
+    assert ["key", "  " + "x" * 30] == Terminal(width=20).lines("key " + "x" * 30)

@@ -6,12 +6,14 @@ import pkgutil
 from starlette.responses import RedirectResponse, Response
 
 import node.api.dashboard.account
+import node.api.dashboard.activity
 import node.api.dashboard.audit
 import node.api.dashboard.classes
 import node.api.dashboard.cluster_settings
 import node.api.dashboard.home
 import node.api.dashboard.login
 import node.api.dashboard.new_zone
+import node.api.dashboard.node_pages
 import node.api.dashboard.oidc
 import node.api.dashboard.pages
 import node.api.dashboard.receivers

@@ -24,7 +24,7 @@ from node.state.zone_view import update_view
 VIEWS_MAX = 256
 # Each base path has its subpaths, separated by spaces; "." is the base path itself.
 _PATHS = {
-    "/": ". account tokens audit audit/export undo/{index} activity settings query search records new-zone new-service",
+    "/": ". account tokens audit audit/export undo/{index} activity activity/events settings query search records new-zone new-service",
     "/zones": ". {zone} {zone}/dnssec {zone}/history {zone}/settings {zone}/file {zone}/check {zone}/traffic",
     "/settings/classes": ". {class}",
     "/services": ". {fqdn} {fqdn}/traffic {fqdn}/history {fqdn}/settings {fqdn}/endpoints/{address}",

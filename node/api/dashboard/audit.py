@@ -1,6 +1,6 @@
 """The audit log, and the preview of an undo."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from urllib.parse import unquote
 
@@ -9,18 +9,34 @@ from starlette.responses import RedirectResponse, Response
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_with_message, render_page
 from node.api.dashboard.login import OWN_PAGE
-from node.api.dashboard.sentences import describe_entry
+from node.api.dashboard.sentences import CHANGES_BYTES_MAX, describe_entry
+from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.http.json_encoding import encode
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
-from node.api.v1.audit import AuditVerification, audit_page, plan_entry_undo, propose_undo, verify_hashes
-from node.api.v1.bulk import plan_row
-from node.state.state import AuditLog, State
+from node.api.http.query_params import read_count
+from node.api.v1.audit import (
+    AuditVerification,
+    audit_page,
+    plan_entry_undo,
+    propose_undo,
+    read_entry_filter,
+    verify_hashes,
+)
+from node.api.v1.bulk import change_row, plan_row
+from node.api.v1.rows import Row, format_time
+from node.state.changes.audit_log import iter_newest
+from node.state.changes.undo import find_differences
+from node.state.state import AuditEntry, AuditLog, State
 from node.state.zone_view import find_readable_entry, readable_audit
 
-ENTRIES_SHOWN = 50
+ENTRIES_SHOWN = 25
+ENTRIES_READ_MAX = 2000
+"""A page ends after this number of entries, however few of them match."""
+LINES_SHOWN = 5
 CHANGES_SHOWN = 200
+_FILTERS = ("name", "actor", "kind", "since", "until")
 _TIMES = {"since": "T00:00:00Z", "until": "T23:59:59.999Z"}
 """The form has only dates. These times make both days count in full."""
 
@@ -33,18 +49,53 @@ def get_audit(context: ApiContext, request: Request) -> Compute:
 
 def _read_filters(request: Request) -> tuple[dict[str, str], dict[str, str]]:
     """Return the filters as the form has them, and as a query of the API."""
-    values = {key: value.strip() for key, value in request.query.items() if value.strip() and key != "done"}
+    values = {key: value for key in _FILTERS if (value := request.query.get(key, "").strip())}
     times = {key: f"{values[key]}{time}" for key, time in _TIMES.items() if key in values}
     return values, values | times | {"limit": str(ENTRIES_SHOWN)}
 
 
 def _audit_page(context: ApiContext, request: Request, verified: AuditVerification | None = None) -> Response:
     values, query = _read_filters(request)
-    entries, older = audit_page(readable_audit(context.state()), replace(request, query=query))
+    log = readable_audit(context.state())
+    after = read_count(request, "after", log.next)
+    entries, older, error = list[Row](), None, ""
+    try:
+        entries, older = _select_rows(log, after, read_entry_filter(replace(request, query=query)))
+    except Problem as problem:  # such as half a name, while somebody types it
+        error = problem.detail
     return render_page(
-        "audit.html.j2", context, request, part="activity", command=f"qdns event {'verify' if verified else 'audit'}",
-        entries=entries, values=values, older=older, verified=verified,
+        "audit.html.j2", context, request, part="activity", tab="audit", command=f"qdns event {'verify' if verified else 'audit'}",
+        entries=entries, values=values, older=older, verified=verified, error=error,
     )  # fmt: skip
+
+
+def _select_rows(
+    log: AuditLog, after: int, is_selected: Callable[[AuditEntry], bool]
+) -> tuple[list[Row], int | None]:
+    """Return the rows of a page, and the value of ``after`` for the next one."""
+    rows: list[Row] = []
+    for count, (number, entry) in enumerate(iter_newest(log, after)):
+        raise_if_cancelled()
+        is_wanted = is_selected(entry)
+        if count == ENTRIES_READ_MAX or (is_wanted and len(rows) == ENTRIES_SHOWN):
+            return rows, number + 1
+        if is_wanted:
+            rows.append(_entry_row(entry, can_undo=number >= log.first_own and bool(entry.changes)))
+    return rows, None
+
+
+def _entry_row(entry: AuditEntry, *, can_undo: bool) -> Row:
+    differences = find_differences(entry, raise_if_cancelled) if len(entry.changes) <= CHANGES_BYTES_MAX else []
+    return {
+        "index": entry.index,
+        "at": format_time(entry.at_ms),
+        "text": describe_entry(entry),
+        "reason": entry.reason,
+        "changes": [change_row(difference) for difference in differences[:LINES_SHOWN]],
+        "more": max(0, len(differences) - LINES_SHOWN),
+        "summaries": [f"{subject.removesuffix('.')}: {text}" for _, subject, text in entry.events if text],
+        "can_undo": can_undo,
+    }
 
 
 @page("/audit/verify")
@@ -57,8 +108,8 @@ def get_verification(context: ApiContext, request: Request) -> Compute:
 def get_export(context: ApiContext, request: Request) -> Download:
     """Download all entries that the filters select, one JSON object on each line."""
     state, query = context.state(), _read_filters(request)[1]
-    # A trial on an empty log refuses a wrong filter now: once the download has begun, no error can be sent.
-    audit_page(AuditLog(), replace(request, query=query))
+    # A wrong filter is refused now: once the download has begun, no error can be sent.
+    read_entry_filter(replace(request, query=query))
 
     def lines() -> Iterator[bytes]:
         log = readable_audit(state)

@@ -1,6 +1,6 @@
 """Events and audit entries as plain sentences, such as "admin added a TXT record to example.org"."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, islice
 from operator import attrgetter
@@ -29,6 +29,12 @@ _DETAIL_KINDS = (
 _SENTENCES = {
     "cluster.seeded": "The cluster was created with {text}",
     "dnssec.step_changed": "DNSSEC of {name}: {text}",
+    "dnssec.ds_seen": "DNSSEC of {name}: {text}",
+    "dnssec.ds_missing": "DNSSEC of {name}: {text}",
+    "dnssec.unsigned": "{name} is no longer signed",
+    "node.added": "{text}",
+    "node.role_changed": "{text}",
+    "node.address_changed": "{text}",
     "service.down": "{name} has no healthy endpoint",
     "service.up": "{name} has a healthy endpoint again",
     "service.fail_open_started": "{name} has too few healthy endpoints, so all stay in DNS",
@@ -67,34 +73,64 @@ class ActivityLine:
     at: str | None
     text: str
     reason: str
+    detail: str
+    """In parentheses, such as why a check failed; may be empty."""
+    tone: str
+    """The tone "ok" for a recovery, "warn" or "bad" for a failure, else empty."""
 
 
 def activity_lines(state: State, events: Iterable[Event]) -> Iterator[ActivityLine]:
     """Yield one line for each log entry of the events, which are newest first. Votes and other routine get none."""
-    for index, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
-        told = [event for event in group if not event.kind.startswith(_DETAIL_KINDS)]
-        # The first event of an entry is the cause of the others.
-        told.sort(key=attrgetter("number"))
-        if not told:
-            continue
-        first, entry = told[0], find_entry(state.whole.audit, index)
-        if first.kind == "verdict.changed" and (first.data["before"], first.data["after"]) == (
-            "undecided",
-            "up",
-        ):
-            continue  # the first check of a new endpoint
-        if first.kind == "zone.changed" and entry is None:
-            continue  # a new serial after a failover, or new signatures
-        is_record_change = entry is not None and first.kind == "zone.changed"
+    for _, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
+        line = activity_line(state, list(group))
+        if line is not None:
+            yield line
+
+
+def find_cause(events: Sequence[Event]) -> Event | None:
+    """Return the event of a log entry that led to its others; None if all are routine."""
+    told = (event for event in events if not event.kind.startswith(_DETAIL_KINDS))
+    cause = min(told, key=attrgetter("number"), default=None)
+    if cause is None:
+        return None
+    if cause.kind == "verdict.changed" and (cause.data["before"], cause.data["after"]) == ("undecided", "up"):
+        return None  # the first check of a new endpoint
+    return cause
+
+
+def activity_line(state: State, events: Sequence[Event]) -> ActivityLine | None:
+    """Return the line for the events of one log entry; None if it is routine."""
+    cause = find_cause(events)
+    if cause is None:
+        return None
+    text = describe_event(cause)
+    if cause.kind == "zone.changed":
+        entry = find_entry(state.whole.audit, cause.index)
+        if entry is None:
+            return None  # a new serial after a failover, or new signatures
         # A client limited to zones may not read an entry that also changed other zones.
-        if entry is not None and is_record_change and (state is state.whole or entry.zones == (first.zone,)):
+        if state is state.whole or entry.zones == (cause.zone,):
             text = describe_entry(entry)
-        else:
-            text = describe_event(first)
-        outage = next((event for event in told[1:] if event.kind == "service.down"), None)
-        if outage is not None:
-            text += f". {describe_event(outage)}"
-        yield ActivityLine(index, format_time(first.at_ms), text, first.reason)
+    outage = next((event for event in events if event.kind == "service.down" and event is not cause), None)
+    if outage is not None:
+        text += f". {describe_event(outage)}"
+    return ActivityLine(
+        cause.index, format_time(cause.at_ms), text, cause.reason, _detail_of(cause), _tone_of(outage or cause)
+    )
+
+
+def _detail_of(event: Event) -> str:
+    if event.kind == "verdict.changed":  # its text is "up -> down (2 of 3 nodes: HTTP 503)"
+        return event.text[event.text.find("(") :]
+    return f"({event.text})" if event.kind == "service.changed" and event.text else ""
+
+
+def _tone_of(event: Event) -> str:
+    if event.kind == "verdict.changed":
+        return {"up": "ok", "down": "warn"}.get(event.data["after"], "")
+    if event.kind.endswith("failed"):
+        return "warn"
+    return {"service.down": "bad", "service.up": "ok", "zone.expired": "bad"}.get(event.kind, "")
 
 
 def describe_event(event: Event) -> str:

@@ -316,19 +316,12 @@ def get_history(context: ApiContext, request: Request) -> Compute:
         ]
         latest = list(islice(iter_kept_events(state), EVENTS_SEARCHED))
         events = list(islice(filter(is_wanted, latest), EVENTS_SHOWN))
-        details = {event.index: detail for event in events if (detail := _detail_of(event))}
         return render_service_page(
             "service_history.html.j2", context, request, stored, tab="history", uptimes=uptimes,
-            lines=list(activity_lines(state, events)), details=details, is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
+            lines=list(activity_lines(state, events)), is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
         )  # fmt: skip
 
     return Compute(show)
-
-
-def _detail_of(event: Event) -> str:
-    if event.kind == "verdict.changed":  # its text is "up -> down (2 of 3 nodes: HTTP 503)"
-        return event.text[event.text.find("(") :]
-    return f"({event.text})" if event.kind == "service.changed" and event.text else ""
 
 
 # --- actions --------------------------------------------------------------------------------------

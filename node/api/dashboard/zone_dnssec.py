@@ -5,9 +5,11 @@ from functools import partial
 from shlex import quote
 from typing import Any
 
+import dns.dnssectypes
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.dashboard.dnssec_steps import dnssec_steps
 from node.api.dashboard.layout import form, page, url_part
 from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
 from node.api.dashboard.zones import render_zone_page
@@ -15,10 +17,13 @@ from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.v1 import dnssec
-from node.api.v1.signed_zones import signing_row
+from node.api.v1.signed_zones import SignedZone, replica_warnings, signing_row
+from node.state.apply.signing import zone_for_ds
 from node.state.model.token_scopes import Need, allows
 from node.state.state import is_automatic
 from node.zone.name import plain
+
+_DIGEST_NAMES = {"1": "SHA-1", "2": "SHA-256", "4": "SHA-384"}
 
 
 @page("/zones/{zone}/dnssec")
@@ -27,11 +32,36 @@ def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
     state = context.state()
     zone = named_zone(state, request.values["zone"])
     may_sign = allows(request.identity.scopes, Need("records:write", zone.name))
+    signing = state.signing.get(zone.name)
+    row = signing_row(state, zone.name, replica_warnings(context.cluster.status())) if signing else None
+    parent = zone_for_ds(state, zone.name)
+    parent_name = plain(parent.name) if parent else ""
     return render_zone_page(
         "dnssec.html.j2", context, request, state, zone, tab="dnssec", command=f"qdns dnssec status {quote(plain(zone.name))}",
-        is_signed=zone.is_signed, may_sign=may_sign and not is_automatic(state, zone.name),
-        dnssec=signing_row(state, zone.name) if zone.name in state.signing else None,
+        is_signed=zone.is_signed, may_sign=may_sign and not is_automatic(state, zone.name), dnssec=row, signing=signing,
+        steps=dnssec_steps(signing, parent_name), parent_name=parent_name,
+        ds_records=[_registrar_fields(ds, row) for ds in row.ds] if row else [],
     )  # fmt: skip
+
+
+def _registrar_fields(ds: str, zone: SignedZone) -> list[tuple[str, str, str]]:
+    """Return the label, the value to copy and a remark for each field that registrars ask for."""
+    tag, algorithm, digest_type, digest = ds.split(maxsplit=3)
+    fields = [
+        ("Key tag", tag, ""),
+        ("Algorithm", algorithm, dns.dnssectypes.Algorithm.to_text(int(algorithm))),
+        ("Digest type", digest_type, _DIGEST_NAMES.get(digest_type, "")),
+        ("Digest", digest.replace(" ", ""), ""),
+        ("DS record", ds, ""),
+    ]
+    # The DS of another operator's key has no DNSKEY here.
+    for key in zone.keys:
+        if key.tag == int(tag) and key.role != "zsk":
+            flags, protocol, _, public_key = key.dnskey.split(maxsplit=3)
+            public_key = public_key.replace(" ", "")
+            fields.append(("DNSKEY", f"{flags} {protocol} {algorithm} {public_key}", ""))
+            fields.append(("Public key", public_key, ""))
+    return fields
 
 
 @form("/zones/{zone}/dnssec", "records:write", is_heavy=True)

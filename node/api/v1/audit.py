@@ -1,6 +1,7 @@
 """/v1/audit: who changed what, when and why; undo."""
 
 import re
+from collections.abc import Callable
 from typing import Annotated
 
 from msgspec import Struct
@@ -77,25 +78,35 @@ def list_audit(context: ApiContext, request: Request) -> Compute:
 
 def audit_page(log: AuditLog, request: Request) -> tuple[list[AuditEntryRow], str | None]:
     """Return a page of the entries that the query selects, and where the next one begins. Raises ``Problem``."""
-    query, limit, patterns = request.query, read_limit(request), read_patterns(request.query.get("kind", ""))
-    name = read_name(query["name"]) if query.get("name") else None
-    since_ms, until_ms = _read_time(request, "since", 0), _read_time(request, "until", 2**63)
+    limit, is_selected = read_limit(request), read_entry_filter(request)
     after = read_count(request, "after", log.next)
     items: list[AuditEntryRow] = []
     shown = 0
     for number, entry in iter_newest(log, after):
         raise_if_cancelled()
-        if not since_ms <= entry.at_ms <= until_ms or query.get("actor", entry.actor) != entry.actor:
-            continue
-        if patterns and not any(pattern.matches(kind) for pattern in patterns for kind, _, _ in entry.events):
-            continue
-        if name is not None and not is_about(entry, name):
+        if not is_selected(entry):
             continue
         if len(items) == limit or shown > PAGE_CHANGES_MAX:
             return items, str(items[-1].number)
         items.append(_entry_row(log, number, entry))
         shown += len(items[-1].changes)
     return items, None
+
+
+def read_entry_filter(request: Request) -> Callable[[AuditEntry], bool]:
+    """Return a test for the entries that the query selects. Raises ``Problem``."""
+    query, patterns = request.query, read_patterns(request.query.get("kind", ""))
+    name = read_name(query["name"]) if query.get("name") else None
+    since_ms, until_ms = _read_time(request, "since", 0), _read_time(request, "until", 2**63)
+
+    def is_selected(entry: AuditEntry) -> bool:
+        if not since_ms <= entry.at_ms <= until_ms or query.get("actor", entry.actor) != entry.actor:
+            return False
+        if patterns and not any(pattern.matches(kind) for pattern in patterns for kind, _, _ in entry.events):
+            return False
+        return name is None or is_about(entry, name)
+
+    return is_selected
 
 
 def _read_time(request: Request, key: str, default_ms: int) -> int:

@@ -134,13 +134,20 @@ def test_verification(api: Api) -> None:
     assert 400 == api.get("/v1/audit/verify?hash=x").status_code
 
 
-def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_page_of_the_api_ends_after_many_changes(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "PAGE_CHANGES_MAX", 0)
+    put(api, RECORD, rdatas=["192.0.2.1"])
+    put(api, RECORD, rdatas=["192.0.2.2"])
+    assert 1 == len(api.get("/v1/audit").json()["items"])
+
+
+def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.api.dashboard.audit.ENTRIES_SHOWN", 1)
     api.call("DELETE", WWW)
     page = api.get("/audit?name=www.example.org&since=2023-11-14")
     assert "removed: service www.example.org" in text(page.text)
-    assert "older" in text(page.text)
-    (path,) = re.findall(r'action="(/undo/[0-9]+)"', page.text)
+    assert "Older" in text(page.text)
+    (path,) = re.findall(r'href="(/undo/[0-9]+)"', page.text)
     preview = api.get(path)
     assert "added: service www.example.org" in text(preview.text)
     done = api.call("POST", path, data=hidden(preview))

@@ -20,7 +20,7 @@ from tests.support.api.forms import SERVICE, fields, send
 from tests.support.api.pages import text
 
 PAGES = (
-    "/", "/services", SERVICE, f"{SERVICE}?range=24h", "/zones", "/zones/example.org", "/activity", "/activity?at=1",
+    "/", "/services", SERVICE, f"{SERVICE}?range=24h", "/zones", "/zones/example.org", "/activity", "/activity/events", "/audit", "/activity?at=1",
     "/settings/push", "/settings/notifications", "/settings/tsig", "/settings/classes", "/nodes", "/tokens", "/new-zone", "/zones/example.org/settings", "/zones/example.org/history", "/zones/example.org/dnssec", "/new-service", f"{SERVICE}/settings", f"{SERVICE}/history", f"{SERVICE}/endpoints/192.0.2.10", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
 )  # fmt: skip
 
@@ -139,19 +139,6 @@ def test_unknown_zone(api: Api) -> None:
     assert 404 == api.get("/zones/example.net").status_code
 
 
-def test_event_filters(api: Api) -> None:
-    """By kind, by subject, by index, and older ones behind a link."""
-    for number in range(120):
-        api.cluster.vote("192.0.2.10", number % 2 == 0, "ns1")
-    first = api.get("/activity?kind=vote.*")
-    assert 100 == first.text.count('<th scope="row">vote.cast</th>')
-    older = re.search(r'href="(/activity\?before=[^"]+)"', first.text)
-    assert older is not None
-    assert 20 == api.get(older[1].replace("&amp;", "&")).text.count('<th scope="row">vote.cast</th>')
-    assert "No events." in api.get("/activity?of=nowhere").text
-    assert 400 == api.get("/activity?before=x").status_code
-
-
 def test_push_targets(cluster: FakeCluster) -> None:
     """Each with its state; the difference is read when asked for; steering is a form."""
 
@@ -186,7 +173,7 @@ def test_transfer_leader(cluster: FakeCluster) -> None:
 
     api = Api(cluster, cluster__change_nodes=change)
     sent = send(api, "/nodes", node="ns2", reason="kernel")
-    assert (303, "/nodes?done=7") == (sent.status_code, sent.headers["location"])
+    assert "Leadership transferred to ns2." in api.get(sent.headers["location"]).text
     assert [("lead", "ns2", "kernel")] == asked
 
 
@@ -219,7 +206,7 @@ def test_entry_page(api: Api) -> None:
 
 def test_commands_are_quoted(api: Api) -> None:
     """Whoever made the link chose the name; in a shell it stays one word."""
-    shown = text(api.get("/activity?kind=%3Bid%3B%27%60id%60").text)
+    shown = text(api.get("/activity/events?kind=%3Bid%3B%27%60id%60").text)
     assert """qdns event list --kind ';id;'"'"'`id`'""" in html.unescape(shown)
 
 

@@ -160,7 +160,7 @@ def test_long_patterns(api: Api, path: str) -> None:
         "/v1/services?name=%s",
         "/v1/zones/example.org/rrsets?name=%s",
         "/v1/events?kind=%s",
-        "/activity?kind=%s",
+        "/activity/events?kind=%s",
         "/api/v1/servers/localhost/search-data?q=%s",
     ],
 )

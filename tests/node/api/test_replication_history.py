@@ -136,6 +136,6 @@ def test_page_and_api(cluster: FakeCluster) -> None:
     assert (40, STEP_S, "ns1") == (row["lag_entries"]["ns2"][-1], row["step_s"], row["name"])
     assert [6, 7] == [each["term"] for each in row["leaders"]]
     shown = text(api.get("/nodes").text)
-    assert "ns1 2 entries throughout; ns2 40 entries throughout; ns3 nothing measured" in shown
+    assert "ns2: now 40" in api.get("/nodes").text
     assert "ns1 7 0 s ago ns1 6 1 h 0 min ago or earlier" in shown
-    assert "No data yet." in Api(cluster).get("/nodes").text
+    assert "No data for this period yet." in Api(cluster).get("/nodes").text

@@ -1,0 +1,110 @@
+"""Signing a zone, replacing its key and turning DNSSEC off, each as three steps for people."""
+
+from dataclasses import dataclass
+
+from node.state.apply.signing import format_minute
+from node.state.state import ZoneSigning
+
+
+@dataclass(frozen=True, slots=True)
+class DnssecStep:
+    """An item of the checklist."""
+
+    title: str
+    text: str
+    is_done: bool = False
+
+
+def dnssec_steps(signing: ZoneSigning | None, parent: str) -> list[DnssecStep]:
+    """Return the three steps. ``parent`` names the zone of this cluster that gets the DS; empty for a registrar."""
+    if signing is None:
+        return [
+            DnssecStep("Sign the zone", "The nodes create a key and keep the signatures fresh."),
+            DnssecStep("Wait for caches", "Resolvers first have to forget unsigned answers."),
+            _ds_step("Add", parent, "Resolvers then verify the answers."),
+        ]
+    if signing.step in ("signing", "signed"):
+        return _signing_steps(signing, parent)
+    if signing.step in ("withdraw-ds", "unsign"):
+        return _unsigning_steps(signing, parent)
+    return _rollover_steps(signing, parent)
+
+
+def _ds_step(verb: str, parent: str, text: str, *, is_done: bool = False) -> DnssecStep:
+    title = f"The nodes {verb.lower()} the DS in {parent}" if parent else f"{verb} the DS at your registrar"
+    return DnssecStep(title, text, is_done)
+
+
+def _end_of_wait(time_s: int) -> str:
+    """Round up, so that the wait is over at that minute."""
+    return format_minute(time_s + 59)
+
+
+def _last_check(signing: ZoneSigning) -> str:
+    if not signing.ds_s:
+        return "The parent zone has not been checked yet."
+    tags = ", ".join(map(str, signing.ds_tags))
+    return (
+        f"On {format_minute(signing.ds_s)}, the parent zone had {f'a DS for key {tags}' if tags else 'no DS'}."
+    )
+
+
+def _signing_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
+    is_signed = signing.step == "signed"
+    has_waited = is_signed and not signing.next_s
+    sign_text = (
+        "The nodes renew the signatures." if is_signed else f"Started on {format_minute(signing.since_s)}."
+    )
+    if is_signed and signing.valid_until_s:
+        sign_text += f" None expires before {format_minute(signing.valid_until_s)}."
+    if has_waited:
+        since = f" since {format_minute(signing.ds_from_s)}" if signing.ds_from_s else ""
+        wait_text, ds_text = f"Resolvers have had only signed answers{since}.", _last_check(signing)
+    elif is_signed:
+        end = _end_of_wait(signing.next_s)
+        wait_text = f"Resolvers may have unsigned answers until {end}."
+        ds_text = f"This happens after {end}." if parent else f"Add the DS below after {end}."
+    else:
+        wait_text, ds_text = "The wait starts when all names are signed.", "The DS appears here after that."
+    if signing.ds_tags:
+        ds_text = _last_check(signing)
+    return [
+        DnssecStep("Sign the zone", sign_text, is_signed),
+        DnssecStep("Wait for caches", wait_text, has_waited),
+        _ds_step("Add", parent, ds_text, is_done=signing.has_usable_ds),
+    ]
+
+
+def _rollover_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
+    tag = signing.keys[-1].tag
+    is_published = signing.step not in ("add-signatures", "spread-signatures", "publish")
+    # An emergency rollover goes on while the parent still has only the old DS.
+    is_waiting_for_ds = signing.step == "replace-ds" and not signing.next_s
+    is_replaced = is_published and not is_waiting_for_ds and (tag in signing.ds_tags or not signing.ds_tags)
+    progress = f"Started on {format_minute(signing.since_s)}."
+    if signing.next_s:
+        progress = f"The nodes continue after {_end_of_wait(signing.next_s)}."
+    ds_text = _last_check(signing) if is_published else "Keep the current DS until the new one appears here."
+    is_retiring = is_published and not is_waiting_for_ds
+    return [
+        DnssecStep(
+            "Publish the new key", f"Key {tag} is published." if is_published else progress, is_published
+        ),
+        _ds_step("Replace", parent, ds_text, is_done=is_replaced),
+        DnssecStep("Retire the old key", progress if is_retiring else "The nodes do this on their own."),
+    ]
+
+
+def _unsigning_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
+    has_waited = signing.step == "unsign"
+    is_removed = not signing.ds_tags and (has_waited or bool(signing.next_s))
+    wait_text, remove_text = "The wait starts when the DS is gone.", "The nodes do this on their own."
+    if has_waited:
+        wait_text, remove_text = "The wait is over.", f"Started on {format_minute(signing.since_s)}."
+    elif signing.next_s:
+        wait_text = f"Resolvers may have the DS until {_end_of_wait(signing.next_s)}."
+    return [
+        _ds_step("Remove", parent, _last_check(signing), is_done=is_removed),
+        DnssecStep("Wait for caches", wait_text, has_waited),
+        DnssecStep("Remove the signatures", remove_text),
+    ]

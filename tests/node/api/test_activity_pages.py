@@ -1,0 +1,146 @@
+"""The pages Activity and Nodes, and the DNSSEC tab of a zone."""
+
+import html
+import re
+from typing import Any
+
+import pytest
+from immutables import Map
+from msgspec.structs import replace
+
+from node.api.dashboard.node_pages import sync_badge
+from node.api.monitoring.node_status import NodeStatus
+from node.state.model.command import ChangeZone, PutZone
+from node.state.model.command_types import PutRRset
+from node.zone.name import from_text
+from node.zone.rrset import A, make_rrset
+from tests.node.api.conftest import NOW_MS, SETTINGS, ZONE, Api, FakeCluster
+from tests.support.api.authentication import bearer, with_token
+from tests.support.api.forms import send
+from tests.support.api.pages import text
+from tests.support.api.previews import commit
+
+DNSSEC = "/zones/example.org/dnssec"
+
+
+def add_record(cluster: FakeCluster, label: str, actor: str, zone: bytes = ZONE) -> None:
+    cluster.do(
+        ChangeZone(zone, (PutRRset(make_rrset(from_text(label, zone), A, 60, [bytes(4)])),)), actor=actor
+    )
+
+
+def sentences(api: Api, path: str) -> list[str]:
+    return re.findall(r'<a class="plain" href="/activity\?at=\d+">([^<]*)', api.get(path).text)
+
+
+def older_link(api: Api, path: str) -> str:
+    (link,) = re.findall(r'href="([^"]+)">Older<', api.get(path).text)
+    return html.unescape(link)
+
+
+def test_one_failure_is_one_line(api: Api) -> None:
+    api.cluster.vote("192.0.2.10", True)
+    before = sentences(api, "/activity")
+    api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
+    assert ["www.example.org: 192.0.2.10 is down", *before] == sentences(api, "/activity")
+    assert "nodes: HTTP 503)" in api.get("/activity").text
+
+
+def test_activity_filters_and_undo(api: Api) -> None:
+    api.cluster.vote("192.0.2.10", False)
+    add_record(api.cluster, "new", "alice")
+    index, added = api.cluster.state.index, ["alice added an A record to example.org"]
+    assert added == sentences(api, "/activity?q=Alice") == sentences(api, "/activity?q=alice&topic=zones")
+    assert ["www.example.org: 192.0.2.10 is down"] == sentences(api, "/activity?topic=health")
+    assert "Nothing matches." in api.get("/activity?q=alice&topic=health").text
+    assert 400 == api.get("/activity?topic=weather").status_code
+    assert f'href="/undo/{index}"' in api.get("/activity").text
+    send(api, f"/undo/{index}")
+    assert sentences(api, "/activity")[0].endswith("deleted an A record from example.org")
+
+
+def test_older_pages_keep_the_filter_and_skip_nothing(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.api.dashboard.activity.ENTRIES_READ_MAX", 2)
+    monkeypatch.setattr("node.api.dashboard.audit.ENTRIES_READ_MAX", 2)
+    for number, actor in enumerate(("carol", "alice", "bob", "bob")):
+        add_record(api.cluster, f"host{number}", actor)
+    for path in ("/activity?q=alice", "/audit?actor=alice"):
+        assert "Older entries have not been searched yet." in api.get(path).text
+        older = api.get(older_link(api, path)).text
+        assert "alice added an A record" in older
+        assert "carol added" not in older
+
+
+def test_all_events(api: Api) -> None:
+    for number in range(120):
+        api.cluster.vote("192.0.2.10", number % 2 == 0, "ns1")
+    path = "/activity/events?kind=vote.*"
+    assert 100 == api.get(path).text.count(">vote.cast</th>")
+    assert 20 == api.get(older_link(api, path)).text.count(">vote.cast</th>")
+    assert 400 == api.get("/activity/events?before=x").status_code
+
+
+def test_a_wrong_audit_filter_is_explained_in_the_list(api: Api) -> None:
+    assert "is not a time" in api.get("/audit?since=then").text.partition('id="rows"')[2]
+
+
+@pytest.mark.parametrize("path", ["/activity", "/activity/events", "/audit"])
+def test_a_client_of_one_zone_sees_only_that(cluster: FakeCluster, path: str) -> None:
+    other = from_text("example.net")
+    cluster.do(PutZone(other, SETTINGS))
+    add_record(cluster, "new", "alice")
+    add_record(cluster, "new", "mallory", other)
+    shown = with_token(cluster, "write zone=example.org").get(path, headers=bearer()).text
+    assert ("alice" in shown, "mallory" in shown) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, "In sync"),
+        ({"lag_entries": 2, "applied_index": 7, "state_digest": "b"}, "Behind"),
+        ({"state_digest": "b"}, "Data differs"),
+        ({"quorum": False}, "No leader"),
+        ({"state": "unreachable"}, "Unreachable"),
+        ({"state": "connected", "error": "its status is unknown"}, "Connected"),
+    ],
+)
+def test_sync_badge(changes: dict[str, Any], expected: str) -> None:
+    leader = NodeStatus("ns1", state="ready", quorum=True, applied_index=9, lag_entries=0, state_digest="a")
+    assert expected == sync_badge(replace(leader, **changes), leader)[0]
+
+
+def ticks(api: Api) -> list[bool]:
+    steps = api.get(DNSSEC).text.partition('<ol class="steps">')[2].partition("</ol>")[0]
+    return ["(done)" in step for step in steps.split("<li")[1:]]
+
+
+def change_signing(api: Api, **changes: Any) -> None:
+    state = api.cluster.state
+    api.cluster.state = replace(state, signing=Map({ZONE: replace(state.signing[ZONE], **changes)}))
+
+
+def test_dnssec_steps(api: Api) -> None:
+    assert [False, False, False] == ticks(api)
+    commit(api, DNSSEC, dnssec="sign")
+    assert [True, False, False] == ticks(api)
+    assert re.search(r"Add the DS below after [-\d]+ \d\d:\d\d UTC", text(api.get(DNSSEC).text))
+    change_signing(api, next_s=0)
+    assert [True, True, False] == ticks(api)
+    tag = api.cluster.state.signing[ZONE].ds_key.tag
+    change_signing(api, ds_tags=(tag ^ 1,), ds_s=NOW_MS // 1000)
+    assert [True, True, False] == ticks(api)
+    assert "Resolvers may reject this zone." in api.get(DNSSEC).text
+    commit(api, DNSSEC, dnssec="ds-seen", tag=str(tag))
+    assert [True, True, True] == ticks(api)
+
+    commit(api, DNSSEC, dnssec="roll")
+    assert [False, False, False] == ticks(api)
+    change_signing(api, step="replace-ds", next_s=0)
+    assert [True, False, False] == ticks(api)
+    commit(api, DNSSEC, dnssec="ds-seen", tag=str(api.cluster.state.signing[ZONE].ds_key.tag))
+    assert [True, True, False] == ticks(api)
+
+    commit(api, DNSSEC, dnssec="unsign")
+    assert "Remove the DS at your registrar" in api.get(DNSSEC).text
+    assert [False, False, False] == ticks(api)

@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import page, render_page
-from node.api.dashboard.sentences import ActivityLine, activity_line, describe_event, find_cause
+from node.api.dashboard.sentences import ActivityLine, describe_event, entry_lines
 from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Request
 from node.api.http.problem_details import Problem
@@ -59,18 +59,17 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
     if topic not in TOPICS:
         raise Problem("bad_request", f"topic={topic} is none of {', '.join(filter(None, TOPICS))}")
     words = request.query.get("q", "").strip().lower()
+
+    def is_wanted(cause: Event) -> bool:
+        return topic in ("", _topic_of(cause)) and _mentions(cause, words)
+
     lines: list[ActivityLine] = []
     older = None
     for count, (index, events) in enumerate(_iter_entries(state, request)):
-        if len(lines) == LINES_SHOWN or count == ENTRIES_READ_MAX:
+        if len(lines) >= LINES_SHOWN or count == ENTRIES_READ_MAX:
             older = index + 1
             break
-        cause = find_cause(events)
-        if cause is None or topic not in ("", _topic_of(cause)) or not _mentions(cause, words):
-            continue
-        line = activity_line(state, events)
-        if line is not None:
-            lines.append(line)
+        lines += entry_lines(state, events, is_wanted)
     return render_page(
         "activity.html.j2", context, request, part="activity", tab="activity", command="qdns event list --follow",
         lines=lines, older=older, topics=TOPICS, undoable={line.index for line in lines if _can_undo(state, line.index)},
@@ -136,9 +135,10 @@ def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
         if not events:
             raise
         entry = None  # Events are kept for longer than the history that explains them.
-    line = activity_line(state, events)
+    texts = [line.text for line in entry_lines(state, events)] or [describe_event(events[0])]
+    title = texts[0] if len(texts) == 1 else f"{texts[0]}, and {len(texts) - 1} more"
     return render_page(
         "event.html.j2", context, request, part="activity", command=f"qdns event show {index}", entry=entry,
-        title=line.text if line else describe_event(events[0]), can_undo=_can_undo(state, index),
+        title=title, can_undo=_can_undo(state, index),
         events=[event_row(event) for event in islice(events, EVENTS_SHOWN)], event_count=len(events),
     )  # fmt: skip

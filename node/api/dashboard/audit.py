@@ -90,6 +90,7 @@ def _entry_row(entry: AuditEntry, *, can_undo: bool) -> Row:
         "index": entry.index,
         "at": format_time(entry.at_ms),
         "text": describe_entry(entry),
+        "actor": entry.actor,
         "reason": entry.reason,
         "changes": [change_row(difference) for difference in differences[:LINES_SHOWN]],
         "more": max(0, len(differences) - LINES_SHOWN),

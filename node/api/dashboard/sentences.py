@@ -1,6 +1,6 @@
 """Events and audit entries as plain sentences, such as "admin added a TXT record to example.org"."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, islice
 from operator import attrgetter
@@ -67,7 +67,7 @@ _TYPES_AFTER_AN = "AEFHILMNORSX"
 
 @dataclass(frozen=True, slots=True)
 class ActivityLine:
-    """What one log entry did."""
+    """A change, failure or recovery."""
 
     index: int
     at: str | None
@@ -80,43 +80,45 @@ class ActivityLine:
 
 
 def activity_lines(state: State, events: Iterable[Event]) -> Iterator[ActivityLine]:
-    """Yield one line for each log entry of the events, which are newest first. Votes and other routine get none."""
+    """Yield one line for each change or failure in the events, which are newest first. Votes and other routine get none."""
     for _, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
-        line = activity_line(state, list(group))
-        if line is not None:
-            yield line
+        yield from entry_lines(state, list(group))
 
 
-def find_cause(events: Sequence[Event]) -> Event | None:
-    """Return the event of a log entry that led to its others; None if all are routine."""
-    told = (event for event in events if not event.kind.startswith(_DETAIL_KINDS))
-    cause = min(told, key=attrgetter("number"), default=None)
-    if cause is None:
-        return None
-    if cause.kind == "verdict.changed" and (cause.data["before"], cause.data["after"]) == ("undecided", "up"):
-        return None  # the first check of a new endpoint
-    return cause
+def entry_lines(
+    state: State, events: Sequence[Event], is_wanted: Callable[[Event], bool] = lambda _cause: True
+) -> Iterator[ActivityLine]:
+    """Yield the lines for the events of one log entry. ``is_wanted`` gets the event that a line would be about."""
+    outages = {event.subject: event for event in events if event.kind == "service.down"}
+    for cause in filter(is_wanted, _find_causes(events)):
+        text = describe_event(cause)
+        if cause.kind == "zone.changed":
+            entry = find_entry(state.whole.audit, cause.index)
+            if entry is None:
+                continue  # a new serial after a failover, or new signatures
+            # A client limited to zones may not read an entry that also changed other zones.
+            if state is state.whole or entry.zones == (cause.zone,):
+                text = describe_entry(entry)
+        outage = outages.pop(cause.subject.partition(" ")[0], None)
+        if outage is not None and outage is not cause:
+            text += f". {describe_event(outage)}"
+        at, tone = format_time(cause.at_ms), _tone_of(outage or cause)
+        yield ActivityLine(cause.index, at, text, cause.reason, _detail_of(cause), tone)
 
 
-def activity_line(state: State, events: Sequence[Event]) -> ActivityLine | None:
-    """Return the line for the events of one log entry; None if it is routine."""
-    cause = find_cause(events)
-    if cause is None:
-        return None
-    text = describe_event(cause)
-    if cause.kind == "zone.changed":
-        entry = find_entry(state.whole.audit, cause.index)
-        if entry is None:
-            return None  # a new serial after a failover, or new signatures
-        # A client limited to zones may not read an entry that also changed other zones.
-        if state is state.whole or entry.zones == (cause.zone,):
-            text = describe_entry(entry)
-    outage = next((event for event in events if event.kind == "service.down" and event is not cause), None)
-    if outage is not None:
-        text += f". {describe_event(outage)}"
-    return ActivityLine(
-        cause.index, format_time(cause.at_ms), text, cause.reason, _detail_of(cause), _tone_of(outage or cause)
-    )
+def _find_causes(events: Sequence[Event]) -> list[Event]:
+    """Return the events of a log entry that led to its others, newest first."""
+    told = [event for event in events if not event.kind.startswith(_DETAIL_KINDS)]
+    told.sort(key=attrgetter("number"), reverse=True)
+    if not told or told[-1].kind != "verdict.changed":
+        return told[-1:]
+    # A node sends its votes in batches, so one entry can decide on many endpoints. The first check of a new one is routine.
+    return [
+        event
+        for event in told
+        if event.kind == "verdict.changed"
+        and (event.data["before"], event.data["after"]) != ("undecided", "up")
+    ]
 
 
 def _detail_of(event: Event) -> str:

@@ -9,9 +9,11 @@ from immutables import Map
 from msgspec.structs import replace
 
 from node.api.dashboard.node_pages import sync_badge
+from node.api.dashboard.sentences import activity_lines
 from node.api.monitoring.node_status import NodeStatus
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
+from node.state.state import Event
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import NOW_MS, SETTINGS, ZONE, Api, FakeCluster
@@ -44,6 +46,26 @@ def test_one_failure_is_one_line(api: Api) -> None:
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
     assert ["www.example.org: 192.0.2.10 is down", *before] == sentences(api, "/activity")
     assert "nodes: HTTP 503)" in api.get("/activity").text
+
+
+def test_failures_in_one_log_entry_get_a_line_each(cluster: FakeCluster) -> None:
+    changes = [("a.", "undecided", "up"), ("b.", "up", "down"), ("c.", "up", "down")]
+    events = [
+        Event(
+            9,
+            number,
+            NOW_MS,
+            "verdict.changed",
+            f"{name} 192.0.2.1",
+            "()",
+            data={"before": before, "after": after},
+        )
+        for number, (name, before, after) in enumerate(changes)
+    ]
+    events.append(Event(9, 3, NOW_MS, "service.down", "c.", ""))
+    assert ["c: 192.0.2.1 is down. c has no healthy endpoint", "b: 192.0.2.1 is down"] == [
+        line.text for line in activity_lines(cluster.state, reversed(events))
+    ]
 
 
 def test_activity_filters_and_undo(api: Api) -> None:

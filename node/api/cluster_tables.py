@@ -241,7 +241,14 @@ class ClusterTables:
             raise invalid_body(
                 [("/password", "give the password again for another server, user or encryption")]
             )
-        if not changed_keys:
+        if sealed.kind == "receiver" and "secret" in present and "secret" not in changes and "url" in changes:
+            raise invalid_body([("/secret", "give the signing secret again with a URL")])
+        # A secret always counts as a change, or a dry run would tell whether a guess is right.
+        has_secret = any(
+            changes.get(key) is not None
+            for key in _SECRET_KEYS[TsigTable if sealed.kind == "tsig" else NotifyTable]
+        )
+        if not changed_keys and not has_secret:
             return sealed  # encrypting it again would give other bytes, and so look like a change
         return self.seal(
             sealed.kind, {key: value for key, value in (present | changes).items() if value is not None}
@@ -258,7 +265,7 @@ class ClusterTables:
         target = _read(Target, {**data, "token": _PLACEHOLDER} if keeps_token else data)
         if keeps_token and old is not None and _purpose_of_token(old) != _purpose_of_token(target):
             raise invalid_body(
-                [("/token", "the token is required, as the present one is for another type or URL")]
+                [("/token", "the token is required, because the current one is for another type or URL")]
             )
         if token is None:
             return target, None

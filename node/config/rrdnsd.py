@@ -250,7 +250,7 @@ def _push(server: str, zones: list[str], tsig: list[dict[str, Any]]) -> dict[str
 def _warnings(root: RootObject, source: Source) -> list[Diagnostic]:
     command = f"qdns config import {source.name} > cluster.toml"
     texts = [
-        ("this is an rrdnsd configuration; cluster.toml can say more", "foreign", f"convert it: {command}")
+        ("this is an rrdnsd configuration; cluster.toml has more settings", "foreign", f"convert it: {command}")
     ]
     if not root.api.enabled:
         texts.append(("api.enabled is false, but the API stays on: nodes and qdns use it", "api", ""))

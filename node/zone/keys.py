@@ -50,7 +50,7 @@ _NONCE: Final = bytes(12)
 _SIGNERS_MAX: Final = 10_000
 """Maximum number of decrypted keys in memory."""
 _NO_SECRET: Final = "[encryption] secret is missing in its configuration"  # noqa: S105
-_OTHER_SECRET: Final = "[encryption] secret is not the one of the other nodes, or lacks a former one"  # noqa: S105
+_OTHER_SECRET: Final = "[encryption] secret differs from that of the other nodes, or lacks a previous one"  # noqa: S105
 
 _EXAMPLE_KEY: Final = 0xC9AFA9D845BA75166B5C215767B1D6934E50C3DB36E89B127B8A622B120F6721
 _EXAMPLE_SIGNATURE: Final = bytes.fromhex(
@@ -216,7 +216,7 @@ class Keyring:
         except (InvalidTag, ValueError):
             raise BadKey("the key was not made for this zone") from None
         if encode_public(private) != key.public:
-            raise BadKey("the private key does not fit the public key")
+            raise BadKey("the private key does not match the public key")
         return private
 
     def signer(self, zone: Name, key: ZoneKey, *, is_cached: bool = False) -> Sign:
@@ -245,9 +245,9 @@ class Keyring:
                 break
         else:
             if public:
-                raise BadKey("the private key does not fit the public key")
+                raise BadKey("the private key does not match the public key")
         if algorithm is None:
-            raise BadKey("the zone has no DNSKEY of this RSA key, and PEM does not say its algorithm")
+            raise BadKey("the zone has no DNSKEY of this RSA key, and PEM does not include its algorithm")
         return self._encrypt(zone, key, algorithm, flags)
 
     def export_key(self, zone: Name, key: ZoneKey) -> tuple[str, str, str]:

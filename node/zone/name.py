@@ -45,7 +45,7 @@ def from_labels(labels: list[bytes]) -> Name:
     parts = bytearray()
     for label in labels:
         if not label:
-            raise BadName("a name cannot hold an empty label (two dots in a row?)")
+            raise BadName("a name cannot contain an empty label (two dots in a row?)")
         if len(label) > LABEL_BYTES_MAX:
             raise BadName(f"label {_label_text(label[:20])}... has {len(label)} bytes, 63 are allowed")
         parts.append(len(label))
@@ -217,7 +217,7 @@ def _split_international(text: str) -> tuple[list[bytes], bool]:
 
 def _require_label(label: bytearray, text: str) -> bytes:
     if not label:
-        raise BadName(f"{text!r} holds an empty label (two dots in a row?)")
+        raise BadName(f"{text!r} contains an empty label (two dots in a row?)")
     return bytes(label)
 
 

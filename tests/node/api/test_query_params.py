@@ -103,7 +103,7 @@ def test_fields(api: Api) -> None:
     for wrong in ("nmae", "name,", ""):
         refused = api.get(f"{RECORDS}?fields={wrong}")
         assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
-        assert "known are name, type, ttl, rdatas," in refused.json()["detail"]
+        assert "use one of: name, type, ttl, rdatas," in refused.json()["detail"]
 
 
 LISTS = {
@@ -120,7 +120,7 @@ def test_unknown_parameters(api: Api, pattern: str) -> None:
     path += "&" if "?" in path else "?"
     refused = api.get(f"{path}vredict=down")
     assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
-    assert LISTS[pattern] == refused.json()["detail"].partition("known are ")[2].split(", ")
+    assert LISTS[pattern] == refused.json()["detail"].partition("use one of: ")[2].split(", ")
     assert 200 == api.get(f"{path}min_index=1&consistency=leader&limit=5").status_code
 
 
@@ -169,3 +169,9 @@ def test_patterns_are_not_cached(api: Api, path: str) -> None:
     before = fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
     assert 200 == api.get(path % f"*never-asked-before-{len(path)}*").status_code
     assert before == fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize("name", ["dry-run", "dryRun", "DRY_RUN"])
+def test_misspelled_dry_run_changes_nothing(cluster: FakeCluster, name: str) -> None:
+    refused = Api(cluster).call("DELETE", "/v1/services/www.example.org", params={name: "true"})
+    assert (400, 1) == (refused.status_code, len(cluster.state.services))

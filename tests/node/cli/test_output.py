@@ -11,6 +11,7 @@ from tests.node.cli.fake import DATA, FakeNode
 
 CASES = {
     "status_degraded": ("degraded", "status"),
+    "status_verbose": ("degraded", "status -v"),
     "status_healthy": ("healthy", "status"),
     "status_no_quorum": ("no_quorum", "status"),
     "status_wide": ("degraded", "status -o wide"),
@@ -43,10 +44,10 @@ CASES = {
     "record_list_csv": ("degraded", "record list example.com -o csv"),
     "record_list_name": ("degraded", "record list example.com -o name"),
     "record_list_jsonl": ("degraded", "record list example.com -o jsonl"),
-    "record_get": ("degraded", "record get www.example.com"),
-    "record_get_type": ("degraded", "record get www.example.net A"),
-    "record_get_nothing": ("degraded", "record get nothing.example.com"),
-    "record_get_elsewhere": ("degraded", "record get www.elsewhere.test"),
+    "record_get": ("degraded", "record show www.example.com"),
+    "record_get_type": ("degraded", "record show www.example.net A"),
+    "record_get_nothing": ("degraded", "record show nothing.example.com"),
+    "record_get_elsewhere": ("degraded", "record show www.elsewhere.test"),
     "record_set": ("degraded", "record set www.example.net a 192.0.2.1 192.0.2.2 --ttl 60"),
     "record_set_new": ("degraded", "record set new.example.net A 192.0.2.1"),
     "record_set_json": ("degraded", "record set new.example.net A 192.0.2.1 --json"),

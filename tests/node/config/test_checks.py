@@ -92,7 +92,7 @@ def test_rules() -> None:
         service_.max_answers,
     )
     assert Rule("any") == accepted('[health]\nrule = "any"\n' + service('"{}:1"')).services[0].rule
-    assert '"most" is no rule' in errors_of(service('"{}:1"', 'rule = "most"\n'))[0][2]
+    assert '"most" is not a rule' in errors_of(service('"{}:1"', 'rule = "most"\n'))[0][2]
 
 
 def test_flap_limit_and_failback() -> None:
@@ -104,7 +104,7 @@ def test_flap_limit_and_failback() -> None:
     assert [FlapLimit(4), None, FlapLimit(6, 600_000, 60_000)] == [each.flap_limit for each in service_]
     after = Failback("after", 600_000)
     assert [after, after, Failback("manual")] == [each.failback for each in service_]
-    assert "is no failback" in errors_of(service('"{}:1"', 'failback = "soon"\n'))[0][2]
+    assert "is not a failback setting" in errors_of(service('"{}:1"', 'failback = "soon"\n'))[0][2]
 
 
 def test_ttl_min_and_separate_families() -> None:
@@ -152,9 +152,9 @@ def test_paths_of_credentials_belong_to_the_node() -> None:
         (WITH_CREDENTIALS, CREDENTIALS.replace("com", "org") + PASSWORD, "are not for www.example.com"),
         (WITH_CREDENTIALS, CREDENTIALS + 'cert = "a"\nkey = "file:b"', "which needs https://"),
         ('{ url = "tls://{}:853", credentials = "shop" }', CREDENTIALS + PASSWORD, "no client certificate"),
-        ('"http://me:hunter2@{}/"', "", "cannot hold a user or password"),
-        ('"http://me:a/hunter2@{}/"', "", "cannot hold a user or password"),
-        ('"me:hunter2@{}:80"', "", "cannot hold a user or password"),
+        ('"http://me:hunter2@{}/"', "", "cannot contain a user or password"),
+        ('"http://me:a/hunter2@{}/"', "", "cannot contain a user or password"),
+        ('"me:hunter2@{}:80"', "", "cannot contain a user or password"),
         ('{ parts = ["https://{}/"], tls = { verify = false } }', "", "verify can only be set in a part"),
         ('{ url = "grpc://{}:1/a", service = "b" }', "", "the URL already sets service"),
         ('{ url = "dns://{}/a.test", query_name = "b.test" }', "", "the URL already sets query_name"),

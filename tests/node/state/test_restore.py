@@ -159,7 +159,7 @@ FIRST = pieces(seeded().state)[:2]
     [
         (b"", "cannot be restored"),
         (b"\xff", "cannot be restored"),
-        (encode("format", 1), "not in their order"),
+        (encode("format", 1), "out of order"),
         (encode("unheard", []), "an unknown part 'unheard'"),
         (FIRST[1], "is in it twice"),
         (encode("rrsets", [(1, rrset("www", "A", "192.0.2.1"))] * 2), "is in it twice"),
@@ -304,6 +304,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "index",
         "format",
         "vote_epochs",
+        "zone_created_ms",
         "events",
         "events_next",
         "learners",
@@ -335,6 +336,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "tsig_keys",
         "push_tokens",
     }
+    restored |= {"settings", "oidc", "oidc_secret", "status_page", "incidents"}
     assert not_restored | of_cluster | restored == set(State.__struct_fields__)
 
 

@@ -14,6 +14,7 @@ import node.api.dashboard.login
 import node.api.dashboard.new_zone
 import node.api.dashboard.oidc
 import node.api.dashboard.pages
+import node.api.dashboard.push_targets
 import node.api.dashboard.receivers
 import node.api.dashboard.records
 import node.api.dashboard.secondaries
@@ -22,6 +23,7 @@ import node.api.dashboard.service_pages
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens
 import node.api.dashboard.traffic
+import node.api.dashboard.tsig_keys
 import node.api.dashboard.zone_dnssec
 import node.api.dashboard.zone_history
 import node.api.dashboard.zone_records

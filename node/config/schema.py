@@ -111,6 +111,8 @@ class NotifyTable(Spec, frozen=True):
         Typed("PATTERN"),
         Key(
             "event names, with the wildcards `*` and `?`; default: all",
+            label="Events",
+            hint="Names such as endpoint.*, separated by spaces; * for all",
             min_length=1,
             max_length=PATTERNS_MAX,
             option="--event",
@@ -121,15 +123,31 @@ class NotifyTable(Spec, frozen=True):
         tuple[ServicePattern, ...],
         Listed,
         Typed("PATTERN"),
-        Key("names of services; default: all", max_length=PATTERNS_MAX, option="--service", public=True),
+        Key(
+            "names of services; default: all",
+            label="Services",
+            hint="Names such as *.example.com, separated by spaces; empty for all",
+            max_length=PATTERNS_MAX,
+            option="--service",
+            public=True,
+        ),
     ] = ()
-    severity: Annotated[Severity, Key("lowest severity to send", public=True)] = "warning"
+    severity: Annotated[
+        Severity,
+        Key(
+            "lowest severity to send",
+            label="Send",
+            hint="",
+            choice_labels=("Everything", "Warnings and critical problems", "Only critical problems"),
+            public=True,
+        ),
+    ] = "warning"
     url: Annotated[
         WebhookUrl | None,
         Typed("URL"),
         Key(
             "URL of the webhook or chat service; in the file a reference to it, unless a webhook's has no secret",
-            hint="The URL of the webhook or chat service",
+            hint="It gets each event as JSON in a POST request",
             example="https://dns.example.net",
         ),
     ] = None
@@ -138,7 +156,7 @@ class NotifyTable(Spec, frozen=True):
         Key(
             "secret that signs webhooks; in the file a reference to it",
             label="Signing secret",
-            hint="Lets the receiver verify that a webhook comes from this cluster",
+            hint="Optional. Lets the receiver verify that a webhook comes from this cluster",
             option=None,
         ),
     ] = None
@@ -149,23 +167,47 @@ class NotifyTable(Spec, frozen=True):
     server: Annotated[
         MailServer | None,
         Typed("HOST[:PORT]"),
-        Key("mail server, `HOST:PORT`", public=True, example="mail.example.net:587"),
+        Key(
+            "mail server, `HOST:PORT`",
+            label="Mail server",
+            hint="",
+            public=True,
+            example="mail.example.net:587",
+        ),
     ] = None
     tls: Annotated[
         Literal["starttls", "implicit", "none"],
-        Key("encryption of the connection to the mail server", option="--encryption", public=True),
+        Key(
+            "encryption of the connection to the mail server",
+            label="Encryption",
+            hint="",
+            choice_labels=("STARTTLS (port 587)", "TLS (port 465)", "None (port 25)"),
+            option="--encryption",
+            public=True,
+        ),
     ] = "starttls"
-    user: Annotated[str | None, Typed("NAME"), Key("user name at the mail server", public=True)] = None
+    user: Annotated[
+        str | None,
+        Typed("NAME"),
+        Key(
+            "user name at the mail server",
+            label="User name",
+            hint="Leave empty if the server needs no login",
+            public=True,
+        ),
+    ] = None
     password: Annotated[
         SecretText | None,
         Key(
             "password at the mail server; in the file a reference to it",
-            hint="The password at the mail server",
+            hint="",
             option=None,
         ),
     ] = None
     sender: Annotated[
-        Mailbox | None, Typed("ADDRESS"), Key("sender address", public=True, example="dns@example.net")
+        Mailbox | None,
+        Typed("ADDRESS"),
+        Key("sender address", label="From", hint="", public=True, example="dns@example.net"),
     ] = None
     to: Annotated[
         tuple[Mailbox, ...],
@@ -173,6 +215,8 @@ class NotifyTable(Spec, frozen=True):
         Typed("ADDRESS"),
         Key(
             "recipient addresses",
+            label="To",
+            hint="One or more addresses, separated by spaces",
             min_length=1,
             max_length=32,
             option="--recipient",
@@ -589,7 +633,7 @@ class TsigTable(Spec, frozen=True, kw_only=True):
     name: Annotated[KeyName, Key("name of the key, the same on both servers", is_id=True, public=True)]
     algorithm: Annotated[
         Literal["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"],
-        Key("HMAC algorithm", public=True),
+        Key("HMAC algorithm", hint="", public=True),
     ] = "hmac-sha256"
     secret: Annotated[
         SecretText, Key("secret in base64; in the file a reference to it", hint="In base64", option=None)
@@ -600,12 +644,20 @@ class TsigTable(Spec, frozen=True, kw_only=True):
         Typed("GRANT", split_lines, "\n".join, is_lines=True),  # a grant has spaces
         Key(
             "allowed updates: `NAME-PATTERN [TYPE ...]`",
+            label="Allowed updates",
+            hint="A name pattern, then record types. * is one label, ** any number. Leave empty to allow none",
             public=True,
             example=["_acme-challenge.**.example.com TXT"],
         ),
     ] = ()
     transfer: Annotated[
-        bool, Key("allow transfers of all zones, as `[dns] allow_transfer` does", public=True)
+        bool,
+        Key(
+            "allow transfers of all zones, as `[dns] allow_transfer` does",
+            label="Allow zone transfers",
+            hint="Secondaries with this key can copy all zones",
+            public=True,
+        ),
     ] = False
 
 

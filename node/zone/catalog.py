@@ -65,7 +65,12 @@ class Catalog(Spec, frozen=True):
         tuple[Annotated[str, Text(read_pattern, str)], ...],
         Listed,
         Typed("PATTERN"),
-        Key("patterns of the members' names; `!` excludes, and the last match decides", public=True),
+        Key(
+            "patterns of the members' names; `!` excludes, and the last match decides",
+            label="Zones to include",
+            hint="Patterns, separated by spaces. * !*.test is all zones except those below test",
+            public=True,
+        ),
     ] = ("*",)
     groups: Annotated[
         tuple[tuple[str, str], ...],
@@ -73,6 +78,8 @@ class Catalog(Spec, frozen=True):
         Typed("PATTERN=GROUP", _typed_groups, _write_groups),
         Key(
             "groups of members, by pattern; the last match decides",
+            label="Groups (optional)",
+            hint="PATTERN=GROUP. Secondaries can give each group its own settings",
             name="group",
             public=True,
             example={"shop.*": "shops"},
@@ -84,6 +91,7 @@ class Catalog(Spec, frozen=True):
         Typed("ADDRESS"),
         Key(
             "servers that get NOTIFY for the catalog and its members",
+            hint="IP addresses, separated by spaces. They are notified of each change",
             option="--secondary",
             public=True,
             example=["192.0.2.53"],

@@ -27,6 +27,7 @@ from node.api.http.http_types import LOCAL, Proposal, Request, index_headers
 from node.api.http.problem_details import Problem
 from node.api.http.routes import ROUTES, Route
 from node.api.monitoring.cluster_status import linked_origins, node_links
+from node.state.changes.audit import is_undoable
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
 from node.zone.keys import CannotDecrypt, Keyring
@@ -427,4 +428,4 @@ def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | No
         message = _MESSAGE_KEYS.decrypt(text.encode(), bytes.fromhex(request.query[_MESSAGE])).decode()
     except (KeyError, CannotDecrypt, ValueError):
         message = "Saved."
-    return {"index": int(text), "text": message, "can_undo": entry is not None and entry.changes != b""}
+    return {"index": int(text), "text": message, "can_undo": entry is not None and is_undoable(entry)}

@@ -2,14 +2,12 @@
 
 from itertools import islice
 from shlex import quote
-from typing import Literal
 
 from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.charts import chart
-from node.api.dashboard.layout import form, page, redirect_after, render_page, settings_tabs
-from node.api.dashboard.receivers import edit_target, settings_of_type
+from node.api.dashboard.layout import form, page, render_page, settings_tabs
 from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Download, Reply, Request, compute_if_large
 from node.api.http.problem_details import Problem
@@ -18,7 +16,6 @@ from node.api.monitoring.cluster_status import ClusterStatus, compute_with_statu
 from node.api.monitoring.node_status import NodeStatus
 from node.api.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
 from node.api.peers import PeerAnswer
-from node.api.v1 import push
 from node.api.v1.bulk import get_backup
 from node.api.v1.event_rows import event_row
 from node.api.v1.events import compute_explanation, entry_row, explanation_row, read_patterns
@@ -30,20 +27,12 @@ from node.api.v1.nodes import (
 )
 from node.api.v1.search import SearchMatch, find_rows
 from node.state.changes.older_events import iter_kept_events
-from node.state.model.command_types import TARGET_KEYS, Target
-from node.state.model.target_types import TARGET_TYPES
 from node.state.state import Event, State, event_matches
 from node.state.zone_view import find_readable_entry
 from node.util.text import Glob
 
 LEADER_TERMS_SHOWN = 20
 EVENTS_SHOWN = 100
-ACTIONS: tuple[Literal["pause", "resume", "refresh", "release"], ...] = (
-    "pause",
-    "resume",
-    "refresh",
-    "release",
-)
 TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")
 
 
@@ -129,45 +118,6 @@ def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
         "event.html.j2", context, request, part="activity", command=f"qdns event show {index}",
         entry=entry_row(context, state, index), can_undo=audited is not None and bool(audited.changes),
     )  # fmt: skip
-
-
-@page("/settings/push")
-def list_push(context: ApiContext, request: Request) -> Response:
-    """Show the push targets with the last attempt of each node."""
-    targets = push.TARGETS.show_all(context, context.state())
-    return render_page(
-        "push.html.j2", context, request, part="settings", command="qdns push list", targets=targets,
-        types=TARGET_TYPES,
-        server_keys=settings_of_type(Target, "rfc2136", TARGET_KEYS),
-        provider_keys=settings_of_type(Target, "desec", TARGET_KEYS),  # all providers have the same keys
-    )  # fmt: skip
-
-
-@page("/settings/push/{name}/diff")
-async def get_diff(context: ApiContext, request: Request) -> Response:
-    """Show the differences between a push target and its desired records."""
-    target = push.find_target(context, request)
-    changes, error, name = None, "", target.name
-    try:
-        changes = await push.diff_rows(context, name)
-    except Problem as problem:
-        error = problem.detail
-    return render_page(
-        "push_diff.html.j2", context, request, part="settings", command=f"qdns push diff {quote(name)}",
-        target=name, changes=changes, error=error, note=push.diff_note(target),
-    )  # fmt: skip
-
-
-@form("/settings/push", "services:write")
-def post_action(context: ApiContext, request: Request) -> Reply:
-    """Pause, resume, refresh or release a push target. Administrators can also add, change and delete them."""
-    if request.form.get("action") in ("add", "change", "delete"):
-        return edit_target(context, request)
-    action = next((name for name in ACTIONS if name == request.form.get("action")), None)
-    if action is None:
-        raise Problem("bad_request", f"{request.form.get('action')!r} is none of {', '.join(ACTIONS)}")
-    request.values = {"name": request.form.get("name", "")}
-    return redirect_after(push.control_push(context, request, action), "/settings/push")
 
 
 @page("/query")

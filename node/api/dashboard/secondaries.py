@@ -5,7 +5,8 @@ from shlex import quote
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
+from node.api.dashboard.layout import form, format_duration, page, redirect_after, render_page, url_part
+from node.api.dashboard.object_forms import find_edited, read_action
 from node.api.dashboard.preview import call_api, propose_or_preview, read_fields
 from node.api.dashboard.zones import read_field
 from node.api.http.http_types import Reply, Request, compute_if_large
@@ -15,7 +16,7 @@ from node.api.v1.secondary_zones import promote_zone, put_source, refresh_zone
 from node.api.v1.zone_rows import source_row
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.secondary_types import SecondaryZone
-from node.util.fields import options, to_data
+from node.util.fields import keys_of, options, to_data
 from node.zone.catalog import Catalog
 from node.zone.name import plain
 
@@ -25,7 +26,8 @@ async def show_secondaries(context: ApiContext, request: Request) -> Response:
     """Show which serial each secondary has."""
     rows, after = await survey_page(context, request)
     return render_page(
-        "secondaries.html.j2", context, request, part="settings", command="qdns zone secondaries", rows=rows, after=after
+        "secondaries.html.j2", context, request, part="settings", tab="secondaries", command="qdns zone secondaries",
+        rows=rows, after=after, duration=format_duration,
     )  # fmt: skip
 
 
@@ -36,10 +38,9 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
 
     def show() -> Response:
         rows = CATALOGS.show_all(context, state)
-        name = request.form.get("edit") or request.query.get("edit")
         return render_page(
-            "catalogs.html.j2", context, request, part="settings", command="qdns catalog list", catalogs=rows,
-            edited=next((row for row in rows if row["name"] == name), None), catalog_keys=options(Catalog),
+            "catalogs.html.j2", context, request, part="settings", tab="catalogs", command="qdns catalog list",
+            catalogs=rows, edited=find_edited(request, rows), keys=keys_of(Catalog),
         )  # fmt: skip
 
     return compute_if_large(len(state.zones), show)
@@ -47,17 +48,18 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
 
 @form("/settings/catalogs", "cluster:admin", is_heavy=True)
 def post_catalog(context: ApiContext, request: Request) -> Reply:
-    """Preview or make a change of a catalog, or its deletion."""
-    sent = request.form
-    name = plain(read_field("name", lambda: read_name(sent.get("edit") or sent.get("name", ""))))
-    if "delete" in sent:
+    """Add, change or delete a catalog. This has a preview, because secondaries delete the zones that leave it."""
+    action, typed_name = read_action(request)
+    name = plain(read_field("name", lambda: read_name(typed_name)))
+    if action == "delete":
         proposal = call_api(CATALOGS.delete, context, request, {"name": name}, query={"force": "true"})
     else:
-        body = read_fields(sent, Catalog, {})
+        body = read_fields(request.form, Catalog, {})
         proposal = call_api(CATALOGS.put, context, request, {"name": name}, body)
     return propose_or_preview(
-        context, request, proposal, part="zones", title=f"Catalog {name}", command="qdns catalog list",
-        next_path="/settings/catalogs",
+        context, request, proposal, part="settings", title=f"{action.capitalize()} catalog {name}",
+        command="qdns catalog list", next_path="/settings/catalogs",
+        message=f"Catalog {name} {'deleted' if action == 'delete' else 'saved'}.",
     )  # fmt: skip
 
 

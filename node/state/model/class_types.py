@@ -25,6 +25,7 @@ class ClientClass(Spec, frozen=True):
         Typed("NETWORK", write="\n".join, is_lines=True),
         Key(
             "its own networks; they come before those of maps",
+            hint="They take priority over maps",
             option="--network",
             public=True,
             example=["10.0.0.0/8"],
@@ -34,7 +35,12 @@ class ClientClass(Spec, frozen=True):
         tuple[Label, ...],
         Listed,
         Typed("SITE"),
-        Key('sites of endpoints for `prefer = "nearest"`, the nearest first', public=True),
+        Key(
+            'sites of endpoints for `prefer = "nearest"`, the nearest first',
+            label="Nearest sites (optional)",
+            hint="For services that answer with the nearest endpoint. The nearest site comes first",
+            public=True,
+        ),
     ] = ()
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 from node.health.service import OverrideKind
 from node.state.model.command_base import BaseCommand, ServiceCommand, ZoneCommand
-from node.state.model.target_types import TARGET_TYPES, TargetType
+from node.state.model.target_types import TARGET_TITLES, TARGET_TYPES, TargetType
 from node.util.addresses import parse_server, parse_url
 from node.util.field_types import Duration, Percent, Word
 from node.util.fields import HIDDEN, Key, Spec, Typed, type_problems
@@ -351,28 +351,55 @@ class Target(Spec, frozen=True):
     name: Annotated[
         Word, Key("name for display; default: type and server", is_id=True, optional=True, public=True)
     ]
-    kind: Annotated[TargetType, Key("protocol or provider", name="type", public=True)]
+    kind: Annotated[
+        TargetType, Key("protocol or provider", choice_labels=TARGET_TITLES, name="type", public=True)
+    ]
     server: Annotated[
         str,
         Text(lambda text: text and parse_server(text), str),
         Typed("IP[:PORT]"),
-        Key("`ADDRESS:PORT` for `rfc2136`", public=True, example="192.0.2.53"),
+        Key(
+            "`ADDRESS:PORT` for `rfc2136`",
+            hint="IP address, and the port if it is not 53",
+            public=True,
+            example="192.0.2.53",
+        ),
     ] = ""
     zones: Annotated[
         tuple[DomainName, ...],
         Listed,
         Typed("ZONE"),
-        Key("zones to push", min_length=1, required=True, option="--zone", public=True),
+        Key(
+            "zones to push",
+            hint="Separated by spaces. They must already exist at the target",
+            example=["example.com"],
+            min_length=1,
+            required=True,
+            option="--zone",
+            public=True,
+        ),
     ] = ()
     records: Annotated[
-        Literal["services", "all"], Key("records to push: those of services, or whole zones", public=True)
+        Literal["services", "all"],
+        Key(
+            "records to push: those of services, or whole zones",
+            hint="",
+            choice_labels=("Only those of services", "Whole zones"),
+            public=True,
+        ),
     ] = "services"
     tsig: Annotated[KeyNameOrEmpty, Key("name of the TSIG key for `rfc2136`", public=True)] = ""
     url: Annotated[
         str,
         Text(lambda text: text and parse_url(text), str),
         Typed("URL"),
-        Key("URL of the provider's API, if not the usual one", public=True, example="https://dns.example.net"),
+        Key(
+            "URL of the provider's API, if not the usual one",
+            label="API URL",
+            hint="Where the target's API listens",
+            public=True,
+            example="https://dns.example.net",
+        ),
     ] = ""
     token: Annotated[
         str,
@@ -380,6 +407,7 @@ class Target(Spec, frozen=True):
         Text(lambda text: text and HIDDEN, str),
         Key(
             "the provider's token; in the file a reference to it",
+            label="API token",
             hint="The API token from your provider",
             option=None,
             example="file:/etc/quorumdns/secrets/NAME",
@@ -387,26 +415,52 @@ class Target(Spec, frozen=True):
     ] = ""
     """The *name* under which a node or the cluster has the token, never the token."""
     min_interval_ms: Annotated[
-        Duration, Key("minimum time between two updates", name="min_interval", public=True)
+        Duration,
+        Key(
+            "minimum time between two updates",
+            label="Time between pushes",
+            hint="At least this long, such as 30s",
+            name="min_interval",
+            public=True,
+        ),
     ] = 0
     ownership: Annotated[
         Literal["addresses", "name"],
         Key(
             "records of a service's name that quorumdns manages at the target: its addresses, or all",
+            label="Records to replace at a service's name",
+            hint="",
+            choice_labels=("Only addresses", "All records"),
             public=True,
         ),
     ] = "addresses"
-    fence: Annotated[bool, Key("TXT record at the target that prevents outdated updates", public=True)] = False
+    fence: Annotated[
+        bool,
+        Key(
+            "TXT record at the target that prevents outdated updates",
+            label="Prevent outdated updates",
+            hint="Keeps a TXT record at the target for this",
+            public=True,
+        ),
+    ] = False
     withdrawal_percent_max: Annotated[
         Percent,
         Key(
             "maximum share of records to remove within a minute; more wait for `qdns push release`",
+            label="Hold large removals",
+            hint="Ask first if more than this share goes within a minute",
             name="max_withdrawal",
             public=True,
         ),
     ] = 50
     apex_ns: Annotated[
-        bool, Key('with `records = "all"`: also push the NS records of the apex', public=True)
+        bool,
+        Key(
+            'with `records = "all"`: also push the NS records of the apex',
+            label="Also push the zone's NS records",
+            hint="Otherwise the target keeps its own",
+            public=True,
+        ),
     ] = False
 
     @classmethod

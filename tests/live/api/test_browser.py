@@ -158,11 +158,13 @@ def test_untouched_form_of_a_push_target_changes_nothing(cluster: FakeCluster) -
     def work(server: ApiServer) -> None:
         with page_of(server, []) as page:
             page.goto("/settings/push")
-            page.get_by_text("Edit or delete").click()
-            page.get_by_role("button", name="Show changes").click()
-            page.get_by_text("No changes.").wait_for()
+            page.get_by_role("link", name="Edit knot").click()
+            page.get_by_role("button", name="Save").click()
+            page.get_by_text("Push target knot saved.").wait_for()
 
+    before = cluster.state.targets["knot"].spec
     run_in_thread(cluster, work, tables__push_target=api.context.tables.push_target)
+    assert before == cluster.state.targets["knot"].spec
 
 
 def page_paths() -> list[str]:

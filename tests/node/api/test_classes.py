@@ -44,10 +44,16 @@ def test_maps(api: Api) -> None:
 
 
 def test_dashboard(api: Api) -> None:
-    assert "write 10.0.0.0/8" in send(api, "/settings/classes", name="office", networks="10.0.0.1/8").text
-    commit(api, "/settings/classes", "class office", name="office", networks="10.0.0.0/8", sites="fra, nyc")
+    assert (
+        "write 10.0.0.0/8"
+        in send(api, "/settings/classes?new=class", action="add", name="office", networks="10.0.0.1/8").text
+    )
+    send(
+        api, "/settings/classes?new=class", action="add", name="office", networks="10.0.0.0/8", sites="fra, nyc"
+    )
     record = {"action": "records", "name": "wiki.example.org", "type": "a"}
-    commit(api, "/settings/classes/office", "wiki.example.org A for office", **record, rdatas="10.0.0.6")
+    assert 303 == send(api, "/settings/classes/office", **record, index="0", rdatas="10.0.0.6").status_code
+    assert 412 == send(api, "/settings/classes/office", **record, index="0", rdatas="10.0.0.7").status_code
     for path in (
         "/settings/classes/office",
         "/zones/example.org",
@@ -55,7 +61,7 @@ def test_dashboard(api: Api) -> None:
     ):
         assert "10.0.0.6" in text(api.get(path).text)
     assert "is in the class office" in api.get("/settings/classes?address=10.1.2.3").text
-    assert "it has records" in send(api, "/settings/classes/office", action="delete").text
-    commit(api, "/settings/classes/office", **record)
-    commit(api, "/settings/classes/office", action="delete")
+    assert "it has records" in send(api, "/settings/classes/office", action="delete", name="office").text
+    send(api, "/settings/classes/office", **record | {"action": "delete-records"})
+    send(api, "/settings/classes/office", action="delete", name="office")
     assert not api.cluster.state.classes

@@ -29,7 +29,6 @@ from tests.node.api.conftest import SEED, FakeCluster
 from tests.support.api.cluster_tables import Node
 from tests.support.api.forms import fields as form_fields
 from tests.support.api.forms import send
-from tests.support.api.previews import commit
 from tests.support.push.scripted_server import ScriptedServer, reply
 
 SECRET = base64.b64encode(b"a TSIG secret that nobody knows!").decode()
@@ -210,7 +209,6 @@ def test_pages(cluster: FakeCluster) -> None:
         api,
         "/settings/tsig",
         action="add",
-        step="commit",
         name="xfr",
         transfer="on",
         grant="**.example.org A\n*.test TXT",
@@ -219,13 +217,13 @@ def test_pages(cluster: FakeCluster) -> None:
     assert (200, True) == (created.status_code, key.secret in created.text)
     listed = api.get("/settings/tsig").text
     assert ("**.example.org A" in listed, key.secret in listed) == (True, False)
-    hook = {"action": "add", "type": "webhook", "name": "ops", "url": "https://hooks.test/hidden"}
-    commit(api, "/settings/notifications", "receiver ops webhook hooks.test", **hook)
+    hook = {"action": "add", "service": "webhook", "name": "ops", "url": "https://hooks.test/hidden"}
+    assert 303 == send(api, "/settings/notifications", **hook).status_code
     again = send(api, "/settings/notifications", **hook)
-    assert (412, False) == (again.status_code, "hooks.test" in again.text)
+    assert (412, False) == (again.status_code, "hooks.test/hidden" in again.text)
     mail = {
         "action": "add",
-        "type": "mail",
+        "service": "mail",
         "name": "night",
         "server": "mx.test",
         "sender": "a@b.test",
@@ -244,14 +242,14 @@ def test_pages(cluster: FakeCluster) -> None:
         "token": "hidden",
         "zones": "example.org example.net",
     }
-    commit(api, "/settings/push", "example.net", **target)
+    send(api, "/settings/push", **target)
     assert 2 == len(cluster.state.targets["far"].spec.zones)
     for path, name in (
         ("/settings/push", "far"),
         ("/settings/notifications", "ops"),
         ("/settings/tsig", "xfr"),
     ):
-        commit(api, path, "Delete", action="delete", name=name)
+        send(api, path, action="delete", name=name)
     assert 0 == len(cluster.state.push_tokens) + len(cluster.state.sealed_receivers) + len(
         cluster.state.tsig_keys
     )
@@ -260,7 +258,7 @@ def test_pages(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("path", "added", "changed"),
     [
-        ("/settings/notifications", {"type": "webhook", "url": "https://hooks.test/s3cret"}, {"severity": "info"}),
+        ("/settings/notifications", {"service": "webhook", "url": "https://hooks.test/s3cret"}, {"service": "webhook", "severity": "info"}),
         ("/settings/push", {"type": "desec", "zones": "a.test", "token": "s3cret"}, {"type": "gandi", "zones": "a.test", "token": "s3cret2"}),
     ],
 )  # fmt: skip
@@ -272,8 +270,8 @@ def test_undo_restores_secrets(
     api, history = node.api(cluster), []
     for action, given in (("add", added), ("change", changed), ("delete", {})):
         before = (node.notifier.settings, node.pusher.settings)
-        assert "s3cret" not in send(api, path, action=action, name="ops", **given).text
-        commit(api, path, action=action, name="ops", **given)
+        assert 303 == send(api, path, action=action, name="ops", **given).status_code
+        assert "s3cret" not in api.get(f"{path}?edit=ops").text
         assert before != (node.notifier.settings, node.pusher.settings)
         history.append((cluster.state.index, before))
     for index, before in reversed(history):
@@ -289,9 +287,11 @@ def test_former_tsig_keys_are_gone(cluster: FakeCluster) -> None:
     assert {} == node.pusher.settings.tsig
     api.put("/v1/tsig/dyn", json=KEY)
     sealed = cluster.state.tsig_keys["dyn"].spec.sealed
-    commit(api, "/settings/tsig", "removed: transfer", "There is no undo", action="change", name="dyn")
+    saved = send(api, "/settings/tsig", action="change", name="dyn")
+    assert not api.get("/v1/tsig/dyn").json()["transfer"]
+    assert "/undo/" not in api.get(saved.headers["location"]).text
     assert node.pusher.settings.tsig == {"dyn": TsigSecret("hmac-sha256", SECRET)}
-    commit(api, "/settings/tsig", "There is no undo", action="delete", name="dyn")
+    send(api, "/settings/tsig", action="delete", name="dyn")
     assert not any(sealed in each for each in snapshot.dump(cluster.state))
 
 

@@ -75,7 +75,7 @@ def test_confirmation_counts_for_one_request(api: Api) -> None:
             "path": "/settings/notifications",
             "action": "add",
             "name": "thief",
-            "type": "webhook",
+            "service": "webhook",
             "url": "https://example.net/",
         },
         {"path": "/account", "action": "put-user", "user": "alice", "password": "the password of a thief"},

@@ -170,7 +170,7 @@ def test_push_targets(cluster: FakeCluster) -> None:
     )
     assert 404 == api.get("/settings/push/nothing/diff").status_code
     assert 303 == send(api, "/settings/push", name="knot", action="pause", reason="r").status_code
-    assert "paused" in text(api.get("/settings/push").text)
+    assert "Paused" in text(api.get("/settings/push").text)
     assert 400 == send(api, "/settings/push", name="knot", action="burn", reason="r").status_code
 
 

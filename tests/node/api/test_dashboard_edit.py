@@ -156,11 +156,19 @@ def test_filter_of_zones(api: Api) -> None:
 
 
 def test_catalog(api: Api) -> None:
-    commit(api, "/settings/catalogs", "catalog one.invalid", name="one.invalid", zones="*", group="*.org=own")
+    commit(
+        api,
+        "/settings/catalogs?new=catalog",
+        "catalog one.invalid",
+        action="add",
+        name="one.invalid",
+        zones="*",
+        group="*.org=own",
+    )
     assert 'value="*.org=own"' in api.get("/settings/catalogs?edit=one.invalid").text
     assert "Add record" not in api.get("/zones/one.invalid").text
     assert [False, True] == [each["is_served"] for each in api.get("/v1/status").json()["zones"]]
-    commit(api, "/settings/catalogs", "may delete its members", edit="one.invalid", delete="on", index="")
+    commit(api, "/settings/catalogs", "may delete its members", action="delete", name="one.invalid")
     assert not api.cluster.state.catalogs
 
 

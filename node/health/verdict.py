@@ -85,7 +85,7 @@ def read_rule(value: str | int, min_voters: int = 0) -> Rule:
         kind = next((word for word in RULES if word == text and word not in NUMBER_NEEDED), None)
         if kind is None:
             raise ValueError(
-                f'"{text}" is no rule: majority, any, all, regions, a number of nodes, or a share like 40%'
+                f'"{text}" is not a rule: majority, any, all, regions, a number of nodes, or a share like 40%'
             )
         rule = Rule(kind, 0, min_voters)
     problem = rule_problem(rule)

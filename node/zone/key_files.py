@@ -67,12 +67,12 @@ def _read_pem(text: str) -> PrivateKey:
             text.encode(), None, unsafe_skip_rsa_key_validation=True
         )
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise BadKey("it is no private key in PEM without a password") from None
+        raise BadKey("it is not a private key in PEM without a password") from None
     if isinstance(private, rsa.RSAPrivateKey):
         numbers = private.private_numbers()
         return _checked_rsa_key(numbers.public_numbers.e, numbers.public_numbers.n, numbers.p)
     if not algorithms_of(private):
-        raise BadKey("it is no RSA, P-256, P-384, Ed25519 or Ed448 key")
+        raise BadKey("it is not an RSA, P-256, P-384, Ed25519 or Ed448 key")
     return cast("PrivateKey", private)
 
 
@@ -129,7 +129,7 @@ def _checked_rsa_key(exponent: int, modulus: int, prime: int) -> PrivateKey:
         private = decode_private(RSASHA256, integer_bytes(prime), public)
         if signs_correctly(private):
             return private
-    raise BadKey("the numbers of this RSA key do not fit each other")
+    raise BadKey("the numbers of this RSA key are inconsistent")
 
 
 def read_dnskey(text: str, zone: Name) -> bytes:

@@ -51,10 +51,10 @@ class Unconfirmed(Problem):
         if method == "password and code":
             hint = "send the headers Qdns-Confirmation and Qdns-Confirmation-Code, or use a token in place of the session"
         if method == "oidc":
-            detail = "a session alone cannot do this; log in at the identity provider again"
+            detail = "this action needs confirmation; log in at the identity provider again"
             hint = "open /login/oidc?confirm, or use a token in place of the session"
         else:
-            detail = f"a session alone cannot do this; enter your {method} again"
+            detail = f"this action needs confirmation; enter your {method} again"
         super().__init__("forbidden", error or detail, hint)
         self.method = method
         self.is_wrong = bool(error)

@@ -424,7 +424,7 @@ class Target(Spec, frozen=True):
         # Targets are replicated in the clear, so reading drops the secret and only notes that there is one.
         Text(lambda text: text and HIDDEN, str),
         Key(
-            "the provider's token; in the file a reference to it",
+            "the provider's token; in the file, a reference to it",
             label="API token",
             hint="The API token from your provider",
             option=None,

@@ -308,7 +308,7 @@ def test_the_file_has_priority(cluster: FakeCluster) -> None:
 def test_node_without_the_secret(cluster: FakeCluster) -> None:
     """It continues without the key and says so."""
     assert 200 == Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY).status_code
-    for keyring, reason in ((Keyring(b"1" * 32), "is not the one"), (NO_KEYRING, "is missing")):
+    for keyring, reason in ((Keyring(b"1" * 32), "differs from that"), (NO_KEYRING, "is missing")):
         node = Node(cluster, keyring)
         api = node.api(cluster)
         assert {} == node.pusher.settings.tsig
@@ -329,7 +329,7 @@ def test_undo_keeps_a_target_with_its_later_token(cluster: FakeCluster) -> None:
     assert (409, ["3"]) == (undone.status_code, list(node.pusher.settings.tokens.values()))
 
 
-@pytest.mark.parametrize(("secret", "text"), [(SECRET, "accepts the key"), ("c2VjcmV0", "another secret")])
+@pytest.mark.parametrize(("secret", "text"), [(SECRET, "accepts the key"), ("c2VjcmV0", "a different secret")])
 def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, text: str) -> None:
     api = Node(cluster).api(cluster)
     assert 404 == api.call("POST", "/v1/tsig/dyn/test").status_code

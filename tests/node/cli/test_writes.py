@@ -247,7 +247,7 @@ def test_create_needs_replace_for_existing_service(qdns: Qdns, serve: Serve) -> 
 @pytest.mark.parametrize(
     ("words", "message"),
     [
-        (("--rule", "most", "--min-voters", "2"), '"most" is no rule'),
+        (("--rule", "most", "--min-voters", "2"), '"most" is not a rule'),
         (("--rule", "101%", "--min-voters", "2"), "needs a number from 1 to 100"),
         (("--min-voters", "100"), "--min-voters"),
     ],

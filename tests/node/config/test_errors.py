@@ -69,7 +69,12 @@ BROKEN = {
         8,
         "www.example.com. is not inside the zone example.org.",
     ),
-    "a service without a zone": (MINIMAL + SERVICE.replace(".com", ".org"), 7, 8, "no zone of this file holds"),
+    "a service without a zone": (
+        MINIMAL + SERVICE.replace(".com", ".org"),
+        7,
+        8,
+        "no zone in this file contains",
+    ),
     "a template without braces": (
         MINIMAL + SERVICE.replace("{}", "192.0.2.1"),
         8,
@@ -80,7 +85,7 @@ BROKEN = {
         MINIMAL + SERVICE.replace("0/", "0/{}"),
         8,
         15,
-        "must be the host, whole and alone",
+        "must be the entire host",
     ),
     "a scheme that is none": (MINIMAL + SERVICE.replace("http:", "htps:"), 8, 15, '"htps" is not a scheme'),
     "a timeout as long as the interval": (
@@ -126,7 +131,7 @@ BROKEN = {
         '[[api.tokens]]\nname = "a"\ntoken = "env:T"\nscopes = ["read", "records:wirte"]\n',
         4,
         19,
-        "is no scope; one begins with read, records:write",
+        "is not a scope; a scope begins with read, records:write",
     ),
     "a scope with a condition that it cannot have": (
         '[[api.tokens]]\nname = "a"\ntoken = "env:T"\nscopes = ["acme name=x.example.org"]\n',

@@ -48,7 +48,7 @@ def test_a_signed_zone_has_no_findings(signed: list[RRset]) -> None:
             lambda z: [*without(z, (MAIL, A)), make_rrset(MAIL, A, 300, [bytes(4)])],
             "mail.example.com. A: its signature by",
         ),
-        (lambda z: without(z, (MAIL, RRSIG)), "mail.example.com. A: there is no signature of it"),
+        (lambda z: without(z, (MAIL, RRSIG)), "mail.example.com. A: it has no signature"),
         (lambda z: without(z, (ORIGIN, DNSKEY)), "example.com. DNSKEY: there is none"),
         (lambda z: without(z, (MAIL, NSEC)), "mail.example.com. NSEC: there is none"),
         (

@@ -5,7 +5,6 @@ from functools import partial
 from shlex import quote
 from typing import Any
 
-import dns.dnssectypes
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -21,6 +20,7 @@ from node.api.v1.signed_zones import SignedZone, replica_warnings, signing_row
 from node.state.apply.signing import zone_for_ds
 from node.state.model.token_scopes import Need, allows
 from node.state.state import is_automatic
+from node.zone.key_algorithms import BY_NUMBER
 from node.zone.name import plain
 
 _DIGEST_NAMES = {"1": "SHA-1", "2": "SHA-256", "4": "SHA-384"}
@@ -49,7 +49,7 @@ def _registrar_fields(ds: str, zone: SignedZone) -> list[tuple[str, str, str]]:
     tag, algorithm, digest_type, digest = ds.split(maxsplit=3)
     fields = [
         ("Key tag", tag, ""),
-        ("Algorithm", algorithm, dns.dnssectypes.Algorithm.to_text(int(algorithm))),
+        ("Algorithm", algorithm, BY_NUMBER[int(algorithm)].mnemonic if int(algorithm) in BY_NUMBER else ""),
         ("Digest type", digest_type, _DIGEST_NAMES.get(digest_type, "")),
         ("Digest", digest.replace(" ", ""), ""),
         ("DS record", ds, ""),

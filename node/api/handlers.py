@@ -6,14 +6,17 @@ import pkgutil
 from starlette.responses import RedirectResponse, Response
 
 import node.api.dashboard.account
+import node.api.dashboard.activity
 import node.api.dashboard.audit
 import node.api.dashboard.classes
 import node.api.dashboard.cluster_settings
 import node.api.dashboard.home
 import node.api.dashboard.login
 import node.api.dashboard.new_zone
+import node.api.dashboard.node_pages
 import node.api.dashboard.oidc
 import node.api.dashboard.pages
+import node.api.dashboard.push_targets
 import node.api.dashboard.receivers
 import node.api.dashboard.records
 import node.api.dashboard.secondaries
@@ -22,6 +25,7 @@ import node.api.dashboard.service_pages
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens
 import node.api.dashboard.traffic
+import node.api.dashboard.tsig_keys
 import node.api.dashboard.zone_dnssec
 import node.api.dashboard.zone_history
 import node.api.dashboard.zone_records

@@ -1,6 +1,6 @@
 """Events and audit entries as plain sentences, such as "admin added a TXT record to example.org"."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, islice
 from operator import attrgetter
@@ -29,6 +29,12 @@ _DETAIL_KINDS = (
 _SENTENCES = {
     "cluster.seeded": "The cluster was created with {text}",
     "dnssec.step_changed": "DNSSEC of {name}: {text}",
+    "dnssec.ds_seen": "DNSSEC of {name}: {text}",
+    "dnssec.ds_missing": "DNSSEC of {name}: {text}",
+    "dnssec.unsigned": "{name} is no longer signed",
+    "node.added": "{text}",
+    "node.role_changed": "{text}",
+    "node.address_changed": "{text}",
     "service.down": "{name} has no healthy endpoint",
     "service.up": "{name} has a healthy endpoint again",
     "service.fail_open_started": "{name} has too few healthy endpoints, so all stay in DNS",
@@ -61,40 +67,72 @@ _TYPES_AFTER_AN = "AEFHILMNORSX"
 
 @dataclass(frozen=True, slots=True)
 class ActivityLine:
-    """What one log entry did."""
+    """A change, failure or recovery."""
 
     index: int
     at: str | None
     text: str
     reason: str
+    detail: str
+    """In parentheses, such as why a check failed; may be empty."""
+    tone: str
+    """The tone "ok" for a recovery, "warn" or "bad" for a failure, else empty."""
 
 
 def activity_lines(state: State, events: Iterable[Event]) -> Iterator[ActivityLine]:
-    """Yield one line for each log entry of the events, which are newest first. Votes and other routine get none."""
-    for index, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
-        told = [event for event in group if not event.kind.startswith(_DETAIL_KINDS)]
-        # The first event of an entry is the cause of the others.
-        told.sort(key=attrgetter("number"))
-        if not told:
-            continue
-        first, entry = told[0], find_entry(state.whole.audit, index)
-        if first.kind == "verdict.changed" and (first.data["before"], first.data["after"]) == (
-            "undecided",
-            "up",
-        ):
-            continue  # the first check of a new endpoint
-        if first.kind == "zone.changed" and entry is None:
-            continue  # a new serial after a failover, or new signatures
-        is_record_change = entry is not None and first.kind == "zone.changed"
-        # A client limited to zones may not read an entry that also changed other zones.
-        if entry is not None and is_record_change and (state is state.whole or entry.zones == (first.zone,)):
-            text = describe_entry(entry)
-        else:
-            text = describe_event(first)
-        outage = next((event for event in told[1:] if event.kind == "service.down"), None)
-        if outage is not None:
+    """Yield one line for each change or failure in the events, which are newest first. Votes and other routine get none."""
+    for _, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
+        yield from entry_lines(state, list(group))
+
+
+def entry_lines(
+    state: State, events: Sequence[Event], is_wanted: Callable[[Event], bool] = lambda _cause: True
+) -> Iterator[ActivityLine]:
+    """Yield the lines for the events of one log entry. ``is_wanted`` gets the event that a line would be about."""
+    outages = {event.subject: event for event in events if event.kind == "service.down"}
+    for cause in filter(is_wanted, _find_causes(events)):
+        text = describe_event(cause)
+        if cause.kind == "zone.changed":
+            entry = find_entry(state.whole.audit, cause.index)
+            if entry is None:
+                continue  # a new serial after a failover, or new signatures
+            # A client limited to zones may not read an entry that also changed other zones.
+            if state is state.whole or entry.zones == (cause.zone,):
+                text = describe_entry(entry)
+        outage = outages.pop(cause.subject.partition(" ")[0], None)
+        if outage is not None and outage is not cause:
             text += f". {describe_event(outage)}"
-        yield ActivityLine(index, format_time(first.at_ms), text, first.reason)
+        at, tone = format_time(cause.at_ms), _tone_of(outage or cause)
+        yield ActivityLine(cause.index, at, text, cause.reason, _detail_of(cause), tone)
+
+
+def _find_causes(events: Sequence[Event]) -> list[Event]:
+    """Return the events of a log entry that led to its others, newest first."""
+    told = [event for event in events if not event.kind.startswith(_DETAIL_KINDS)]
+    told.sort(key=attrgetter("number"), reverse=True)
+    if not told or told[-1].kind != "verdict.changed":
+        return told[-1:]
+    # A node sends its votes in batches, so one entry can decide on many endpoints. The first check of a new one is routine.
+    return [
+        event
+        for event in told
+        if event.kind == "verdict.changed"
+        and (event.data["before"], event.data["after"]) != ("undecided", "up")
+    ]
+
+
+def _detail_of(event: Event) -> str:
+    if event.kind == "verdict.changed":  # its text is "up -> down (2 of 3 nodes: HTTP 503)"
+        return event.text[event.text.find("(") :]
+    return f"({event.text})" if event.kind == "service.changed" and event.text else ""
+
+
+def _tone_of(event: Event) -> str:
+    if event.kind == "verdict.changed":
+        return {"up": "ok", "down": "warn"}.get(event.data["after"], "")
+    if event.kind.endswith("failed"):
+        return "warn"
+    return {"service.down": "bad", "service.up": "ok", "zone.expired": "bad"}.get(event.kind, "")
 
 
 def describe_event(event: Event) -> str:

@@ -135,6 +135,8 @@ class FileSettings:
     """Hashes of the settings that must be equal on all nodes; empty without a file."""
     ca: Path | None = None
     """The CA certificates of the API."""
+    setup_sha256: str = ""
+    """Hash of the secret of the link that creates the first account, in lower case; empty without a link."""
 
 
 @dataclass(slots=True)

@@ -10,6 +10,7 @@ import node.api.dashboard.activity
 import node.api.dashboard.audit
 import node.api.dashboard.classes
 import node.api.dashboard.cluster_settings
+import node.api.dashboard.first_account
 import node.api.dashboard.home
 import node.api.dashboard.login
 import node.api.dashboard.new_zone

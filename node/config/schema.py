@@ -697,6 +697,10 @@ class ApiTable(Table):
     ] = None
     socket: Annotated[FilePath | None, Key("path of a Unix socket"), RESTART] = None
     tls: Annotated[ApiTlsTable | None, Key("certificate of the API"), RESTART] = None
+    setup_sha256: Annotated[
+        Annotated[str, Meta(pattern=r"^[0-9a-fA-F]{64}$")] | None,
+        Key("SHA-256 of the secret in the link that creates the [first account](install.md#first-account)"),
+    ] = None
     tokens: Annotated[
         list[TokenTable], Key("tokens of this file, in addition to those created with `qdns token create`")
     ] = field(default_factory=list)

@@ -81,6 +81,7 @@ class ApiComponent:
         file = self._context.file
         file.tokens = secrets.api.tokens
         file.ca = secrets.api.ca
+        file.setup_sha256 = secrets.api.setup_sha256
         file.config_hashes = secrets.api.config_hashes
         if self._certificate is not None and secrets.api_certificate is not None:
             self._certificate.reload(secrets.api_certificate)

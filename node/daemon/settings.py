@@ -229,7 +229,9 @@ def _api_settings(config: Config, environ: Mapping[str, str]) -> FileSettings:
     tokens = tuple(
         Token(table.name, _token_sha256(table, environ), tuple(table.scopes)) for table in api.tokens
     )
-    return FileSettings(tokens, config.shared_hashes, api.tls.ca if api.tls else None)
+    return FileSettings(
+        tokens, config.shared_hashes, api.tls.ca if api.tls else None, (api.setup_sha256 or "").lower()
+    )
 
 
 def _token_sha256(table: TokenTable, environ: Mapping[str, str]) -> str:

@@ -649,6 +649,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     token_sessions: "Map[bytes, TokenSession]" = Map()
     """Sessions of tokens by the SHA-256 of their secret."""
     users: "Map[str, UserState]" = Map()
+    used_setup_links: "Map[str, str]" = Map()
+    """The name of the first account that a link created, by the hash of the link's secret."""
     signing: "Map[Name, ZoneSigning]" = Map()
     """Zones that the cluster signs."""
     classes: "Map[str, ClassState]" = Map()

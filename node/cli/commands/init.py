@@ -128,15 +128,19 @@ def _duplicate(key: str, value: str, first: str, second: str) -> Exception:
     )
 
 
-def cluster_toml(new: NewCluster, admin_token: str) -> str:
+def cluster_toml(new: NewCluster, admin_token: str, setup_code: str) -> str:
     """Return the text of cluster.toml, with examples as comments."""
     parts = [_head(new), _cluster(new), *map(_node, new.nodes), _listeners(new)]
     parts += [_zone(new, zone) for zone in new.zones] or [_ZONE_EXAMPLE]
     parts.append(_SERVICE_EXAMPLE.replace("example.com", new.zones[0] if new.zones else "example.com"))
     if not new.is_local:
-        digest = hashlib.sha256(admin_token.encode()).hexdigest()
-        parts.append(f"{_API_SECTION}sha256 = {toml_value(digest)}\n")
+        parts.append(f"{_API_SECTION}setup_sha256 = {_toml_hash(setup_code)}\n")
+        parts.append(f"{_TOKEN_SECTION}sha256 = {_toml_hash(admin_token)}\n")
     return "\n".join(parts)
+
+
+def _toml_hash(secret: str) -> str:
+    return toml_value(hashlib.sha256(secret.encode()).hexdigest())
 
 
 def _head(new: NewCluster) -> str:
@@ -211,8 +215,9 @@ _API_SECTION = f"""# The HTTP API of each node uses port 7380 and HTTPS, with ce
 # reads the CA from this file; import tls/ca.pem into browsers. Clients need a token.
 [api]
 tls = {{ cert = "{API_FOLDER}/{{node}}.pem", key = "file:{API_FOLDER}/{{node}}.key", ca = "tls/ca.pem" }}
-
-# Nodes need only the hash of the token. The token itself is in the file {ADMIN_TOKEN} that qdns init created.
+# Hash of the link that creates the first account. It works once, and only while there is no user.
+"""
+_TOKEN_SECTION = f"""# Nodes need only the hash of the token. The token itself is in the file {ADMIN_TOKEN} that qdns init created.
 [[api.tokens]]
 name   = "admin"
 """
@@ -293,7 +298,8 @@ def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
     from raft.identity import NodeIdentity
 
     admin_token = f"qdns_{secrets.token_hex(32)}"
-    text = cluster_toml(new, admin_token)
+    setup_code = secrets.token_hex(16)
+    text = cluster_toml(new, admin_token, setup_code)
     _check(text, out)
     ca = create_ca(new.cluster)
     files = {
@@ -315,7 +321,7 @@ def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
     if not new.is_local:
         files[out / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
     write_new(files)
-    _show_created(session, new, out, list(files))
+    _show_created(session, new, out, list(files), setup_code)
 
 
 def _check(text: str, out: Path) -> None:
@@ -330,7 +336,7 @@ def _check(text: str, out: Path) -> None:
         raise ConfigFailure(error.render()) from None
 
 
-def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[Path]) -> None:
+def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[Path], setup_code: str) -> None:
     """Print the created files and the next steps."""
     say = session.out.line
     say(f"created the cluster {new.cluster} with {pluralize(len(new.nodes), 'node')}")
@@ -340,7 +346,7 @@ def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[
     if new.is_local:
         _show_next_local(session, new, out)
     else:
-        _show_next_remote(session, new, out)
+        _show_next_remote(session, new, out, setup_code)
     say(f"Store {out / CA_KEY} offline: it can create certificates for new nodes.")
     say("You need it for qdns cert issue, renew and new-ca.")
 
@@ -352,9 +358,10 @@ def _show_next_local(session: Session, new: NewCluster, out: Path) -> None:
     say(f"  qdns cluster up{option}")
     if new.zones:
         say(f"  dig SOA {new.zones[0]} @{new.nodes[0].host} -p {LOOPBACK_DNS_PORT}")
+    say(f"On this machine, the dashboard needs no account: http://{new.nodes[0].api_authority}/")
 
 
-def _show_next_remote(session: Session, new: NewCluster, out: Path) -> None:
+def _show_next_remote(session: Session, new: NewCluster, out: Path, setup_code: str) -> None:
     say = session.out.line
     say("Next, copy each node's files to its machine:")
     for node in new.nodes:
@@ -366,9 +373,9 @@ def _show_next_remote(session: Session, new: NewCluster, out: Path) -> None:
     say(f"Keep {out / ADMIN_TOKEN} on this machine: the nodes have only its hash. Show the state from here:")
     options = f"--api https://{new.nodes[0].api_authority} --ca {shlex.quote(str(out / 'tls/ca.pem'))}"
     say(f"  QDNS_TOKEN_FILE={shlex.quote(str(out / ADMIN_TOKEN))} qdns status {options}")
-    say(
-        f"Or open the dashboard after importing {out / 'tls/ca.pem'} into your browser: https://{new.nodes[0].api_authority}/"
-    )
+    say(f"Import {out / 'tls/ca.pem'} into your browser. Then create the first account with this link.")
+    say("Keep it secret. It works once, and is not shown again:")
+    say(f"  https://{new.nodes[0].api_authority}/setup#{setup_code}")
 
 
 def _copy(node: InitialNode, out: Path) -> str:

@@ -16,7 +16,7 @@ from node.state.kinds import Edit, Kind, store
 from node.state.model.command_base import applies
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens, TryTotpCode
 from node.state.model.token_scopes import covers
-from node.state.state import Refused, Result, TokenState, Totp, User, UserState
+from node.state.state import Refused, Result, State, TokenState, Totp, User, UserState
 from node.util.passwords import HASH
 
 USERS_MAX = 1_000
@@ -40,10 +40,21 @@ def user_problem(user: User) -> str | None:
     return scopes_problem(user.scopes) or next(token_problems, None)
 
 
+def setup_refusal(state: State, link_sha256: str) -> str | None:
+    """Return why a setup link cannot create the first account, or None."""
+    if link_sha256 in state.used_setup_links:
+        return "this link has been used already"
+    return "the first account exists already" if state.users else None
+
+
 @applies(PutUser)
 def put_user(draft: Draft, command: PutUser) -> Result:
     """Create or change the user; another password or second factor ends the sessions."""
     state, name = draft.state, command.name
+    if command.setup_link:
+        if used := setup_refusal(state, command.setup_link):
+            return draft.refused("conflict", used)
+        draft.update(used_setup_links=state.used_setup_links.set(command.setup_link, name))
     old = state.users.get(name)
     error = check_index(draft, command.if_index, old.index if old is not None else 0)
     if error:

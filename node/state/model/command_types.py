@@ -110,6 +110,8 @@ class PutUser(BaseCommand, frozen=True):
     """Time step of the code that confirmed the new secret."""
     kept_session: str = ""
     """Name of a session that does not end: the one in which the user changes the second factor."""
+    setup_link: str = ""
+    """Hash of the link that creates this first account. Refused if there is a user, or the link was used."""
 
 
 class TryTotpCode(BaseCommand, frozen=True):

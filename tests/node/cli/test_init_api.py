@@ -1,6 +1,8 @@
 """Certificates of the HTTP API that ``qdns init`` creates."""
 
 import datetime as dt
+import hashlib
+import re
 import ssl
 from pathlib import Path
 
@@ -178,3 +180,10 @@ def test_config_check_warns_before_expiry(cluster: Qdns, days: int, message: str
     API_1.key.write_bytes(pair.key)
     result = cluster("config", "check", "--node", "ns1")
     assert (0, True, True) == (result.code, message in result.err, "qdns cert renew ns1" in result.err)
+
+
+def test_files_have_only_hash_of_setup_link(qdns: Qdns) -> None:
+    output = qdns("init", "--cluster", "prod", *THREE).out
+    (code,) = re.findall(r"https://192.0.2.1:7380/setup#(\w{32})\n", output)
+    assert hashlib.sha256(code.encode()).hexdigest() == load("cluster.toml", {}, "ns1").api.setup_sha256
+    assert not any(code in path.read_text() for path in Path().rglob("*") if path.is_file())

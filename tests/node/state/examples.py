@@ -279,7 +279,7 @@ HISTORY: tuple[Command, ...] = (
     DeleteEndpoint(WWW, "192.0.2.3"),
     ReportNotification("ops", "ns1", "started"),
     TOKEN.put(ApiToken("admin", b"\x04" * 32, ("admin",))),
-    PutUser("alice", ("write",), totp=b"encrypted", totp_step=7),
+    PutUser("alice", ("write",), totp=b"encrypted", totp_step=7, setup_link="5a" * 32),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
     SetZoneMetadata(ZONE, (("account", ("acme",)),)),

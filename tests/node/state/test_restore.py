@@ -330,6 +330,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "leases",
         "tokens",
         "users",
+        "used_setup_links",
         "signing",
         "audit",
         "sealed_receivers",

@@ -1,0 +1,40 @@
+"""A browser follows the link that creates the first account."""
+
+import hashlib
+
+from node.api.context import FileSettings, Token
+from node.api.server import ApiServer
+from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread
+
+CODE = "secret-of-the-link"
+pytestmark = BROWSER_MARKS
+
+
+def test_secret_is_only_in_body_of_form() -> None:
+    cluster = FakeCluster()
+    cluster.do(SEED)
+    sent: list[str] = []
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, []) as page:
+            page.on(
+                "request", lambda request: sent.append(f"{request.url.partition('#')[0]} {request.headers}")
+            )
+            page.goto(f"/setup#{CODE}")
+            assert CODE not in page.url
+            for name in ("admin", "alice"):  # the first is taken, so the form comes back
+                assert [] == page_defects(page)
+                page.get_by_label("Your name").fill(name)
+                page.get_by_label("Password", exact=True).fill("a long password")
+                page.get_by_label("Repeat the password").fill("a long password")
+                with page.expect_navigation():
+                    page.keyboard.press("Enter")
+            page.get_by_role("link", name="Zones").first.wait_for()
+
+    tokens = (Token("admin", "0" * 64, ("admin",)),)
+    run_in_thread(
+        cluster, work, file=FileSettings(tokens, setup_sha256=hashlib.sha256(CODE.encode()).hexdigest())
+    )
+    assert ["alice"] == list(cluster.state.users)
+    assert (True, False) == (bool(sent), any(CODE in request for request in sent))

@@ -1,0 +1,62 @@
+"""The link that creates the first account."""
+
+import hashlib
+
+import httpx
+import pytest
+
+from node.api.context import FileSettings, Token
+from node.state.apply.users import USER
+from node.state.model.command_types import PutUser
+from tests.node.api.conftest import Api, FakeCluster
+
+CODE, PASSWORD = "secret-of-the-link", "a long password"
+
+
+@pytest.fixture(name="api")
+def fixture_api(cluster: FakeCluster) -> Api:
+    tokens = (Token("admin", "0" * 64, ("admin",)),)
+    return Api(cluster, file=FileSettings(tokens, setup_sha256=hashlib.sha256(CODE.encode()).hexdigest()))
+
+
+def send(api: Api, **changes: str) -> httpx.Response:
+    fields = {"code": CODE, "user": "alice", "password": PASSWORD, "repeated": PASSWORD}
+    return api.call("POST", "/setup", data=fields | changes)
+
+
+def test_link_works_once(api: Api) -> None:
+    assert 200 == api.get("/setup").status_code
+    cookie = send(api).headers["Set-Cookie"].partition(";")[0]
+    users = api.get("/v1/users", headers={"Cookie": cookie}).json()["items"]
+    assert [("alice", ["admin"])] == [(user["name"], user["scopes"]) for user in users]
+    assert 303 == api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code
+    assert CODE not in repr(api.cluster.entries)
+    assert (410, 410) == (api.get("/setup").status_code, send(api, user="eve").status_code)
+    api.cluster.do(USER.delete("alice", force=True))
+    assert (410, 0) == (send(api, user="eve").status_code, len(api.cluster.state.users))
+
+
+@pytest.mark.parametrize("name", ["alice", "bob"])
+def test_account_from_other_node_wins(api: Api, name: str) -> None:
+    api.cluster.before = lambda: api.cluster.do(PutUser(name, ("read",)))
+    assert 409 == send(api).status_code
+    assert [(name, ("read",))] == [(user.name, user.scopes) for user in api.cluster.state.users.values()]
+
+
+def test_wrong_codes_are_limited(api: Api) -> None:
+    statuses = [send(api, code=code).status_code for code in ("", api.context.file.setup_sha256, *"123456789")]
+    assert ([401] * 10 + [429], 0) == (statuses, len(api.cluster.state.users))
+
+
+def test_cluster_without_link(cluster: FakeCluster) -> None:
+    assert (404, 0) == (send(Api(cluster), code="").status_code, len(cluster.state.users))
+
+
+@pytest.mark.parametrize(
+    ("field", "value"), [("user", "a b"), ("user", "admin"), ("password", "short"), ("repeated", "other")]
+)
+def test_mistake_does_not_use_link_up(api: Api, field: str, value: str) -> None:
+    page = send(api, **{field: value})
+    assert (422, True, False) == (page.status_code, CODE in page.text, PASSWORD in page.text)
+    assert f'name="{field}" aria-invalid="true"' in page.text
+    assert 303 == send(api).status_code

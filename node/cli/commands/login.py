@@ -1,18 +1,19 @@
 """The commands ``qdns login`` and ``qdns logout``."""
 
 import hashlib
-import http.client
 import ssl
 import sys
-from contextlib import closing
+import warnings
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from urllib.parse import urlsplit
 
 import click
+import requests
+from urllib3.exceptions import InsecureRequestWarning
 
 from node.cli import api_address
-from node.cli.api_errors import UNTRUSTED
+from node.cli.api_errors import UNTRUSTED, reason_of
 from node.cli.client import Client
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
@@ -156,18 +157,19 @@ def _has_unknown_ca(session: Session, url: str) -> bool:
 
 def _download_ca(url: str, timeout_s: float) -> bytes:
     """Return what a server claims to be its CA. It is not verified yet, so it gets no token. Raises ``Failure``."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    parts = urlsplit(url)
     try:
-        with closing(http.client.HTTPSConnection(parts.netloc, timeout=timeout_s, context=context)) as server:
-            server.request("GET", f"{parts.path}/ca.pem")
-            response = server.getresponse()
-            if response.status == http.client.OK:
-                return response.read(_CA_BYTES_MAX)
-            reason = f"status {response.status}"
-    except (OSError, http.client.HTTPException) as error:
-        reason = str(error)
+        with requests.Session() as http, warnings.catch_warnings():
+            warnings.simplefilter("ignore", InsecureRequestWarning)
+            http.trust_env = False  # no proxy and no ~/.netrc
+            response = http.get(
+                f"{url}/ca.pem", verify=False, timeout=timeout_s, allow_redirects=False, stream=True
+            )
+            with response:
+                if response.status_code == requests.codes.ok:
+                    return bytes(next(response.iter_content(_CA_BYTES_MAX), b""))
+                reason = f"status {response.status_code}"
+    except OSError as error:
+        reason = reason_of(error)
     raise Failure(f"cannot get the CA certificate from {url}: {reason}", ExitCode.UNREACHABLE, hint=_CA_HINT)
 
 

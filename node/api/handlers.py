@@ -22,6 +22,7 @@ import node.api.dashboard.service_pages
 import node.api.dashboard.status_page
 import node.api.dashboard.tokens
 import node.api.dashboard.traffic
+import node.api.dashboard.users
 import node.api.dashboard.zone_dnssec
 import node.api.dashboard.zone_history
 import node.api.dashboard.zone_records

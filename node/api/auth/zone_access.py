@@ -24,8 +24,9 @@ from node.state.zone_view import update_view
 VIEWS_MAX = 256
 # Each base path has its subpaths, separated by spaces; "." is the base path itself.
 _PATHS = {
-    "/": ". account tokens audit audit/export undo/{index} activity settings query search records new-zone new-service",
+    "/": ". account audit audit/export undo/{index} activity settings query search records new-zone new-service",
     "/zones": ". {zone} {zone}/dnssec {zone}/history {zone}/settings {zone}/file {zone}/check {zone}/traffic",
+    "/settings/tokens": ".",
     "/settings/classes": ". {class}",
     "/services": ". {fqdn} {fqdn}/traffic {fqdn}/history {fqdn}/settings {fqdn}/endpoints/{address}",
     "/v1": "status batch plan apply explain search dnssec overrides probe-history zone-files",

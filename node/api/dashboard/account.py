@@ -1,26 +1,22 @@
-"""The account page: a user's own password and sessions, and for administrators all users."""
+"""The account page: a user's own password, second factor and sessions."""
 
 from functools import partial
-from shlex import quote
 
 from starlette.responses import Response
 
 from node.api.auth import totp
-from node.api.auth.authentication import request_secret, require_scope, session_name
+from node.api.auth.authentication import request_secret, session_name
 from node.api.auth.confirmation import missing_confirmation, require_confirmation
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, form_token, page, redirect_after, render_page
 from node.api.dashboard.login import count_attempt
-from node.api.dashboard.preview import propose_or_preview, read_scopes
+from node.api.dashboard.roles import role_of
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.responses import write_response
 from node.api.v1.rows import format_time
-from node.api.v1.tokens import has_no_other_way
-from node.api.v1.users import USERS
-from node.state.apply.users import USER
 from node.state.model.command import Command
-from node.state.model.command_types import Delete, PutUser, RevokeUserTokens
+from node.state.model.command_types import PutUser, RevokeUserTokens
 from node.state.state import UserState
 from node.util.passwords import hash_password, password_problem
 from node.zone.keys import CannotDecrypt, Keyring
@@ -30,7 +26,7 @@ PATH = "/account"
 
 @page(PATH)
 def get_account(context: ApiContext, request: Request) -> Response:
-    """Show the client's sessions, and to administrators the users."""
+    """Show the client's role, second factor and sessions."""
     identity, state = request.identity, context.state()
     user = state.users.get(identity.user)
     # A session is stored as a token without scopes.
@@ -39,16 +35,19 @@ def get_account(context: ApiContext, request: Request) -> Response:
     wants_setup = "two-factor" in request.query or "pending" in request.form
     return render_page(
         "account.html.j2", context, request, part="account", command="qdns user list",
-        user=identity.user, scopes=identity.scopes,
+        user=identity.user, role=role_of(identity.scopes),
         has_password=has_password, has_totp=user is not None and user.totp is not None,
         setup=_setup(context, request) if has_password and wants_setup else None,
         confirmation=missing_confirmation(context, request),
         sessions=[
-            {"started_at": format_time(session.at_ms), "ends_at": format_time(session.spec.expires_ms)}
+            {
+                "started_at": format_time(session.at_ms),
+                "ends_at": format_time(session.spec.expires_ms),
+                "is_own": session.spec.name == _own_session(request),
+            }
             for session in reversed(sessions)
             if session.spec.expires_ms > context.cluster.now_ms()
         ],
-        users=USERS.show_all(context, context.state()) if identity.has_scope("cluster:admin") else [],
     )  # fmt: skip
 
 
@@ -80,12 +79,11 @@ def _pending_purpose(context: ApiContext, request: Request) -> bytes:
 
 @form(PATH, "read")
 def post_account(context: ApiContext, request: Request) -> Reply:
-    """Change the client's password or second factor, end sessions, or manage users.
+    """Change the client's password or second factor, or end all sessions.
 
     No limit that a stolen session can use up may prevent a new password or a log-out. Both end the client's session, and log-ins are limited.
     """
-    sent, user = request.form, request.identity.user
-    match sent.get("action"):
+    match request.form.get("action"):
         case "password":
             return Compute(partial(_change_password, context, request), kind="passwords")
         case "totp-on":
@@ -93,14 +91,9 @@ def post_account(context: ApiContext, request: Request) -> Reply:
         case "totp-off":
             return _change_totp(request, _confirmed_user(context, request), b"", 0)
         case "log-out":
-            return _propose(RevokeUserTokens(sent.get("user", user)))
-        case "put-user":
-            return Compute(partial(_put_user, context, request), kind="passwords")
-        case "delete-user":
-            keeps_administrator = has_no_other_way(context, request)
-            return _preview(context, request, USER.delete(sent.get("user", ""), force=not keeps_administrator))
+            return _propose(RevokeUserTokens(request.identity.user))
         case action:
-            raise Problem("bad_request", f"{action!r} is no action of this page")
+            raise Problem("bad_request", f"{action!r} is not an action of this page")
 
 
 def _propose(command: Command) -> Proposal:
@@ -127,7 +120,7 @@ def _own_session(request: Request) -> str:
 def _change_password(context: ApiContext, request: Request) -> Proposal:
     """Change the client's password, which ends all sessions."""
     user = _confirmed_user(context, request)
-    return _propose(PutUser(user.name, password=_read_password(request), if_index=user.index))
+    return _propose(PutUser(user.name, password=read_password(request), if_index=user.index))
 
 
 def _turn_on_totp(context: ApiContext, request: Request) -> Proposal:
@@ -147,43 +140,10 @@ def _change_totp(request: Request, user: UserState, sealed: bytes, step: int) ->
     return redirect_after(Proposal(command, write_response), PATH, message)
 
 
-def _read_password(request: Request) -> str:
+def read_password(request: Request) -> str:
+    """Return the hash of the new password in a form. Raises ``Problem``. Call it in the thread for passwords."""
     password = request.form.get("password", "")
     problem = password_problem(password)
     if problem is not None:
         raise invalid_body([("/password", problem)])
     return hash_password(password)
-
-
-def _put_user(context: ApiContext, request: Request) -> Proposal | Response:
-    """Create or change a user; empty fields keep what is there."""
-    require_scope(request.identity, "cluster:admin")  # else any session could set a password
-    sent = request.form
-    scopes = read_scopes(sent) or None
-    password = _read_password(request) if sent.get("password") else None
-    keeps_administrator = has_no_other_way(context, request)
-    return _preview(
-        context,
-        request,
-        PutUser(sent.get("user", ""), scopes, password, keeps_administrator=keeps_administrator),
-    )
-
-
-def _preview(context: ApiContext, request: Request, command: PutUser | Delete) -> Proposal | Response:
-    name = request.form.get("user", "")
-    user = context.state().users.get(name)
-    before = user.scopes if user else ()
-    if isinstance(command, Delete):
-        verb = "delete"
-        details = [f"-{scope}" for scope in before]
-    else:
-        verb = "change" if user else "create"
-        after = command.scopes or before
-        details = [f"-{scope}" for scope in before if scope not in after]
-        details += [f"+{scope}" for scope in after if scope not in before]
-    return propose_or_preview(
-        context, request, Proposal(command, write_response), part="account", next_path=PATH,
-        title=f"{verb.capitalize()} user {name}", command=f"qdns user {verb} {quote(name)}",
-        details=details,
-        no_undo="The cluster keeps no former passwords and sessions.",
-    )  # fmt: skip

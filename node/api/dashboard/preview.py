@@ -87,12 +87,6 @@ def read_fields(sent: Mapping[str, str], spec: type[Spec], present: Mapping[str,
     return written
 
 
-def read_scopes(sent: Mapping[str, str]) -> tuple[str, ...]:
-    """Read the field ``scopes``: one on each line, or with semicolons between them."""
-    lines = sent.get("scopes", "").replace(";", "\n").splitlines()
-    return tuple(" ".join(line.split()) for line in lines if line.strip())
-
-
 def show_after(
     reply: Proposal | Response, request: Request, show: Callable[[Request], Response]
 ) -> Proposal | Response:

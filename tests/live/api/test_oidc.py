@@ -62,7 +62,7 @@ def test_log_in() -> None:
 
     def log_in(server: ApiServer) -> None:
         with page_of(server, errors) as page:
-            for user, text in (("bob", "bob has no role here"), ("alice", "records:write zone=example.org")):
+            for user, text in (("bob", "bob has no role here"), ("alice", "Record editor")):
                 page.context.clear_cookies()
                 page.goto("/account")
                 page.get_by_text("Log in with single sign-on").click()

@@ -68,8 +68,8 @@ def test_confirmation_counts_for_one_request(api: Api) -> None:
 @pytest.mark.parametrize(
     "fields",
     [
-        {"path": "/tokens", "name": "ci", "scopes": "admin"},
-        {"path": "/tokens", "name": "ci", "scopes": "admin", "own": "on"},
+        {"path": "/settings/tokens", "name": "ci", "scopes": "admin"},
+        {"path": "/settings/tokens", "name": "ci", "scopes": "admin", "own": "on"},
         {"path": "/settings/tsig", "action": "add", "name": "thief", "transfer": "on"},
         {
             "path": "/settings/notifications",
@@ -78,7 +78,13 @@ def test_confirmation_counts_for_one_request(api: Api) -> None:
             "type": "webhook",
             "url": "https://example.net/",
         },
-        {"path": "/account", "action": "put-user", "user": "alice", "password": "the password of a thief"},
+        {
+            "path": "/settings/users",
+            "action": "put-user",
+            "user": "alice",
+            "role": "admin",
+            "password": "the password of a thief",
+        },
     ],
 )
 def test_forms_ask_again(api: Api, fields: dict[str, str]) -> None:
@@ -172,7 +178,7 @@ def test_thief_cannot_keep_the_user_from_ending_the_session(api: Api, fields: di
     api.cluster.do(PutUser("alice", ("write",)))
     stolen, own = session_of(api), session_of(api)
     for _ in range(ATTEMPTS_MAX):
-        send(api, stolen, "/tokens", own="on", name="thief", scopes="read", confirmation="")
+        send(api, stolen, "/settings/tokens", own="on", name="thief", scopes="read", confirmation="")
     with patch.object(WriteRates, "wait_s", return_value=60.0):
         assert 429 == api.put("/v1/zones/example.net", json={}, headers=bearer(stolen)).status_code
         assert 303 == send(api, own, **{"confirmation": "", **fields}).status_code

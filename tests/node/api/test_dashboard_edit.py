@@ -50,20 +50,24 @@ def test_delete_zone(api: Api) -> None:
 
 def test_token(api: Api) -> None:
     """The secret is on the page once, and only its hash in the log."""
-    page = api.call("POST", "/tokens", data=hidden(send(api, "/tokens", name="first", scopes="admin")))
+    page = api.call(
+        "POST", "/settings/tokens", data=hidden(send(api, "/settings/tokens", name="first", scopes="admin"))
+    )
     found = re.search(r">(qdns_first_[0-9a-f]{32,})<", page.text)
     assert found is not None
     assert "no-store" == page.headers["cache-control"]
     assert hashlib.sha256(found[1].encode()).digest() == api.cluster.state.tokens["first"].spec.sha256
     headers = bearer(found[1])
-    form = fields(api.get("/tokens", headers=headers))
+    form = fields(api.get("/settings/tokens", headers=headers))
     created = form | {"name": "ci", "scopes": "read\nacme", "days": "30", "step": "commit"}
-    assert 200 == api.call("POST", "/tokens", data=created, headers=headers).status_code
+    assert 200 == api.call("POST", "/settings/tokens", data=created, headers=headers).status_code
     assert ("read", "acme") == api.cluster.state.tokens["ci"].spec.scopes
-    preview = api.call("POST", "/tokens", data=form | {"name": "ci", "action": "revoke"}, headers=headers)
+    preview = api.call(
+        "POST", "/settings/tokens", data=form | {"name": "ci", "action": "revoke"}, headers=headers
+    )
     assert "ci" in api.cluster.state.tokens
     assert "There is no undo" in preview.text
-    assert 303 == api.call("POST", "/tokens", data=hidden(preview), headers=headers).status_code
+    assert 303 == api.call("POST", "/settings/tokens", data=hidden(preview), headers=headers).status_code
     assert "ci" not in api.cluster.state.tokens
 
 
@@ -75,8 +79,8 @@ def test_token(api: Api) -> None:
             {"action": "settings", "nameservers": "", "default_ttl": "777"},
             "enter at least one name server",
         ),
-        ("/tokens", {"name": "ci", "scopes": "reed"}, "reed"),
-        ("/tokens", {"name": "ci", "scopes": "admin", "days": "9999"}, "enter 1 to 3650 days"),
+        ("/settings/tokens", {"name": "ci", "scopes": "reed"}, "reed"),
+        ("/settings/tokens", {"name": "ci", "scopes": "admin", "days": "9999"}, "enter 1 to 3650 days"),
         ("/services", {"action": "drain", "endpoints": "*/tag:none"}, "No endpoint matches"),
     ],
 )
@@ -92,10 +96,10 @@ def test_undo_of_tokens(api: Api) -> None:
     """It never brings back a secret."""
     api.client_address = "unix:root"
     for name in ("first", "ci"):
-        send(api, "/tokens", name=name, scopes="admin", step="commit")
+        send(api, "/settings/tokens", name=name, scopes="admin", step="commit")
     created, token = api.cluster.state.index, api.cluster.state.tokens["ci"].spec
-    commit(api, "/tokens", "token ci admin -&gt; read", action="change", name="ci", scopes="read")
-    commit(api, "/tokens", action="change", name="ci", scopes="acme")
+    commit(api, "/settings/tokens", "token ci admin -&gt; read", action="change", name="ci", scopes="read")
+    commit(api, "/settings/tokens", action="change", name="ci", scopes="acme")
     assert 409 == api.call("POST", f"/v1/audit/{created + 1}/undo", json={}).status_code
     for index in (created + 2, created + 1):
         assert 303 == send(api, f"/undo/{index}").status_code

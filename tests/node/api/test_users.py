@@ -11,6 +11,7 @@ import pytest
 from node.api.auth.authentication import find_identity
 from node.api.auth.authorization import require_allowed
 from node.api.context import ATTEMPTS_MAX
+from node.api.dashboard.roles import role_of
 from node.api.http.problem_details import Problem
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser
@@ -76,19 +77,21 @@ def test_changes_of_own_account_are_limited(users: Api) -> None:
         users.context.login_attempts.add("wrong alice", time.monotonic())
     create, revoke = {"own": "on", "name": "ci"}, {"action": "revoke", "name": "alice/ci"}
     statuses = [
-        send(users, secret, "/tokens", **each, scopes="read zone=example.org").status_code
+        send(users, secret, "/settings/tokens", **each, scopes="read zone=example.org").status_code
         for each in (create, revoke) * (ATTEMPTS_MAX // 2)
     ]
     assert [200, 303] * (ATTEMPTS_MAX // 2) == statuses
-    assert 429 == send(users, secret, "/tokens", **create, scopes="read zone=example.org").status_code
+    assert 429 == send(users, secret, "/settings/tokens", **create, scopes="read zone=example.org").status_code
 
 
 def test_own_tokens(users: Api) -> None:
     """A token has at most the rights of the user, and creates no others; its secret is shown once."""
     secret = session_of(users)
-    refused = send(users, secret, "/tokens", own="on", name="ci", scopes="records:write", days="30")
+    refused = send(users, secret, "/settings/tokens", own="on", name="ci", scopes="records:write", days="30")
     assert (403, True) == (refused.status_code, "alice lacks the scope records:write" in refused.text)
-    created = send(users, secret, "/tokens", own="on", name="ci", scopes="acme zone=example.org", days="30")
+    created = send(
+        users, secret, "/settings/tokens", own="on", name="ci", scopes="acme zone=example.org", days="30"
+    )
     token = re.search(r"qdns_alice/ci_\w+", created.text)
     assert token is not None, created.text
     assert 403 == users.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(token[0])).status_code
@@ -119,18 +122,59 @@ def test_password_change_needs_present_password(users: Api) -> None:
 @pytest.mark.parametrize(
     "fields",
     [
-        {"action": "put-user", "user": "eve", "scopes": "admin"},
-        {"action": "put-user", "user": "alice", "password": "another long password"},
-        {"action": "delete-user", "user": "admin"},
-        {"path": "/tokens", "name": "ci", "scopes": "admin"},
-        {"path": "/tokens", "action": "revoke", "name": "admin", "own": "on"},
-        {"path": "/tokens", "action": "change", "name": "admin", "scopes": "read", "own": "on"},
+        {"path": "/settings/users", "action": "put-user", "user": "eve", "scopes": "admin"},
+        {"path": "/settings/users", "action": "put-user", "user": "alice", "password": "another long password"},
+        {"path": "/settings/users", "action": "delete-user", "user": "admin"},
+        {"path": "/settings/tokens", "name": "ci", "scopes": "admin"},
+        {"path": "/settings/tokens", "action": "revoke", "name": "admin", "own": "on"},
+        {"path": "/settings/tokens", "action": "change", "name": "admin", "scopes": "read", "own": "on"},
     ],
 )
 def test_users_do_not_manage_others(users: Api, fields: Mapping[str, str]) -> None:
     assert 403 == send(users, session_of(users), **fields).status_code
-    own = {"action": "put-user", "user": "alice", "scopes": "admin"}
+    own = {"path": "/settings/users", "action": "put-user", "user": "alice", "scopes": "admin"}
     assert 403 == send(users, session_of(users), **own).status_code
+
+
+@pytest.mark.parametrize(
+    ("scopes", "word"),
+    [
+        (("write zone=a.example", "write zone=b.example"), "write"),
+        (("admin",), "admin"),
+        (("write", "write zone=a.example"), "custom"),
+        (("write zone=a.example", "read"), "custom"),
+        (("records:write zone=a.example type=A",), "custom"),
+        (("records:write type=A",), "custom"),
+    ],
+)
+def test_role_describes_scopes_exactly(scopes: tuple[str, ...], word: str) -> None:
+    """Else saving a form without a change would give other rights."""
+    assert word == role_of(scopes).word
+
+
+def test_user_form(users: Api) -> None:
+    users.cluster.do(PutUser("alice", ("admin",)))
+    users.cluster.do(PutUser("bob", ("write zone=gone.example",), totp=b"sealed"))
+    secret, index = session_of(users), users.cluster.state.users["bob"].index
+    shown = users.get("/settings/users?edit=bob", headers=bearer(secret))
+    assert 'value="gone.example" checked' in shown.text
+    form = {"action": "put-user", "user": "bob", "index": str(index), "role": "read", "where": "some"}
+    refused = send(users, secret, "/settings/users", **form)
+    assert (422, True) == (refused.status_code, "select 1 to 16 zones" in refused.text)
+    assert 'value="read" checked' in refused.text
+    form |= {"zones": "example.org", "reset_totp": "on"}
+    assert [303, 412] == [send(users, secret, "/settings/users", **form).status_code for _ in range(2)]
+    bob = users.cluster.state.users["bob"]
+    assert (("read zone=example.org",), None) == (bob.scopes, bob.totp)
+
+
+def test_token_form_offers_only_own_rights(users: Api) -> None:
+    headers = bearer(session_of(users))
+    shown = users.get("/settings/tokens?add=1", headers=headers).text
+    assert ["read", "records:write", "acme", "custom"] == re.findall(r'name="role" value="([^"]+)"', shown)
+    assert "All zones" not in shown
+    for path in ("/settings/tokens?edit=admin", "/settings/users"):
+        assert 403 == users.get(path, headers=headers).status_code
 
 
 def test_api(users: Api) -> None:

@@ -1,0 +1,100 @@
+"""Roles: the scopes of a user or token as a form offers them, one word for all zones or for some."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Request
+from node.api.http.problem_details import invalid_body
+from node.state.model.token_scopes import SCOPES_MAX, covers, zones_of
+from node.zone.name import plain
+
+ZONES_MAX = 2_000
+"""A form offers so many zones. Others can be entered as custom scopes."""
+ROLES = {
+    "read": ("Viewer", "Sees zones, services and traffic."),
+    "records:write": ("Record editor", "Changes zones and records."),
+    "endpoints:operate": ("Operator", "Drains endpoints, fails over and plans maintenance."),
+    "services:write": ("Service editor", "Changes and operates services."),
+    "write": ("Editor", "Changes records and services."),
+    "admin": ("Administrator", "Does everything, including users, tokens and nodes."),
+    "acme": ("Certificates", "Changes TXT records at _acme-challenge."),
+    "heartbeat": ("Heartbeats", "Only sends heartbeats."),
+}
+"""Title and explanation, by the word of the scope."""
+_FOR_PROGRAMS = ("acme", "heartbeat")
+_CUSTOM = "custom"
+
+
+@dataclass(frozen=True, slots=True)
+class Role:
+    """A key of ``ROLES`` with its zones, none for all; or scopes that no role describes."""
+
+    word: str
+    zones: tuple[str, ...]
+    scopes: tuple[str, ...]
+
+    @property
+    def title(self) -> str:
+        """The name for people."""
+        return "Custom" if self.word == _CUSTOM else ROLES[self.word][0]
+
+
+@dataclass(frozen=True, slots=True)
+class RolePicker:
+    """The choices of a form; see ``role_fields`` in role_parts.html.j2."""
+
+    options: Sequence[tuple[str, str, str]]
+    zones: Sequence[str]
+    has_all_zones: bool
+    chosen: Role
+
+
+def role_of(scopes: Sequence[str]) -> Role:
+    """Return the role that has exactly these scopes."""
+    word = scopes[0].partition(" ")[0] if scopes else ""
+    zones = tuple(scope.removeprefix(f"{word} zone=") for scope in scopes if scope != word)
+    has_other_conditions = any(" " in zone for zone in zones)
+    if word in ROLES and not has_other_conditions and tuple(scopes) == _scopes_of(word, zones):
+        return Role(word, zones, tuple(scopes))
+    return Role(_CUSTOM, (), tuple(scopes))
+
+
+def _scopes_of(word: str, zones: Sequence[str]) -> tuple[str, ...]:
+    return tuple(f"{word} zone={zone}" for zone in zones) or (word,)
+
+
+def role_picker(context: ApiContext, request: Request, present: Sequence[str], *, is_token: bool) -> RolePicker:
+    """Return the roles and zones that the client can give, with the ``present`` scopes chosen."""
+    own, chosen = request.identity.scopes, role_of(present or ("read",))
+    # A chosen zone may have been deleted. It stays in the form, so that saving does not drop it unseen.
+    zones = sorted({*sorted(map(plain, context.state().zones))[:ZONES_MAX], *chosen.zones})
+    options = [
+        (word, title, text)
+        for word, (title, text) in ROLES.items()
+        if word == chosen.word or ((is_token or word not in _FOR_PROGRAMS) and _has_role_somewhere(own, word))
+    ]
+    options.append((_CUSTOM, "Custom", "Combines roles, or limits them to names and types."))
+    return RolePicker(options, zones, zones_of(own, "read") is None, chosen)
+
+
+def _has_role_somewhere(scopes: tuple[str, ...], word: str) -> bool:
+    conditions = [condition for scope in scopes for condition in scope.split() if condition.startswith("zone=")]
+    return any(covers(scopes, f"{word} {condition}") for condition in ("", *conditions))
+
+
+def read_scopes(request: Request) -> tuple[str, ...]:
+    """Read the fields of a role picker. Raises ``Problem``."""
+    word = request.form.get("role", _CUSTOM)
+    if word == _CUSTOM:
+        lines = request.form.get("scopes", "").splitlines()
+        scopes = tuple(" ".join(line.split()) for line in lines if line.strip())
+        if not scopes:
+            raise invalid_body([("/scopes", "enter at least one scope")])
+        return scopes
+    if request.form.get("where") != "some":
+        return (word,)
+    zones = request.form_lists.get("zones", ())
+    if not 1 <= len(zones) <= SCOPES_MAX:
+        raise invalid_body([("/where", f"select 1 to {SCOPES_MAX} zones, or all zones")])
+    return _scopes_of(word, zones)

@@ -114,7 +114,7 @@ class ServiceState(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def ttl(self) -> int:
-        """The present TTL in seconds."""
+        """The current TTL in seconds."""
         return self.service.ttl_min if self.is_unsettled and self.service.ttl_min else self.service.ttl
 
 
@@ -613,6 +613,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     imports: "Map[str, StagedImport]" = Map()
     serial_policies: "Map[Name, Policy]" = Map()
     """Zones with a policy other than ``increment``."""
+    zone_created_ms: "Map[Name, int]" = Map()
+    """When zones were created, for query statistics. Zones from a backup have no row."""
     zone_metadata: "Map[Name, ZoneMetadata]" = Map()
     """Sorted by key; only zones that have some."""
     catalogs: "Map[Name, Row[Catalog]]" = Map()

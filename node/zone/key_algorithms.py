@@ -180,7 +180,7 @@ def decode_private(algorithm: int, secret: bytes, public: bytes = b"") -> Privat
     numbers, p = _decode_rsa_public(public), int.from_bytes(secret)
     # Primes of very different sizes would sign several times slower than ``signature_steps`` says.
     if abs(2 * p.bit_length() - numbers.n.bit_length()) > 128 or p < 2 or numbers.n % p:
-        raise ValueError("the prime does not fit the modulus")
+        raise ValueError("the prime does not match the modulus")
     if numbers.e < 3 or numbers.n % 2 == 0:
         raise ValueError("this is no RSA key")
     q = numbers.n // p

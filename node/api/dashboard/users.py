@@ -91,5 +91,5 @@ def _put_user(context: ApiContext, request: Request, name: str) -> Proposal | Re
     return propose_or_preview(
         context, request, Proposal(command, write_response), part="settings", next_path=PATH,
         title=f"{'Change' if user else 'Add'} user {name}", command=f"qdns user {'set' if user else 'create'} {quote(name)}",
-        message=f"User {name} {'changed' if user else 'added'}.", details=details, no_undo="The cluster keeps no former passwords and sessions." if user else "You can delete the user later.",
+        message=f"User {name} {'changed' if user else 'added'}.", details=details, no_undo="The cluster keeps no previous passwords or sessions." if user else "You can delete the user later.",
     )  # fmt: skip

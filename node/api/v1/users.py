@@ -18,7 +18,7 @@ from node.state.model.command_types import PutUser, RevokeUserTokens
 from node.state.state import State
 
 _PasswordHash = Annotated[
-    str, Meta(max_length=120, description="Argon2id, as qdns makes it; empty: no log-in with a password")
+    str, Meta(max_length=120, description="Argon2id, as qdns makes it; empty: no login with a password")
 ]
 
 

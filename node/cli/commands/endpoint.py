@@ -113,7 +113,7 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
         hint = f"qdns endpoint set {place}"
         raise Failure(f"{fqdn} has the endpoint {address} already", ExitCode.CONFLICT, hint=hint)
     reply = session.client.write("PUT", _path(fqdn, address), given_keys(options) or None)
-    report(session.out, "added", f"{fqdn} {address}", reply)
+    report(session.out, "added", f"endpoint {fqdn}/{address}", reply)
 
 
 @endpoint.command(
@@ -127,13 +127,13 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
 def set_endpoint(session: Session, /, place: str, **options: object) -> None:
     """Change the settings of an endpoint.
 
-    ENDPOINT is its address or name. The settings that you do not give stay.
+    ENDPOINT is its address or name. Other settings are kept.
     """
     changes = require_changes(given_keys(options))
     service, settings = _get(session, place)
     path = _path(service["fqdn"], settings["address"])
     reply = session.client.write("PUT", path, settings | changes, unchanged_since=service["index"])
-    report(session.out, "changed", f"{service['fqdn']} {settings['address']}", reply)
+    report(session.out, "changed", f"endpoint {service['fqdn']}/{settings['address']}", reply)
 
 
 @endpoint.command("delete", example="qdns endpoint delete www.example.org/192.0.2.12")
@@ -146,7 +146,7 @@ def delete_endpoint(session: Session, place: str) -> None:
     """
     service, settings = _get(session, place)
     reply = session.client.write("DELETE", _path(service["fqdn"], settings["address"]))
-    report(session.out, "removed", f"{service['fqdn']} {settings['address']}", reply)
+    report(session.out, "removed", f"endpoint {service['fqdn']}/{settings['address']}", reply)
 
 
 _DRAIN = "qdns endpoint drain 'www.example.org/192.0.2.1*' --for 30m --reason 'kernel update'"
@@ -171,9 +171,9 @@ def drain(session: Session, /, places: tuple[str, ...], for_s: float | None, all
 @click.argument("places", nargs=-1, required=True, metavar="SERVICE/ENDPOINT...")
 @write_options
 def undrain(session: Session, places: tuple[str, ...]) -> None:
-    """End drain and force.
+    """Clear a drain or a forced state.
 
-    The votes decide again.
+    The endpoints follow their health checks again.
     """
     reply = _override(session, places, "release", None)
     service_view.show_overrides(session.out, "undrained", reply)

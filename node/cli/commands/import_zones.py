@@ -8,22 +8,22 @@ from pathlib import Path
 
 import click
 
-from node.cli import terminal
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.import_preview import Preview, add_shadowed, read_zones, routing_of
 from node.cli.import_report import change_of, show_preview
 from node.cli.main import Command
-from node.cli.output import Json, Progress
+from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.sources import detect, geography
 from node.cli.sources.route53_checks import read_health_checks
 from node.cli.sources.source import SIGNED, Loss, Skipped, SourceOptions, plain_name
 from node.cli.sources.transfer import read_address
 from node.cli.writes import write_options
+from node.util.progress import show_progress
 from node.util.text import pluralize
 from node.zone.name import BadName, from_text
 
-_FIREWALLS = "the voters now run the health checks: admit their addresses in the firewalls of the endpoints"
+_FIREWALLS = "the voters now run the health checks: allow their addresses in the firewalls of the endpoints"
 _UNVERIFIED = "health checks accept any certificate, as the old ones did (verify = false)"
 _CONFLICT = "the zone conflicts with what the cluster has: resolve the conflict, or accept it"
 _FULL_NAME = re.compile(r"(?<= )\S+\.(?=[ :,]|$)")
@@ -45,15 +45,18 @@ qdns import 192.0.2.53 --zone example.org --key transfer.key"""
     "--root",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
     metavar="FOLDER",
-    help="Folder that stands for / in named.conf, or in which octoDNS runs.",
+    help="Folder to use as / in named.conf, or in which octoDNS runs.",
 )
 @click.option(
     "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, or API key of PowerDNS."
 )
 @click.option(
-    "--health-checks", type=click.Path(path_type=Path), metavar="FILE", help="Health checks of Route 53."
+    "--health-checks",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="File with the Route 53 health checks.",
 )
-@click.option("--accept-loss", is_flag=True, help="Also import zones that cannot be taken over exactly.")
+@click.option("--accept-loss", is_flag=True, help="Also import zones that cannot be imported exactly.")
 @write_options
 def import_(
     session: Session,
@@ -76,17 +79,18 @@ def import_(
     source stay.
 
     A zone is refused if the cluster would answer differently than the old server; each such record is listed. Exit code 3
-    if a zone is refused or cannot be read, also with --dry-run. The other zones are imported all the same.
+    if a zone is refused or cannot be read, also with --dry-run. The other zones are still imported.
     Exit code 10 if the zones are imported, but the target of an alias could not be looked up, or maps of client classes
     are still to be loaded.
     """
     _check_nameservers(nameservers)
     checks = {} if health_checks is None else read_health_checks(health_checks)
     options = SourceOptions(root, view, _choose_zones(session, source, zones), key, checks)
-    preview = read_zones(detect.read_source(source, options), nameservers)
+    with show_progress("Reading the zones"):
+        preview = read_zones(detect.read_source(source, options), nameservers)
     has_route53 = any(zone.reads_health_checks for zone in preview.sources.values())
     if health_checks and preview.sources and not has_route53:
-        raise usage("--health-checks is only for zones of Route 53", "remove the option")
+        raise usage("--health-checks is only for Route 53 zones", "remove the option")
     _add_missing_zones(preview, zones)
     if not preview.files and not preview.skipped:
         raise usage(f"{source} has no zones", "for a server, name them: --zone ZONE")
@@ -155,7 +159,7 @@ def _raise_if_incomplete(preview: Preview) -> None:
     unread = sum(skipped.is_error for skipped in preview.skipped)
     reasons, hint = [], ""
     if preview.refused:
-        reasons.append(f"{pluralize(len(preview.refused), 'zone')} cannot be taken over exactly")
+        reasons.append(f"{pluralize(len(preview.refused), 'zone')} cannot be imported exactly")
         hint = "correct the listed records in the source, or import the zones as they are: --accept-loss"
     if unread:
         reasons.append(f"{pluralize(unread, 'zone or file', 'zones or files')} cannot be imported")
@@ -260,7 +264,7 @@ def _commit(session: Session, preview: Preview, changed_count: int) -> list[Json
         return []
     reply = _send(session, preview, {}, conditions)
     if reply["changed"] and session.out.is_for_people:
-        session.out.line(f"imported {pluralize(changed_count, 'zone')}   index {reply['index']}")
+        session.out.line(f"{pluralize(changed_count, 'zone')} imported")
     missing: list[Json] = reply["missing_addresses"]
     if missing:
         lines = "".join(f"\n  {row['fqdn']}: {row['text']}" for row in missing)
@@ -284,14 +288,11 @@ def _send(
             row |= conditions[zone]
         lines.append(json.dumps(row, ensure_ascii=False).encode() + b"\n")
     content = b"".join(lines)
-    _, stream = terminal.standard_streams()
-    progress = Progress("comparing" if conditions is None else "importing", stream)
-    try:
+    activity = "Comparing" if conditions is None else "Importing"
+    with show_progress(f"{activity} {pluralize(len(lines), 'zone')}") as progress:
         return session.client.upload(
-            "/v1/zone-files", content, "application/jsonl", params=params, sent=progress.add
+            "/v1/zone-files", content, "application/jsonl", params=params, sent=progress.add_bytes
         )
-    finally:
-        progress.end()
 
 
 def _confirm(count: int) -> None:

@@ -14,7 +14,7 @@ from node.cli.options import (
     complete_receivers,
     read_secret,
 )
-from node.cli.output import Column, Json, age_column, report, state_column
+from node.cli.output import Column, Json, age_column, report, state_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
@@ -97,7 +97,7 @@ def create_receiver(session: Session, receiver: str, type_: str, **options: Any)
     reply = create(session, RECEIVER, receiver, body, hint=hint)
     report(session.out, "created", f"receiver {receiver}", reply)
     if session.out.is_for_people:
-        click.echo(f"test it: {session.out.commands(f'qdns notify test {receiver}')}", err=True)
+        write_stderr(f"test it: {session.out.commands(f'qdns notify test {receiver}')}")
 
 
 @notify.command(
@@ -112,8 +112,8 @@ def create_receiver(session: Session, receiver: str, type_: str, **options: Any)
 def set_receiver(session: Session, receiver: str, **options: Any) -> None:
     """Change a notification receiver.
 
-    What you do not give stays, also the secrets. Another mail server, user or encryption needs the password again,
-    and another URL the signing secret.
+    Other settings and the secrets are kept. A new mail server, user or encryption requires the password again,
+    and a new URL the signing secret.
     """
     secrets = _take_secrets(options, needs_url=False)
     patch(session, RECEIVER, receiver, given_keys(options) | secrets)

@@ -177,7 +177,7 @@ log:
         wait_until(lambda: serial_at(Lab.address(1), "member.test") == 7, "the member is served")
         assert "REFUSED" == rcode("catalog.example")
         assert "promoted" in run_example(nodes, "Migration")
-        assert "loaded" in run_example(nodes, "Migration", 1)
+        assert "Loaded" in run_example(nodes, "Migration", 1)
 
 
 def test_transfers_with_client_certificates(nodes: Nodes) -> None:

@@ -51,7 +51,9 @@ def test_delete_zone(api: Api) -> None:
 def test_token(api: Api) -> None:
     """The secret is on the page once, and only its hash in the log."""
     page = api.call(
-        "POST", "/settings/tokens", data=hidden(send(api, "/settings/tokens", name="first", scopes="admin"))
+        "POST",
+        "/settings/tokens",
+        data=hidden(send(api, "/settings/tokens?add=1", name="first", scopes="admin")),
     )
     found = re.search(r">(qdns_first_[0-9a-f]{32,})<", page.text)
     assert found is not None
@@ -79,8 +81,8 @@ def test_token(api: Api) -> None:
             {"action": "settings", "nameservers": "", "default_ttl": "777"},
             "enter at least one name server",
         ),
-        ("/settings/tokens", {"name": "ci", "scopes": "reed"}, "reed"),
-        ("/settings/tokens", {"name": "ci", "scopes": "admin", "days": "9999"}, "enter 1 to 3650 days"),
+        ("/settings/tokens?add=1", {"name": "ci", "scopes": "reed"}, "reed"),
+        ("/settings/tokens?add=1", {"name": "ci", "scopes": "admin", "days": "9999"}, "enter 1 to 3650 days"),
         ("/services", {"action": "drain", "endpoints": "*/tag:none"}, "No endpoint matches"),
     ],
 )
@@ -96,7 +98,7 @@ def test_undo_of_tokens(api: Api) -> None:
     """It never brings back a secret."""
     api.client_address = "unix:root"
     for name in ("first", "ci"):
-        send(api, "/settings/tokens", name=name, scopes="admin", step="commit")
+        send(api, "/settings/tokens?add=1", name=name, scopes="admin", step="commit")
     created, token = api.cluster.state.index, api.cluster.state.tokens["ci"].spec
     commit(api, "/settings/tokens", "token ci admin -&gt; read", action="change", name="ci", scopes="read")
     commit(api, "/settings/tokens", action="change", name="ci", scopes="acme")
@@ -160,11 +162,19 @@ def test_filter_of_zones(api: Api) -> None:
 
 
 def test_catalog(api: Api) -> None:
-    commit(api, "/settings/catalogs", "catalog one.invalid", name="one.invalid", zones="*", group="*.org=own")
+    commit(
+        api,
+        "/settings/catalogs?new=catalog",
+        "catalog one.invalid",
+        action="add",
+        name="one.invalid",
+        zones="*",
+        group="*.org=own",
+    )
     assert 'value="*.org=own"' in api.get("/settings/catalogs?edit=one.invalid").text
     assert "Add record" not in api.get("/zones/one.invalid").text
     assert [False, True] == [each["is_served"] for each in api.get("/v1/status").json()["zones"]]
-    commit(api, "/settings/catalogs", "may delete its members", edit="one.invalid", delete="on", index="")
+    commit(api, "/settings/catalogs", "may delete its members", action="delete", name="one.invalid")
     assert not api.cluster.state.catalogs
 
 

@@ -71,7 +71,7 @@ def test_healthy_without_asking(cluster: FakeCluster) -> None:
     row = row_of(status, "r7")
     assert ("connected", 2, "1.0", None) == (row["state"], row["lag_entries"], row["version"], row["error"])
     assert [] == status["problems"]
-    assert "3 of 3 nodes, 30 of 30 replicas, quorum ok" in headline(status)
+    assert "3 of 3 nodes, 30 of 30 replicas running" in headline(status)
 
 
 def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
@@ -144,5 +144,5 @@ def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypat
 def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> None:
     become_replica(with_replicas(cluster), halt=Halt(1, "Upgrade it."))
     status = read_status(cluster.context(node="r0"), {})
-    assert "DNS answers from log index" in headline(status)
-    assert headline(status | {"zones": []}).endswith("it has no zones to answer from")
+    assert "answers DNS queries from old data" in headline(status)
+    assert headline(status | {"zones": []}).endswith("has no zones to answer from.")

@@ -11,6 +11,7 @@ from node.api.monitoring.node_status import NodeStatus
 from node.api.monitoring.trust_problems import find_trust_problems
 from node.api.peers import PeerAnswer
 from raft.clocks import ClockStatus
+from raft.errors import Refusal
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, FakeCluster
 from tests.support.api.status import read_node, read_status
@@ -53,9 +54,9 @@ def test_unusable_certificate() -> None:
 
 def test_refused_node() -> None:
     """Two nodes that refuse a third for one reason make one line."""
-    refusals = {"ns3": "has a certificate that has expired"}
+    refusals = {"ns3": "has an expired certificate"}
     found = told(NodeStatus("ns1", refusals=refusals), NodeStatus("ns2", refusals=refusals), NodeStatus("ns3"))
-    text = "ns1, ns2: no connection to ns3: it has a certificate that has expired"
+    text = "ns1, ns2: no connection to ns3: it has an expired certificate"
     assert [("node_refused", "warning", text)] == found
 
 
@@ -79,11 +80,20 @@ def test_disputed_time_blames_nobody(cluster: FakeCluster) -> None:
     assert problem.text.startswith("no majority agrees on the time: ns1 is 900.0 s ahead of ns2;")
 
 
+def test_node_that_lost_its_data(cluster: FakeCluster) -> None:
+    refusals = {"ns2": Refusal("data-directory", "").reason}
+    third = read_node(cluster.context()) | {"name": "ns3", "role": "follower", "refusals": refusals}
+    problems = read_status(cluster.context(), {"ns3": PeerAnswer(third)})["problems"]
+    (problem,) = (problem for problem in problems if problem["code"] == "node_refused")
+    assert problem["text"].startswith("ns2 lost its data")
+    assert ["qdns", "node", "replace", "ns2"] == list(problem["next"])
+
+
 def test_problems_in_status(cluster: FakeCluster) -> None:
     """A peer's refusals come from its answer. Its clock is known without one."""
     cluster.replica = replace(cluster.replica, clock=ClockStatus(offsets_s={"ns1": 0.0, "ns2": 7.0}))
     own = read_node(cluster.context())
-    third = own | {"name": "ns3", "role": "follower", "refusals": {"ns2": "has another shared secret"}}
+    third = own | {"name": "ns3", "role": "follower", "refusals": {"ns2": "has a different shared secret"}}
     status = read_status(cluster.context(), {"ns3": PeerAnswer(third)})
     assert {"clock_off", "node_refused"} <= {each["code"] for each in status["problems"]}
     assert [0.0, 7.0, None] == [each["clock_offset_s"] for each in status["nodes"]]

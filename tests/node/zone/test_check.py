@@ -55,7 +55,7 @@ def test_valid_zone_has_no_problems() -> None:
         ),
         (
             "a_b A 192.0.2.1",
-            "warning: a_b.example.com. A: is no host name: letters, digits and - only (RFC 1123)",
+            "warning: a_b.example.com. A: is not a host name: letters, digits and - only (RFC 1123)",
         ),
         (
             '@ TXT "v=spf1 a -all"',
@@ -80,7 +80,7 @@ def test_problems(extra_line: str, expected: str | None) -> None:
     ("soa", "fragment"),
     [
         ("@ SOA ns1 host 1 600 600 604800 60", "is not shorter than refresh"),
-        ("@ SOA ns1 host 1 3600 600 4000 60", "is over before a retry"),
+        ("@ SOA ns1 host 1 3600 600 4000 60", "ends before a retry"),
         ("@ SOA ns1 host 1 3600 600 604800 90000", "negative responses for 90000 s"),
     ],
 )

@@ -37,6 +37,8 @@ _FLUSH_LATE_S = 30.0
 _IDLE_MS, _DNSTAP_MS = 1000, 50
 """The longest sleep without and with dnstap."""
 _CLOSING_S = 0.3
+_SWITCH_INTERVAL_S = 0.0005
+"""During a flush, dnstap waits this long for the interpreter after each system call. Python's 5 ms fill the rings."""
 _SAMPLE_BYTES_MAX = 256 * 1024
 """Maximum size of the samples that one round takes from a line."""
 _WEIGHT_MAX = 1 << 26
@@ -252,6 +254,7 @@ def main(arguments: list[str]) -> int:
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.excepthook = _end_process
+    sys.setswitchinterval(_SWITCH_INTERVAL_S)
     link = socket.socket(fileno=0)
     _, fds, _, _ = socket.recv_fds(link, 1, 1)
     link.setblocking(False)

@@ -202,6 +202,16 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
                     yield rrset
 
 
+def deltas_since(zone: Zone, index: int, digest: int) -> list[Delta] | None:
+    """Return the changes since the zone had this digest at this log index; None if its history does not have all."""
+    deltas = list(takewhile(lambda delta: delta.index > index, reversed(zone.history)))
+    new_digest = zone.digest
+    for delta in deltas:
+        digest, new_digest = digest_with(digest, delta.added), digest_with(new_digest, delta.removed)
+    # old + added = new + removed holds only if these deltas are the whole difference.
+    return deltas[::-1] if digest == new_digest else None
+
+
 def sort_names(names: Iterable[Name], key: Callable[[Name], tuple[bytes, ...]] = sort_key) -> Iterator[Name]:
     """Yield names in canonical order, or by another key, sorted in short runs that are then merged.
 

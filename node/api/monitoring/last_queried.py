@@ -7,8 +7,9 @@ leads to it was.
 
 import asyncio
 import time
-from collections.abc import Iterable
-from itertools import islice
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
 
 from node.api.context import ApiContext
 from node.api.monitoring.last_query_cache import LastQueried, References
@@ -20,8 +21,8 @@ from node.stats.reader import Question
 from node.stats.samples import DAY_S, name_bit
 from node.util.text import pluralize
 from node.zone.name import Name, is_within, iter_ancestors, plain
-from node.zone.rrset import CNAME, DNAME, A
-from node.zone.zone import Zone
+from node.zone.rrset import CNAME, DNAME, A, RRset
+from node.zone.zone import Zone, deltas_since
 
 SOURCES_MAX = 100
 """Names that are followed back from one name."""
@@ -34,18 +35,42 @@ _CACHED_NAMES_MAX = 5_000
 _SEARCHES_MAX = 4
 
 
-def _find_references(zone: Zone) -> References:
-    references = References()
-    for name, node in zone.nodes.items():
+def _iter_targets(zone: Zone, rrset: RRset) -> Iterator[Name]:
+    """Yield the names in the zone whose records a response with this RRset can have."""
+    targets = [Name(rrset.rdatas[0].lower())] if rrset.type == CNAME else targets_of(rrset)
+    return (target for target in targets if is_within(target, zone.name))
+
+
+def _find_references(zone: Zone, old: References | None) -> References:
+    """Return the references of a zone. With those of an earlier version, only the changed names are read."""
+    if old is not None and old.digest == zone.digest:
+        return old
+    log_index = zone.history[-1].index if zone.history else 0
+    references, nodes = References(log_index, zone.digest), zone.nodes
+    deltas = None if old is None else deltas_since(zone, old.log_index, old.digest)
+    if old is not None and deltas is not None:
+        changed = {rrset.name for delta in deltas for rrset in (*delta.removed, *delta.added)}
+        nodes = {name: zone.nodes[name] for name in changed if name in zone.nodes}
+        references.dnames = {name: target for name, target in old.dnames.items() if name not in changed}
+        references.owners = dict(old.owners)
+        removed = chain.from_iterable(delta.removed for delta in deltas)
+        for target in {target for rrset in removed for target in _iter_targets(zone, rrset)}:
+            if owners := references.owners.pop(target, set()) - changed:
+                references.owners[target] = owners
+    added = defaultdict[Name, set[Name]](set)
+    for name, node in nodes.items():
         for rrset in node.plain:
             if rrset.type == DNAME:
-                references.redirected.update((name, Name(rrset.rdatas[0].lower())))
+                references.dnames[name] = Name(rrset.rdatas[0].lower())
             elif rrset.type == CNAME or rrset.type in NAME_STARTS:
-                targets = [Name(rrset.rdatas[0].lower())] if rrset.type == CNAME else targets_of(rrset)
-                for target in targets:
-                    if is_within(target, zone.name):
-                        answering = target if target in zone.nodes else locate(zone, target, A).owner
-                        references.owners[answering].add(name)
+                for target in _iter_targets(zone, rrset):
+                    added[target].add(name)
+    for target, owners in added.items():
+        references.owners[target] = owners.union(references.owners.get(target, ()))
+    # Any change can add or hide a wildcard, so this is not taken over.
+    for target in references.owners:
+        if target not in zone.nodes:
+            references.covered.setdefault(locate(zone, target, A).owner, []).append(target)
     return references
 
 
@@ -54,7 +79,8 @@ def _find_sources(zone: Zone, references: References, name: Name) -> list[Name]:
     sources = list(dict.fromkeys((name, locate(zone, name, A).owner if name in zone.nodes else name)))
     seen = set(sources)
     for source in sources:  # the list grows meanwhile
-        for owner in references.owners.get(source, ()):
+        targets = (source, *references.covered.get(source, ()))
+        for owner in chain.from_iterable(references.owners.get(target, ()) for target in targets):
             if len(sources) > SOURCES_MAX:
                 return sources
             if owner not in seen:
@@ -72,10 +98,7 @@ def _find_unseen_uses(state: State, zone: Zone) -> set[str]:
             names.update(map(plain, host.names))
     for class_rrsets in state.class_rrsets.values():
         for rrset in (row.rrset for row in class_rrsets if row.zone == zone.name):
-            targets = [Name(rrset.rdatas[0].lower())] if rrset.type == CNAME else targets_of(rrset)
-            names.update(
-                plain(locate(zone, target, A).owner) for target in targets if is_within(target, zone.name)
-            )
+            names.update(plain(locate(zone, target, A).owner) for target in _iter_targets(zone, rrset))
     return names
 
 
@@ -93,21 +116,23 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
     """Return when these names of a zone were last queried, on any node. Pass at most 1,000 names."""
     now_s, state = context.cluster.now_ms() // 1000, context.state()
     cache = context.last_queries.references
-    references = cache.pop((zone.name, zone.digest), None) or await asyncio.to_thread(_find_references, zone)
-    cache[zone.name, zone.digest] = references
+    references = await asyncio.to_thread(_find_references, zone, cache.get(zone.name))
+    cache.pop(zone.name, None)
+    cache[zone.name] = references
     if len(cache) > _CACHED_ZONES_MAX:
         del cache[next(iter(cache))]
 
     def find_bits() -> tuple[dict[Name, list[int]], dict[Name, str]]:
         unseen_uses, bits, doubts = _find_unseen_uses(state, zone), {}, {}
+        redirected = {*references.dnames, *references.dnames.values()}
         for name in names:
             sources = _find_sources(zone, references, name)
             bits[name] = [name_bit(source) for source in sources]
             if len(sources) > SOURCES_MAX:
                 doubts[name] = "too many records point at it"
-            elif any(plain(source) in unseen_uses for source in sources):
+            elif unseen_uses and any(plain(source) in unseen_uses for source in sources):
                 doubts[name] = "an ALIAS, a service or a record for a class points at it"
-            elif any(references.redirected.intersection(iter_ancestors(source)) for source in sources):
+            elif redirected and any(redirected.intersection(iter_ancestors(source)) for source in sources):
                 doubts[name] = "a DNAME record concerns it"
         return bits, doubts
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import time
-from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Annotated
 
@@ -27,20 +26,24 @@ class LastQueried(Struct):
 
 @dataclass(slots=True)
 class References:
-    """The records of a zone that point at names in it."""
+    """The records of one version of a zone that point at names in it. Nobody changes them once they are complete."""
 
-    owners: defaultdict[Name, set[Name]] = field(default_factory=lambda: defaultdict(set))
-    """By the name that answers for their target, which can be a wildcard."""
-    redirected: set[Name] = field(default_factory=set)
-    """Owners and targets of DNAME records."""
+    log_index: int
+    digest: int
+    owners: dict[Name, set[Name]] = field(default_factory=dict)
+    """By their target."""
+    covered: dict[Name, list[Name]] = field(default_factory=dict)
+    """Targets that do not exist, by the wildcard or delegation that answers for them."""
+    dnames: dict[Name, Name] = field(default_factory=dict)
+    """Targets of DNAME records, by owner."""
 
 
 @dataclass(slots=True)
 class LastQueryCache:
     """Only the event loop changes it. Any thread may call ``get``."""
 
-    references: dict[tuple[Name, int], References] = field(default_factory=dict)
-    """By name and digest of the zone."""
+    references: dict[Name, References] = field(default_factory=dict)
+    """By zone; the oldest first."""
     rows: dict[tuple[Name, Name], tuple[float, LastQueried]] = field(default_factory=dict)
     """Monotonic time and result, by zone and name; the oldest first."""
     searches: set[asyncio.Task[None]] = field(default_factory=set)

@@ -4,17 +4,17 @@ An index has one line of text for each record. It is built when a zone is first 
 history. The lines are kept in blocks: a change rewrites one block, and a search skips blocks without the word.
 """
 
+import contextlib
 import re
 import threading
 from bisect import bisect_left, bisect_right
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import takewhile
 
 from msgspec import Struct
 
-from node.api.http.cancellation import raise_if_cancelled, until_cancelled
+from node.api.http.cancellation import TimeLimitExceeded, start_work, until_cancelled
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import own_rrsets
 from node.state.state import State
@@ -36,12 +36,14 @@ from node.zone.rrset import (
     rdata_to_text,
     split_records,
 )
-from node.zone.zone import Zone, digest_with, sort_names
+from node.zone.zone import Zone, deltas_since, sort_names
 
 BLOCK_LINES = 256
 INDEXES_MAX = 64
 CHARACTERS_MAX = 50_000_000
 """Beyond this much text in all indexes, the oldest are dropped. 100,000 usual records have 4 million characters."""
+PREPARED_RECORDS_MIN, PREPARED_RECORDS_MAX = 5_000, 250_000
+"""``prepare`` takes zones with at least the first number of records, until they have the second together."""
 WORDS_MAX = 4
 """The last word of a longer filter is the whole rest of it, with its spaces."""
 _ENDS_WITH_NAME = frozenset({ALIAS, CNAME, DNAME, MX, NS, PTR, SRV})
@@ -98,7 +100,10 @@ def natural_key(name: Name, *, from_left: bool = False) -> tuple[bytes, ...]:
     """Return a key that sorts names label by label, and numbers by value: app2 comes before app10."""
     labels = b"\0".join(iter_labels(name) if from_left else sort_key(name))
     # A number gets its length in front. The name itself tells app02 from app2.
-    return _NUMBER.sub(lambda match: b"0%c%s" % (len(match[1]), match[1]), labels), name
+    parts = _NUMBER.split(labels)
+    for position in range(1, len(parts), 2):
+        parts[position] = b"0%c%s" % (len(parts[position]), parts[position])
+    return b"".join(parts), name
 
 
 class _Block(Struct, frozen=True, gc=False):
@@ -187,18 +192,15 @@ def _build(source: _Source) -> tuple[list[_Block], Counter[int]]:
 
 def _changed_names(index: _Index, source: _Source) -> set[Name] | None:
     """Return the names whose lines may be outdated; None if the zone's history does not tell."""
-    if index.is_signing != source.is_signing:
+    deltas = deltas_since(source.zone, index.log_index, index.digest)
+    if deltas is None or index.is_signing != source.is_signing:
         return None
     names = {source.zone.name, *(index.services ^ source.services)}
-    old_digest, new_digest = index.digest, source.zone.digest
-    for delta in takewhile(lambda delta: delta.index > index.log_index, reversed(source.zone.history)):
-        raise_if_cancelled()
-        old_digest, new_digest = digest_with(old_digest, delta.added), digest_with(new_digest, delta.removed)
+    for delta in until_cancelled(deltas):
         for rrset in (*delta.removed, *delta.added):
             if not (source.is_signing and rrset.type in GENERATED_TYPES):
                 names.add(rrset.name)
-    # old + added = new + removed holds only if these deltas are the whole difference.
-    return names if old_digest == new_digest else None
+    return names
 
 
 def _update(index: _Index, source: _Source, names: set[Name]) -> tuple[list[_Block], Counter[int]]:
@@ -236,6 +238,15 @@ class RecordList:
         numbers = [_matching_lines(block, spellings, type_) for block in until_cancelled(self._blocks)]
         return Matches(self._source, list(zip(self._blocks, numbers, strict=True)))
 
+    def iter_names(self, words: Sequence[str], or_types: Collection[int] = ()) -> Iterator[Name]:
+        """Yield in order the names with a line that has all words, or that is of one of these types."""
+        spellings = [(word, "") for word in words]
+        for block in until_cancelled(self._blocks):
+            numbers = set(_matching_lines(block, spellings, None))
+            for type_ in or_types:
+                numbers.update(_matching_lines(block, [], type_))
+            yield from dict.fromkeys(block.owners[number] for number in sorted(numbers))
+
     def _as_short_name(self, word: str) -> str:
         """Return how a line has a word that runs into the zone's name: ``mail.exam`` is ``mail`` and a tab."""
         zone_text = f"{plain(self.zone.name)}."
@@ -252,7 +263,7 @@ def _matching_lines(block: _Block, spellings: list[tuple[str, str]], type_: int 
         if word not in block.text and not (short_name and short_name in block.text):
             return ()
     numbers: Sequence[int] = range(len(block.types))
-    if type_ is not None:
+    if type_ is not None and block.types.count(type_) < len(numbers):
         numbers = [number for number, line_type in enumerate(block.types) if line_type == type_]
     lines = block.text.split("\n") if spellings else []
     for word, short_name in spellings:
@@ -298,6 +309,32 @@ class RecordIndexes:
     def __init__(self) -> None:
         self._slots: OrderedDict[Name, _Slot] = OrderedDict()
         self._lock = threading.Lock()
+        self._prepared: dict[Name, int] = {}
+        """Numbers of records, by zone."""
+
+    def prepare(self, read_state: Callable[[], State]) -> None:
+        """Start a thread that builds the indexes of the largest zones, so that their first view need not wait.
+
+        It does that once for each zone: otherwise it could push out the indexes that are in use again and again.
+        """
+        zones = read_state().zones.values()
+        large = [zone for zone in zones if zone.record_count >= PREPARED_RECORDS_MIN]
+        apexes = []
+        with self._lock:
+            for zone in sorted(large, key=lambda zone: -zone.record_count):
+                fits = sum(self._prepared.values()) + zone.record_count <= PREPARED_RECORDS_MAX
+                if fits and zone.name not in self._prepared:
+                    self._prepared[zone.name] = zone.record_count
+                    apexes.append(zone.name)
+
+        def build() -> None:
+            start_work(threading.Event())  # makes it pause for the event loop
+            with contextlib.suppress(TimeLimitExceeded):
+                for apex in apexes:
+                    self.list_records(apex, read_state)
+
+        if apexes:
+            threading.Thread(target=build, name="record-indexes", daemon=True).start()
 
     def list_records(self, apex: Name, read_state: Callable[[], State]) -> RecordList | None:
         """Return the records of a zone in the newest State; None if the zone does not exist."""
@@ -316,6 +353,11 @@ class RecordIndexes:
             slot.index, slot.characters = index, sum(len(block.text) for block in blocks)
         self._drop_oldest()
         return RecordList(source, index)
+
+    def has_index(self, apex: Name) -> bool:
+        """Return whether a zone was listed lately, so that listing it again usually costs little."""
+        slot = self._slots.get(apex)
+        return slot is not None and slot.index is not None
 
     def _drop_oldest(self) -> None:
         with self._lock:

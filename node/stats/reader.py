@@ -3,8 +3,10 @@
 import contextlib
 import json
 import sqlite3
-from collections import Counter
 from collections.abc import Iterator
+from functools import lru_cache
+from heapq import nlargest
+from operator import itemgetter
 from pathlib import Path
 from typing import Annotated
 
@@ -88,10 +90,11 @@ class _Reader:
     def __init__(self, connection: sqlite3.Connection, question: Question) -> None:
         self._execute = connection.execute
         self._question = question
-        self._pattern = Glob(question.name or "*")
+        self._matches = lru_cache(4 * KEYS_MAX)(Glob(question.name or "*").matches)  # periods share names
         self._starts_s = question.starts_s
         self._zones = json.dumps((ALL_ZONES,) if question.zones is None else question.zones)
         self._period_values = (OPEN, question.tier.span_s, self._starts_s.start)
+        self._sums: dict[Topic, dict[str, int]] = {}
 
     def read(self, node: str) -> Report:
         question = self._question
@@ -139,7 +142,7 @@ class _Reader:
         for start_s, counts in self._iter_tables("name"):
             for key, queries in counts.items():
                 rcode, _, name = key.partition(" ")
-                if self._pattern.matches(name):
+                if self._matches(name):
                     yield start_s, rcode, queries
 
     def _iter_tables(self, topic: Topic) -> Iterator[tuple[int, dict[str, int]]]:
@@ -161,22 +164,31 @@ class _Reader:
         ):
             yield start_s, _COUNTS.decode(text)
 
+    def _sum_tables(self, topic: Topic) -> dict[str, int]:
+        """Return the queries by key over all periods. Tops of one topic with different rcodes share them."""
+        if topic not in self._sums:
+            sums = self._sums[topic] = {}
+            for _, counts in self._iter_tables(topic):
+                for key, queries in counts.items():
+                    sums[key] = sums.get(key, 0) + queries
+        return self._sums[topic]
+
     def _read_top(self, topic: Topic, wanted_rcode: str) -> dict[str, int]:
         question = self._question
         is_pair = topic == "client" and bool(question.name)
         prefix = f"{wanted_rcode} " if wanted_rcode else ""
-        sums: dict[str, int] = {}
-        for _, counts in self._iter_tables("name-client" if is_pair else topic):
-            for key, queries in counts.items():
-                sums[key] = sums.get(key, 0) + queries
-        totals = Counter[str]()
-        for key, queries in sums.items():
+        totals: dict[str, int] = {}
+        for key, queries in self._sum_tables("name-client" if is_pair else topic).items():
             if key.startswith(prefix):
-                value, _, network = key.partition(" ")[2].partition(" ")
-                if not question.name or self._pattern.matches(value):
-                    totals[network if is_pair else value] += queries
+                value = key.partition(" ")[2]
+                if question.name:
+                    name, _, network = value.partition(" ")
+                    if not self._matches(name):
+                        continue
+                    value = network if is_pair else name
+                totals[value] = totals.get(value, 0) + queries
         top, characters_left = {}, _CHARACTERS_MAX // len(question.tops)
-        for value, queries in totals.most_common(question.limit):
+        for value, queries in nlargest(question.limit, totals.items(), key=itemgetter(1)):
             characters_left -= len(value)
             if characters_left < 0:
                 break
@@ -193,7 +205,7 @@ class _Reader:
         for row in self._execute("SELECT * FROM recent WHERE number > ? ORDER BY number DESC", (after or 0,)):
             sample = Sample(*row[1:])
             is_wanted = (zones is None or sample.zone in zones) and question.rcode in ("", sample.rcode)
-            if not is_wanted or not self._pattern.matches(sample.name):
+            if not is_wanted or not self._matches(sample.name):
                 continue
             characters_left -= len(sample.name) + len(sample.zone)
             if len(report.samples) == min(question.limit, SAMPLES_MAX) or characters_left < 0:

@@ -94,6 +94,13 @@ def to_text(name: Name) -> str:
     """Write a name with its final dot; special characters are escaped."""
     if name == ROOT:
         return "."
+    end = 1 + name[0]
+    return f"{_label_text(name[1:end])}.{_parent_text(Name(name[end:]))}"
+
+
+@lru_cache(maxsize=256)
+def _parent_text(name: Name) -> str:
+    """Most names share their parent with many others."""
     return "".join(f"{_label_text(label)}." for label in iter_labels(name))
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 from shlex import join
@@ -28,6 +29,7 @@ from node.zone.name import plain
 
 SERVICES_SHOWN = 8
 ACTIVITY_SHOWN = 8
+PROBLEMS_SHOWN = 100
 _TONES = {"critical": "bad", "warning": "warn", "note": "info"}
 _TONE_ORDER = ("bad", "warn", "info", "", "ok")
 _PAGES_OF_COMMANDS = {
@@ -60,6 +62,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     if isinstance(context.state(), ZoneView):
         return RedirectResponse("/zones", 303)
 
+    context.record_indexes.prepare(context.state)
     chosen, now_s = read_range(request, "24h"), context.cluster.now_ms() // 1000
     # Home is open all day, so it leaves the replicas alone; there can be dozens.
     charted, last_hour = await asyncio.gather(
@@ -70,10 +73,12 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         state = context.state()
         tones = Counter(health_badge(stored)[1] for stored in listed_services(state).values())
         words = {"ok": "healthy", "warn": "degraded", "bad": "down", "": "not checked"}
+        banners = _iter_banners(status)
         return render_page(
             "home.html.j2", context, request, part="home", command="qdns status", status=status,
             range=chosen, traffic=summarize(charted), last_hour=summarize(last_hour),
-            problems=_problem_banners(status), services=_service_rows(context, state),
+            problems=list(islice(banners, PROBLEMS_SHOWN)), has_more_problems=any(banners),
+            services=_service_rows(context, state),
             services_note=", ".join(f"{tones[tone]} {word}" for tone, word in words.items() if tones[tone]),
             signed_zones=sum(zone.is_signed for zone in state.zones.values()),
             has_receivers=bool(state.receivers or state.sealed_receivers),
@@ -99,11 +104,11 @@ def _service_rows(context: ApiContext, state: State) -> list[Row]:
     return rows
 
 
-def _problem_banners(status: ClusterStatus) -> list[ProblemBanner]:
-    """Return the problems, the worst first. The failed endpoints of a service share one banner."""
+def _iter_banners(status: ClusterStatus) -> Iterator[ProblemBanner]:
+    """Yield the problems, the worst first. The failed endpoints of a service share one banner."""
     services = {service.fqdn: service for service in status.services}
     zones = {zone.zone for zone in status.zones}
-    banners, degraded = [], set()
+    degraded = set()
     # Among problems of one severity, those of services come first: users notice them.
     for problem in sorted(
         status.problems,
@@ -118,12 +123,9 @@ def _problem_banners(status: ClusterStatus) -> list[ProblemBanner]:
         if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
             title, text, cause = _describe_failure(problem, service)
         button, path = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
-        banners.append(
-            ProblemBanner(
-                _TONES[problem.severity], title, text, cause, problem.since_at, join(problem.next), button, path
-            )
+        yield ProblemBanner(
+            _TONES[problem.severity], title, text, cause, problem.since_at, join(problem.next), button, path
         )
-    return banners
 
 
 def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[str, str, str]:

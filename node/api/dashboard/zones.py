@@ -31,6 +31,7 @@ T = TypeVar("T")
 @page("/zones")
 def list_zones(context: ApiContext, request: Request) -> Compute:
     """Show the zones whose names contain ``q``."""
+    context.record_indexes.prepare(context.state)
     return Compute(lambda: _zones_page(context, request))
 
 

@@ -8,7 +8,7 @@ a problem in log lines and notifications: they must stay the same while it lasts
 """
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Literal
 
 from msgspec.structs import replace
@@ -42,9 +42,10 @@ from node.api.monitoring.signing_problems import find_signing_problems
 from node.api.monitoring.trust_problems import find_token_problems, find_trust_problems
 from node.api.monitoring.zone_problems import find_record_faults
 from node.api.v1.rows import Row, format_time
-from node.api.v1.service_rows import service_row
+from node.api.v1.service_rows import ServiceSummary, service_row
 from node.state.state import State, ZoneView
 from node.util.text import DIVERGED_TEXT
+from node.zone.name import Name
 from raft.status import RaftStatus
 
 Health = Literal["healthy", "degraded", "critical"]
@@ -60,17 +61,18 @@ def find_problems(
     replica: RaftStatus,
     nodes: list[NodeStatus],
     pushes: list[Row],
+    services: Mapping[Name, ServiceSummary],
     *,
     is_for_people: bool = True,
 ) -> list[StatusProblem]:
     """Return the problems: critical ones, warnings, then notes.
 
     With ``is_for_people``, the list includes what replicas have found and notified themselves, and a problem of many
-    replicas appears once.
+    replicas appears once. ``services`` has the rows that the caller has built already, if any.
     """
     now_ms = context.cluster.now_ms()
     own = next(row for row in nodes if row.name == context.node)
-    zone_problems = list(_find_zone_problems(context, state, now_ms))
+    zone_problems = list(_find_zone_problems(context, state, services, now_ms))
     if not replica.clock.is_agreed:
         zone_problems = [_doubt_time(problem, context.node, now_ms) for problem in zone_problems]
     if isinstance(state, ZoneView):  # a client of some zones learns only what affects their answers
@@ -121,13 +123,16 @@ def find_problems(
     return sorted(problems, key=_rank)
 
 
-def _find_zone_problems(context: ApiContext, state: State, now_ms: int) -> Iterator[StatusProblem]:
+def _find_zone_problems(
+    context: ApiContext, state: State, services: Mapping[Name, ServiceSummary], now_ms: int
+) -> Iterator[StatusProblem]:
     """Yield the problems of signatures, records and services."""
     yield from find_signing_problems(state, now_ms // 1000)
     for fault in find_record_faults(context.zone_checks, state, now_ms // 1000):
         yield problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
     for stored in unsettled_services(state):
-        yield from find_service_problems(state, service_row(stored), stored, now_ms)
+        row = services.get(stored.service.fqdn) or service_row(stored)
+        yield from find_service_problems(state, row, stored, now_ms)
     yield from find_host_problems(state, now_ms)
 
 

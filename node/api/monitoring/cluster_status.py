@@ -116,7 +116,9 @@ def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) ->
     nodes = node_rows(context, answers, has_digest=False)
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row.name == context.node]
-    return find_problems(context, state, replica, nodes, TARGETS.show_all(context, state), is_for_people=False)
+    return find_problems(
+        context, state, replica, nodes, TARGETS.show_all(context, state), {}, is_for_people=False
+    )
 
 
 def _own_state(context: ApiContext, status: RaftStatus) -> NodeState:
@@ -227,7 +229,10 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Clus
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     zones = (state.zones[name] for name in sort_names(state.zones))
     pushes = TARGETS.show_all(context, state)
-    problems = find_problems(context, state, replica, nodes, pushes)
+    services = {
+        fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(listed_services(state)))
+    }
+    problems = find_problems(context, state, replica, nodes, pushes, services)
     return ClusterStatus(
         cluster=context.cluster_name,
         health=health_of(problems),
@@ -241,9 +246,7 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Clus
         state_digest=own.state_digest or "",
         format=LogFormats(present=state.format, newest=newest, blocked_by=list(blocked_by)),
         nodes=[readable_row(state, row) for row in nodes],
-        services=[
-            service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(listed_services(state)))
-        ],
+        services=list(services.values()),
         pushes=pushes,
         zones=[
             ZoneSummary(

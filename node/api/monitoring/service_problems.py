@@ -84,9 +84,11 @@ def find_service_problems(
             )
     yield from _frozen_problems(state, stored, fqdn)
     undecided = [endpoint.address for endpoint in judged if endpoint.verdict == "undecided"]
+    if not undecided:
+        return
     patience_ms = UNDECIDED_INTERVALS * max(stored.service.interval_ms, stored.service.timeout_ms)
     defined_ms = entry_time_ms(state, stored.index)
-    if undecided and (now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms)):
+    if now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms):
         text = f"{fqdn}: no majority yet for {', '.join(undecided)}; they stay published until then"
         since_at = format_time(defined_ms)
         yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)

@@ -1,6 +1,7 @@
 """Times in JSON responses, and the type of a JSON object that is not a struct."""
 
 from datetime import UTC, date, datetime, timedelta
+from functools import lru_cache
 from typing import Any
 
 from node.state.apply.tokens import DAY_MAX
@@ -13,8 +14,13 @@ def format_time(at_ms: int) -> str | None:
     """Write a time as RFC 3339 in UTC with milliseconds; 0 is no time."""
     if at_ms <= 0:
         return None
-    when = datetime.fromtimestamp(at_ms / 1000, UTC)
-    return f"{when:%Y-%m-%dT%H:%M:%S}.{at_ms % 1000:03d}Z"
+    return f"{_format_second(at_ms // 1000)}.{at_ms % 1000:03d}Z"
+
+
+@lru_cache(maxsize=1024)
+def _format_second(at_s: int) -> str:
+    """The status has thousands of times, and votes come in bursts."""
+    return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H:%M:%S}"
 
 
 def format_day(number: int) -> str | None:

@@ -1,12 +1,13 @@
 """/v1/search: find zones, records and endpoints by any part of them.
 
-A million records are searched in their wire format. Only what can match is converted to text and compared.
+A million records are searched in their wire format. Only what can match is converted to text and compared. In a
+large zone that the record editor has an index of, that index tells which names to look at.
 """
 
 import ipaddress
 import re
-from collections.abc import Callable, Iterator
-from itertools import islice
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import chain, islice
 from typing import Annotated, Literal, TypeVar
 
 from msgspec import Struct
@@ -19,6 +20,8 @@ from node.api.http.http_types import Compute, Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
+from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
+from node.api.record_index import RecordList, natural_key
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
@@ -27,7 +30,7 @@ from node.state.state import ServiceState, State, addresses_of, listed_services
 from node.util.addresses import Network
 from node.util.text import PATTERN_CHARACTERS_MAX
 from node.zone.name import BadName, Name, from_text, iter_labels, plain, sort_key, to_text
-from node.zone.name_tree import NameNode
+from node.zone.name_tree import NO_NODE, NameNode
 from node.zone.rrset import (
     AAAA,
     CAA,
@@ -104,6 +107,17 @@ class SearchQuery:
                     return True
         return False
 
+    def narrow(self, listing: RecordList) -> Iterable[Name]:
+        """Return the names of a zone that can have a match, by its index and in its order."""
+        apex = listing.zone.name
+        words = [_as_indexed(word, to_text(apex)) for word in self._words]
+        or_types: Collection[int] = ()
+        if self.network is not None:
+            words = [_address_prefix(self.network)]
+            or_types = set(listing.type_counts) - {A, AAAA} - GENERATED_TYPES - (_READABLE_TYPES - {TXT, PTR})
+        names = listing.iter_names([word for word in words if word], or_types)
+        return chain([apex], (name for name in names if name != apex))  # the index lacks the SOA
+
     def has_address(self, rrset: RRset, rdata: bytes) -> bool:
         """Return whether a record has an address of the wanted network, or a network that overlaps it."""
         if self.network is None:
@@ -115,8 +129,30 @@ class SearchQuery:
             return _overlaps(_reverse_address(rrset.name), self.network)
         if rrset.type in GENERATED_TYPES or (rrset.type in _READABLE_TYPES and rrset.type != TXT):
             return False
+        if rrset.type == TXT and b"." not in rdata and b":" not in rdata:
+            return False  # such as a DKIM key, which is long
         text = re.sub("ip[46]:", " ", rdata_to_text(rrset.type, rdata).lower())  # SPF (RFC 7208 section 5.6)
         return any(_overlaps(_read_network(address), self.network) for address in _ADDRESS.findall(text))
+
+
+def _as_indexed(word: str, zone_text: str) -> str:
+    """Return the part of a word that the index must have for a match; it can be empty.
+
+    Its lines lack the zone's name, final dots, quotes and the remark "disabled". So ``mail.exam`` gives ``mail``.
+    """
+    if word in f".{zone_text}" or word in "disabled," or '"' in word or "\\" in word:
+        return ""
+    for position, character in enumerate(word):
+        if character == "." and zone_text.startswith(word[position + 1 :]):
+            return word[:position]
+    return word
+
+
+def _address_prefix(network: Network) -> str:
+    """Return a text that all addresses of a network have: ``192.0`` for 192.0.2.0/23."""
+    if network.version == 6:
+        return ":"
+    return ".".join(str(network.network_address).split(".")[: network.prefixlen // 8])
 
 
 def _take(words: list[str], read: Callable[[str], T | None]) -> tuple[T | None, list[str]]:
@@ -183,8 +219,9 @@ class SearchMatch(Struct):
     note: Annotated[str, doc("comment, and whether DNS has it")]
 
 
-def search(state: State, query: SearchQuery) -> Iterator[SearchMatch]:
+def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
     """Yield matching endpoints, zones and records, each in the order of their names."""
+    state = context.state()
     for fqdn in sorted(listed_services(state), key=sort_key):
         yield from _service_rows(state.services[fqdn], query)
     zones = [state.zones[name] for name in sort_names(until_cancelled(state.zones))]
@@ -193,7 +230,7 @@ def search(state: State, query: SearchQuery) -> Iterator[SearchMatch]:
             if query.matches(plain(zone.name)):
                 yield _row("zone", zone.name, zone.name, "", f"serial {zone.serial}")
     for zone in zones:
-        yield from _record_rows(state, zone, query)
+        yield from _record_rows(context, state, zone, query)
     for class_rrset in sorted(iter_class_rrsets(state), key=lambda stored: sort_key(stored.rrset.name)):
         if query.type in (None, class_rrset.rrset.type):
             yield from _rrset_rows(class_rrset.zone, class_rrset.rrset, query, f"for {class_rrset.class_name}")
@@ -220,9 +257,20 @@ def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMa
             )
 
 
-def _record_rows(state: State, zone: Zone, query: SearchQuery) -> Iterator[SearchMatch]:
-    names = [name for name, node in until_cancelled(zone.nodes.items()) if query.may_match(name, node)]
-    for name in sort_names(until_cancelled(names)):
+def _record_rows(context: ApiContext, state: State, zone: Zone, query: SearchQuery) -> Iterator[SearchMatch]:
+    listing = None
+    # Building an index takes far longer than one search, and only few zones can have one.
+    if zone.rrset_count > ROWS_IN_EVENT_LOOP_MAX and context.record_indexes.has_index(zone.name):
+        listing = context.record_indexes.list_records(zone.name, context.state)
+    names: Iterable[Name]
+    if listing is None:
+        names = [name for name, node in until_cancelled(zone.nodes.items()) if query.may_match(name, node)]
+        names = sort_names(until_cancelled(names), natural_key) if names else ()
+    else:
+        state, zone = listing.state, listing.zone
+        candidates = until_cancelled(query.narrow(listing))
+        names = (name for name in candidates if query.may_match(name, zone.nodes.get(name, NO_NODE)))
+    for name in names:
         for rrset in own_rrsets(state, zone, name):
             if query.type not in (None, rrset.type) or (rrset.type in SERVICE_TYPES and name in state.services):
                 continue  # endpoints of services are found on their own
@@ -245,7 +293,7 @@ def _row(
 
 def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMatch], bool]:
     """Return the first matches, and whether there are more. Raises ``Problem``."""
-    rows = list(islice(search(context.state(), SearchQuery(text)), limit + 1))
+    rows = list(islice(search(context, SearchQuery(text)), limit + 1))
     return rows[:limit], len(rows) > limit
 
 

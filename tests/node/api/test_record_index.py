@@ -13,6 +13,7 @@ from node.state.state import Accepted
 from node.zone.name import from_text, relative_text
 from node.zone.rrset import MX, TXT, A, make_rrset, rdata_from_input, rdata_from_text, type_from_text
 from tests.node.api.conftest import SETTINGS, ZONE, FakeCluster, service
+from tests.support.wait import wait_until
 
 
 def put(name: str, type_text: str, *texts: str, comment: str = "") -> PutRRset:
@@ -117,6 +118,19 @@ def test_a_zone_that_was_created_again_is_read_again(cluster: FakeCluster) -> No
         assert count == listing.search("", A).count
         cluster.do(DeleteZone(apex))
     assert indexes.list_records(apex, lambda: cluster.state) is None
+
+
+def test_large_zones_are_prepared_within_a_limit(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(record_index, "PREPARED_RECORDS_MIN", 50)
+    monkeypatch.setattr(record_index, "PREPARED_RECORDS_MAX", 150)
+    indexes, larger, smaller = RecordIndexes(), from_text("example.net"), from_text("example.com")
+    for apex, count in ((larger, 100), (smaller, 60)):
+        cluster.do(
+            PutZone(apex, SETTINGS, (make_rrset(apex, A, 60, [number.to_bytes(4) for number in range(count)]),))
+        )
+    indexes.prepare(lambda: cluster.state)
+    wait_until(lambda: indexes.has_index(larger), "the index is built")
+    assert [larger] == list(indexes._prepared)
 
 
 def test_memory_is_limited(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,10 @@ import re
 import time
 
 import pytest
+from msgspec.structs import replace
 
+from node.api.record_index import RecordIndexes
+from node.api.v1 import search
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
@@ -61,6 +64,30 @@ def test_search(filled: Api, query: str, expected: list[str]) -> None:
         sorted(f"{each['name']} {each['type']}" for each in found["items"]),
         found["more"],
     )
+
+
+def test_index_changes_no_result(filled: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    more = (
+        rrset("m10.example.org", "CNAME", "mail.example.org."),
+        rrset("m9.example.example.org", "SSHFP", "1 1 " + "ab" * 20),
+        replace(rrset("off.example.org", "A", "192.0.3.1"), disabled=True),
+    )
+    filled.cluster.do(ChangeZone(ZONE, tuple(map(PutRRset, more))))
+    queries = {"0.0.0.0/0", "192.0.2.0/23", "192.0.2.80", "2001:db8::/64", "MX", "A 192.0.2.0/24 rack"}
+    for row in filled.get("/v1/search?q=.").json()["items"]:
+        for word in f"{row['name']}. {row['data']} {row['note']}".split():
+            for cut in range(1, len(word) + 1, 3):
+                queries |= {word[:cut], word[-cut:], f"{row['name']} {word[-cut:]}"}
+
+    def find_all() -> dict[str, object]:
+        return {query: filled.get("/v1/search", params={"q": query}).json()["items"] for query in queries}
+
+    scanned = find_all()
+    assert sum(map(bool, scanned.values())) > 100
+    monkeypatch.setattr(search, "ROWS_IN_EVENT_LOOP_MAX", 0)
+    monkeypatch.setattr(RecordIndexes, "has_index", lambda *_: True)
+    monkeypatch.delattr(search, "natural_key")  # only the scan sorts
+    assert scanned == find_all()
 
 
 def test_search_is_limited(filled: Api) -> None:

@@ -1,13 +1,16 @@
 """Time that one node needs for each page of the dashboard, and for each keystroke in a filter.
 
-The node has a zone of 100,000 records, 1,000 zones and 500 services. Times are the processor time of its main process,
-so they include the little that it does besides. The exit code is 1 if a median is above 100 ms.
+The node has a zone of 100,000 records, 1,000 zones, 500 services with one failed endpoint each, and 30 days of traffic.
+Times are the processor time of its main process, so they include the little that it does besides.
+The exit code is 1 if a median is above 100 ms.
 """
 
 import argparse
+import random
 import re
 import statistics
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,6 +19,8 @@ import httpx
 import node.api.handlers  # noqa: F401 - registers the routes
 from node.api.dashboard.layout import render_problem_page
 from node.api.http.routes import ROUTES
+from node.stats.samples import DAY_S, Sample
+from node.stats.store import Store
 from scripts.bench.support.process_usage import memory_mb, processor_s
 from tests.support.process import Process
 
@@ -24,6 +29,7 @@ RECORDS_PATH = f"/zones/{ZONE}"
 LIMIT_MS = 100
 WHOLE_READS = ("/file", "/export", "/check", "/verify")
 """Downloads and checks read everything, so they are no pages in this sense."""
+SEARCHES = ("app4711", "app", "10.0.18.103", "10.0.0.0/16", "dkim1 s47")
 TYPED = {RECORDS_PATH: ("app4711", "10.0.", "a p 1 0"), "/zones": ("zone47",), "/services": ("web47",)}
 
 
@@ -59,6 +65,7 @@ class Browser:
 def run(arguments: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory(prefix="bench-pages-") as home:
         config = write_files(Path(home), arguments)
+        write_traffic(Path(home, "data", "stats"), arguments.zones)
         with (
             Process(Path(home), config) as server,
             httpx.Client(base_url=f"http://127.0.0.1:{server.api}", timeout=120) as client,
@@ -66,14 +73,17 @@ def run(arguments: argparse.Namespace) -> int:
             assert server.process is not None
             file = Path(home, "zone").read_bytes()  # too large for the configuration
             client.put(f"/v1/zones/{ZONE}/file", content=file).raise_for_status()
+            client.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]}).raise_for_status()
+            public = [f"Web {number}=web{number}.example.org" for number in range(min(20, arguments.services))]
+            client.put("/v1/status-page", json={"services": public}).raise_for_status()
             browser = Browser(client, server.process.pid)
             measure_first_view(browser)
             measure_pages(browser, arguments.rounds)
             measure_keystrokes(browser)
             measure_writes(browser, arguments.rounds)
-    print(f"{'ms of processor time':<52}{'median':>8}{'worst':>8}")
+    print(f"{'ms of processor time':<52}{'best':>8}{'median':>8}{'worst':>8}")
     for label, times in browser.times_ms.items():
-        print(f"{label:<52}{statistics.median(times):>8.1f}{max(times):>8.1f}")
+        print(f"{label:<52}{min(times):>8.1f}{statistics.median(times):>8.1f}{max(times):>8.1f}")
     return int(any(statistics.median(times) > LIMIT_MS for times in browser.times_ms.values()))
 
 
@@ -91,6 +101,25 @@ def write_files(folder: Path, arguments: argparse.Namespace) -> str:
     return "\n".join(tables)
 
 
+def write_traffic(directory: Path, zones: int) -> None:
+    """Fill each day's tables of frequent names and clients. Half of the names are random, as in a flood."""
+    directory.parent.mkdir(mode=0o700)
+    store, chance = Store(directory), random.Random(1)
+    for days_ago in range(30, -1, -1):
+        time_s, samples = time.time() - days_ago * DAY_S, []
+        for number in range(1_000):
+            network = f"10.{chance.randrange(16)}.{chance.randrange(256)}.0/24"
+            name, rcode = (
+                (f"app{number}", "NOERROR") if number % 2 else (f"x{chance.getrandbits(32)}", "NXDOMAIN")
+            )
+            samples.append(Sample(time_s, f"{name}.{ZONE}", 1, rcode, ZONE, "", network, "udp", 10))
+        store.add_samples(samples)
+        names = [ZONE, *(f"zone{number}.example" for number in range(zones))]
+        store.add_counts({(name, rcode): 100 for name in names for rcode in ("NOERROR", "NXDOMAIN")})
+        store.flush(time_s)
+    store.close()
+
+
 def record_line(number: int) -> str:
     if number % 100 == 0:
         return f's{number}._domainkey TXT "v=DKIM1; k=rsa; p={"MIIB" * 55}" "{"AQAB" * 45}"\n'
@@ -101,6 +130,8 @@ def record_line(number: int) -> str:
 
 def measure_first_view(browser: Browser) -> None:
     browser.client.get("/zones/example.org").raise_for_status()  # loads the templates
+    browser.request("search", "/v1/search?q=app4711")
+    print(f"search before {ZONE} has an index: {browser.times_ms.pop('search')[0]:.0f} ms")
     before_mb = memory_mb(browser.pid)
     browser.request("first", RECORDS_PATH)
     (time_ms,) = browser.times_ms.pop("first")
@@ -111,7 +142,7 @@ def measure_first_view(browser: Browser) -> None:
 
 def iter_pages() -> Iterator[tuple[str, str]]:
     """Yield the pattern and a path of every page."""
-    values = {"zone": ZONE, "fqdn": "web1.example.org"}
+    values = {"zone": ZONE, "fqdn": "web1.example.org", "address": "127.0.0.2", "class": "office"}
     for route in ROUTES:
         is_page = route.method == "GET" and route.render_problem is render_problem_page
         if is_page and not route.pattern.endswith(WHOLE_READS):
@@ -121,7 +152,12 @@ def iter_pages() -> Iterator[tuple[str, str]]:
             )
     yield "/zones/{zone}, last page", f"{RECORDS_PATH}?page=1000000"
     yield "/zones/{zone}, one type", f"{RECORDS_PATH}?type=A"
-    yield "/search?q=app4711", "/search?q=app4711"
+    yield "/, 30 days", "/?range=30d"
+    yield "/traffic, 30 days", "/traffic?range=30d"
+    yield "/traffic, 30 days of a pattern", "/traffic?range=30d&name=app*"
+    yield "/zones/{zone}/traffic, 30 days", f"{RECORDS_PATH}/traffic?range=30d"
+    for text in SEARCHES:
+        yield f"/search?q={text}", f"/search?q={text}"
 
 
 def measure_pages(browser: Browser, rounds: int) -> None:
@@ -149,3 +185,6 @@ def measure_writes(browser: Browser, rounds: int) -> None:
         form = {"form_token": token, "action": "save", "name": f"new{number}", "type": "A", "ipv4": "192.0.2.1"}
         saved = browser.request("adding a record", RECORDS_PATH, form)
         browser.request("/zones/{zone} right after that", saved.headers["Location"])
+        # The column "Last queried" of these rows is not known yet.
+        browser.request("adding a record", RECORDS_PATH, form | {"name": f"other{number}"})
+        browser.request("another page of the zone right after that", f"{RECORDS_PATH}?page={100 + number}")

@@ -179,6 +179,7 @@ def read_form(context: ApiContext, request: Request) -> None:
             raise Problem("bad_request", "this is not a preview of the dashboard") from None
     # The confirmation is taken out of the form, so that no page shows it again or repeats it in a hidden field.
     request.confirmation = sent.pop("confirmation", "")
+    request.confirmation_code = sent.pop("confirmation_code", "")
     request.form = sent
     request.form_lists = {
         key: [value.strip() for value in values] for key, values in fields.items() if key in sent
@@ -427,4 +428,6 @@ def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | No
         message = _MESSAGE_KEYS.decrypt(text.encode(), bytes.fromhex(request.query[_MESSAGE])).decode()
     except (KeyError, CannotDecrypt, ValueError):
         message = "Saved."
-    return {"index": int(text), "text": message, "can_undo": entry is not None and entry.changes != b""}
+    # Anybody can write such a link, and the message does not say whose change one click would undo.
+    can_undo = entry is not None and entry.actor == request.identity.name and entry.changes != b""
+    return {"index": int(text), "text": message, "can_undo": can_undo}

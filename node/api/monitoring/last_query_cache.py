@@ -33,7 +33,7 @@ class References:
     owners: dict[Name, set[Name]] = field(default_factory=dict)
     """By their target."""
     covered: dict[Name, list[Name]] = field(default_factory=dict)
-    """Targets that do not exist, by the wildcard or delegation that answers for them."""
+    """Targets by the wildcard, delegation or DNAME that answers for them."""
     dnames: dict[Name, Name] = field(default_factory=dict)
     """Targets of DNAME records, by owner."""
 

@@ -304,6 +304,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "index",
         "format",
         "vote_epochs",
+        "zone_created_ms",
         "events",
         "events_next",
         "learners",
@@ -335,6 +336,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "tsig_keys",
         "push_tokens",
     }
+    restored |= {"settings", "oidc", "oidc_secret", "status_page", "incidents"}
     assert not_restored | of_cluster | restored == set(State.__struct_fields__)
 
 

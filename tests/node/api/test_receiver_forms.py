@@ -84,7 +84,8 @@ def test_signing_secret_stays_until_it_is_removed(cluster: FakeCluster) -> None:
     node = Node(cluster)
     api, hook = node.api(cluster), {"service": "webhook", "name": "ops"}
     send(api, PATH, action="add", **hook, url="https://a.test/", secret="s3cret")
-    send(api, PATH, action="change", **hook, url="https://b.test/", secret="")
-    assert Webhook("https://b.test/", b"s3cret") == node.notifier.settings.receivers["ops"].channel
-    send(api, PATH, action="change", **hook, url="", unsigned="on")
+    assert 422 == send(api, PATH, action="change", **hook, url="https://b.test/", secret="").status_code
+    assert 303 == send(api, PATH, action="change", **hook, url="", secret="", severity="info").status_code
+    assert Webhook("https://a.test/", b"s3cret") == node.notifier.settings.receivers["ops"].channel
+    send(api, PATH, action="change", **hook, url="https://b.test/", unsigned="on")
     assert Webhook("https://b.test/") == node.notifier.settings.receivers["ops"].channel

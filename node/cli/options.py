@@ -133,7 +133,7 @@ CONFIG = _common(
     metavar="FILE",
     help="Configuration file (CONF, ./cluster.toml, /etc/quorumdns/cluster.toml).",
 )
-VERBOSE = _common("-v", "--verbose", is_flag=True, help="Show a traceback for internal errors.")
+VERBOSE = _common("-v", "--verbose", is_flag=True, help="Show details, and tracebacks of internal errors.")
 NO_COLOR = _common("--no-color", is_flag=True, help="Disable colours.")
 _CLIENT = (
     _common(
@@ -224,7 +224,7 @@ for_option = click.option(
     "for_s",
     type=Duration(),
     metavar="TIME",
-    help="Duration; without it there is no end.",
+    help="Duration (unlimited).",
 )
 allow_empty_option = click.option(
     "--allow-empty", is_flag=True, help="Allow a service without any published address."

@@ -28,7 +28,7 @@ def build_services(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Service, K
             fqdn = to_text(table.fqdn)[:-1]
             suggestion = f'add: zone = "{fqdn.partition(".")[2] or fqdn}"'
             draft.error(
-                (*path, "fqdn"), f"no zone of this file holds {fqdn}", code="no-zone", suggestion=suggestion
+                (*path, "fqdn"), f"no zone in this file contains {fqdn}", code="no-zone", suggestion=suggestion
             )
         elif table.zone and table.zone not in zones and draft.is_complete:
             message = f"the zone {to_text(table.zone)} is neither in [[zones]] nor in a [[push]]"

@@ -442,7 +442,7 @@ def read_check(text: str, kind: str = "tcp") -> Check:
         return NO_CHECK
     if _has_user_info(text):
         raise BadCheck(
-            "a check's URL cannot hold a user or password; name them with the check's option credentials",
+            "a check's URL cannot contain a user or password; name them with the check's option credentials",
             suggestion="put user and password into [checks.credentials.NAME] on each node",
         )
     match = _TEXT.fullmatch(text)
@@ -461,7 +461,7 @@ def read_check(text: str, kind: str = "tcp") -> Check:
         return _push_check(text, match["host"], match["port"], rest)
     _require_placeholder(text, match["host"], rest)
     if any(not 33 <= ord(char) <= 126 for char in rest):
-        raise BadCheck(f'"{text}" holds a character that a URL cannot hold; write it as %XX')
+        raise BadCheck(f'"{text}" contains a character that is not allowed in a URL; write it as %XX')
     read_rest = _READERS.get(scheme, _plain)
     return read_rest(scheme, _port(text, scheme, match["port"]), rest, text)
 
@@ -544,7 +544,7 @@ def _require_placeholder(text: str, host: str, rest: str) -> None:
             f'"{text}" would probe {shown} for every endpoint: {{}} must be the host', suggestion=suggestion
         )
     if host != "{}" or "{}" in rest:
-        raise BadCheck(f'"{text}": {{}} must be the host, whole and alone')
+        raise BadCheck(f'"{text}": {{}} must be the entire host')
 
 
 def _port(text: str, scheme: str, digits: str | None) -> int:
@@ -569,7 +569,7 @@ def _plain(scheme: str, port: int, rest: str, text: str) -> Check:
 
 def _http(scheme: str, port: int, rest: str, text: str) -> Check:
     if "#" in rest:
-        raise BadCheck(f'"{text}": what comes after # is never sent')
+        raise BadCheck(f'"{text}": the part after # is never sent')
     return Check(SCHEMES[scheme], port, rest if rest.startswith("/") else f"/{rest}")
 
 
@@ -581,7 +581,7 @@ def _dns(_scheme: str, port: int, rest: str, text: str) -> Check:
     """Parse name and type of a dns URL (RFC 4501); without a name the query is for the service's own."""
     name, _, query = rest.removeprefix("/").partition("?")
     if query and not query.lower().startswith("type="):
-        raise BadCheck(f'"{text}": a dns check asks like "dns://{{}}:53/www.example.org?type=AAAA"')
+        raise BadCheck(f'"{text}": a dns check looks like "dns://{{}}:53/www.example.org?type=AAAA"')
     try:
         query_name = from_text(name) if name else NO_NAME
         return Check("dns", port, query_name=query_name, query_type=type_from_text(query[5:]) if query else 1)
@@ -729,7 +729,7 @@ def _check_problem(check: Check) -> str | None:
     if sum(map(len, texts)) > REQUEST_HEAD_CHARACTERS_MAX:
         return f"the check's path and headers can have at most {REQUEST_HEAD_CHARACTERS_MAX // 1024} KiB"
     if re.search(r"[\r\n\x00]", "".join(texts)):
-        return "the check's path, method, host and headers cannot hold line breaks"
+        return "the check's path, method, host and headers cannot contain line breaks"
     if not check.path.startswith("/") or "#" in check.path:
         return "the check's path begins with / and has no #"
     if check.host and not _HOST.fullmatch(check.host):

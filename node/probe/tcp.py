@@ -36,7 +36,7 @@ _LOCAL_ERRORS = {
     errno.ENOBUFS: "this node has no buffers left",
     errno.ENOMEM: "this node has no memory left",
     errno.EDQUOT: EXHAUSTED,
-    errno.EAFNOSUPPORT: "this node does not speak this address family",
+    errno.EAFNOSUPPORT: "this node does not support this address family",
 }
 
 

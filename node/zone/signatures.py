@@ -135,7 +135,7 @@ class SignatureCheck:
 
         covering = rrset.type.to_bytes(2, "big")
         rdatas = [rdata for rdata in (signatures.rdatas if signatures else ()) if rdata[:2] == covering]
-        problem = "there is no signature of it"
+        problem = "it has no signature"
         # The latest end first. Each signature is verified at its own begin, so that ``_times`` can report all expired
         # ones in one finding.
         for rdata in sorted(rdatas, key=lambda record: record[8:12], reverse=True)[:_SIGNATURES_TRIED_MAX]:

@@ -27,6 +27,7 @@ from node.api.http.http_types import LOCAL, Proposal, Request, index_headers
 from node.api.http.problem_details import Problem
 from node.api.http.routes import ROUTES, Route
 from node.api.monitoring.cluster_status import linked_origins, node_links
+from node.state.changes.audit import is_undoable
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
 from node.zone.keys import CannotDecrypt, Keyring
@@ -429,5 +430,5 @@ def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | No
     except (KeyError, CannotDecrypt, ValueError):
         message = "Saved."
     # Anybody can write such a link, and the message does not say whose change one click would undo.
-    can_undo = entry is not None and entry.actor == request.identity.name and entry.changes != b""
+    can_undo = entry is not None and entry.actor == request.identity.name and is_undoable(entry)
     return {"index": int(text), "text": message, "can_undo": can_undo}

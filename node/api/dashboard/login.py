@@ -108,7 +108,7 @@ def _ask_for_code(sealed_ticket: str, error: str = "") -> Response:
 async def _log_in_with_code(
     context: ApiContext, request: Request, sealed_ticket: str, code: str
 ) -> Proposal | Response:
-    expired = BadToken("unauthorized", "This log-in has expired. Enter your password again.")
+    expired = BadToken("unauthorized", "This login has expired. Enter your password again.")
     try:
         text = Keyring(context.form_key).decrypt(_TICKET, bytes.fromhex(sealed_ticket))
     except (CannotDecrypt, ValueError):

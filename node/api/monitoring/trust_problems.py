@@ -26,8 +26,14 @@ def find_trust_problems(rows: Sequence[NodeStatus]) -> Iterator[StatusProblem]:
         for name, reason in row.refusals.items():
             seen_by[name, reason].append(row.name)
     for (name, reason), observers in seen_by.items():
-        text = f"{', '.join(observers)}: no connection to {name}: it {reason}"
-        yield problem_row("node_refused", "warning", text, "qdns node show", name)
+        if reason.startswith("lost its data"):
+            text, command = (
+                f"{name} lost its data, unless its data directory is not mounted",
+                "qdns node replace",
+            )
+        else:
+            text, command = f"{', '.join(observers)}: no connection to {name}: it {reason}", "qdns node show"
+        yield problem_row("node_refused", "warning", text, command, name)
 
 
 def _certificate_problems(name: str, certificate: CertificateRow | None) -> Iterator[StatusProblem]:

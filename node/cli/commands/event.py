@@ -220,8 +220,8 @@ def _audit_columns() -> tuple[Column, ...]:
 def verify_audit(session: Session, noted: str | None) -> int:
     """Verify that the audit log was not changed.
 
-    Each entry has the hash of the one before it. Note the newest hash outside the cluster, and compare it later with --hash: who can
-    write to all nodes could otherwise compute new hashes for the whole log.
+    Each entry has the hash of the one before it. Note the newest hash outside the cluster, and compare it later with --hash: anyone
+    who can write to all nodes could otherwise compute new hashes for the whole log.
     """
     verified = session.client.get("/v1/audit/verify", **_params(hash=noted))
     text = f"{pluralize(verified['entries'], 'entry', 'entries')} verified. Newest hash: {verified['hash']}"
@@ -236,7 +236,7 @@ def _describe_dropped(verified: Json) -> list[str]:
     """Return lines about what the audit log no longer has."""
     lines = []
     if verified["without_undo"]:
-        lines.append(f"Entries without their former values, which undo needs: {verified['without_undo']}")
+        lines.append(f"Entries without their previous values, which undo needs: {verified['without_undo']}")
     if verified["dropped"]:
         lines.append(f"Dropped entries: {verified['dropped']}")
         lines.append(f"Entries that the hash covers, back to a dropped one: {verified['chained']}")

@@ -136,7 +136,7 @@ def create_target(
 def set_target(session: Session, target: str, secret_file: Path | None, **options: Any) -> None:
     """Change a push target.
 
-    What you do not give stays. --zone replaces all zones. Another --url needs the API token again.
+    Other settings are kept. --zone replaces all zones. A new --url requires the API token again.
     """
     changes = given_keys(options)
     if secret_file:
@@ -192,7 +192,7 @@ def _add_action(action: str, verb: str, about: str, example: str, opposite: str 
     @write_options
     def send_action(session: Session, target: str) -> None:
         reply = session.client.write("POST", f"{object_path(TARGET, target)}/{action}")
-        report(session.out, verb, target, reply)
+        report(session.out, verb, f"push target {target}", reply)
         if opposite:
             session.undo_command = f"qdns push {opposite} {target}"
 

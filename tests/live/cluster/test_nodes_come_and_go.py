@@ -43,7 +43,7 @@ def start_three_nodes(cluster: LocalCluster) -> None:
         output = cluster.qdns(
             "node", "add", name, "--raft", f"{cluster.address(name)}:7300", "--url", cluster.url(name), by="ns1"
         )
-        assert f"added  node {name}" in output
+        assert f"Node {name} added" in output
     cluster.wait_for("ns1", ns1="voter", ns2="voter", ns3="voter")
 
 
@@ -58,13 +58,13 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     shutil.rmtree(cluster.folder / "data" / "ns3")
     cluster.start("ns3")
     wait_until(
-        lambda: "another data directory" in cluster.qdns("status", by="ns2", code=ANY_HEALTH),
+        lambda: "lost its data" in cluster.qdns("status", by="ns2", code=ANY_HEALTH),
         "the refusal",
         every_s=0.5,
     )
     cluster.wait_for_api("ns3")
     assert dns.rcode.SERVFAIL == cluster.ask("ns3", "w0.example.org").rcode()
-    assert "replaced  node ns3" in cluster.qdns("node", "replace", "ns3", by="ns2")
+    assert "Node ns3 replaced" in cluster.qdns("node", "replace", "ns3", by="ns2")
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns3="voter")
     wait_for_answer(cluster, "ns3", "w0.example.org")
 
@@ -115,7 +115,7 @@ def test_force_new_cluster(cluster: LocalCluster) -> None:
     cluster.configure("ns1", "ns1", "ns3")
     cluster.start("ns1")
     wait_until(
-        lambda: "holds the log of another cluster" in (cluster.folder / "ns1.log").read_text(),
+        lambda: "has the data of another cluster" in (cluster.folder / "ns1.log").read_text(),
         "the refusal of old data",
     )
     cluster.kill("ns1")

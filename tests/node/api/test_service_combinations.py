@@ -73,7 +73,7 @@ COMBINATIONS: list[tuple[dict[str, Any], list[str] | str]] = [
     ({"healthcheck": {"url": "tcp://{}:1", "follow_redirects": True}}, "no meaning in a check of kind tcp"),
     ({"healthcheck": {"url": "dns://{}:53", "expect": "www"}}, "not a record of the query's type"),
     ({"healthcheck": {"parts": [PING, PING | {"must_pass": True}], "min_passing": 1}}, "the others have no effect"),
-    ({"healthcheck": "http://me:hunter2@{}/"}, "cannot hold a user or password"),
+    ({"healthcheck": "http://me:hunter2@{}/"}, "cannot contain a user or password"),
 ]  # fmt: skip
 IDS = [str(settings)[:100] for settings, _ in COMBINATIONS]
 

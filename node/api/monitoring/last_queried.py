@@ -7,21 +7,24 @@ leads to it was.
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from functools import lru_cache
+from itertools import chain, islice
 
 from node.api.context import ApiContext
 from node.api.monitoring.last_query_cache import LastQueried, References
 from node.api.monitoring.traffic import ask_nodes
-from node.dns.tree_walk import NAME_STARTS, locate, targets_of
+from node.dns.tree_walk import NAME_STARTS, NameStatus, locate, targets_of
 from node.state.state import State
 from node.stats.database import NAME_DAYS
 from node.stats.reader import Question
 from node.stats.samples import DAY_S, name_bit, transfer_mark
 from node.util.text import pluralize
-from node.zone.name import Name, is_within, iter_ancestors, plain
+from node.zone.name import Name, is_within, iter_ancestors, parent, plain
+from node.zone.name_tree import NO_NODE
 from node.zone.rrset import CNAME, DNAME, A, RRset
-from node.zone.zone import Zone
+from node.zone.zone import Zone, deltas_since
 
 SOURCES_MAX = 100
 """Names that are followed back from one name."""
@@ -40,23 +43,56 @@ def _find_answering(zone: Zone, name: Name) -> list[Name]:
 
 
 def _iter_targets(zone: Zone, rrset: RRset) -> Iterator[Name]:
-    """Yield the names of the zone whose records can follow an RRset in a response."""
+    """Yield the names in the zone whose records a response with this RRset can have."""
     targets = [Name(rrset.rdatas[0].lower())] if rrset.type in (CNAME, DNAME) else targets_of(rrset)
-    for target in targets:
-        if is_within(target, zone.name):
-            yield from _find_answering(zone, target)
+    return (target for target in targets if is_within(target, zone.name))
 
 
-def _find_references(zone: Zone) -> References:
-    references = References()
-    for name, node in zone.nodes.items():
+def _find_references(zone: Zone, old: References | None) -> References:
+    """Return the references of a zone. With those of an earlier version, only the changed names are read."""
+    if old is not None and old.digest == zone.digest:
+        return old
+    log_index = zone.history[-1].index if zone.history else 0
+    references, nodes = References(log_index, zone.digest), zone.nodes
+    deltas = None if old is None else deltas_since(zone, old.log_index, old.digest)
+    if old is not None and deltas is not None:
+        changed = {rrset.name for delta in deltas for rrset in (*delta.removed, *delta.added)}
+        nodes = {name: zone.nodes[name] for name in changed if name in zone.nodes}
+        references.dnames = {name: target for name, target in old.dnames.items() if name not in changed}
+        references.owners = dict(old.owners)
+        removed = chain.from_iterable(delta.removed for delta in deltas)
+        for target in {target for rrset in removed for target in _iter_targets(zone, rrset)}:
+            if owners := references.owners.pop(target, set()) - changed:
+                references.owners[target] = owners
+    added = defaultdict[Name, set[Name]](set)
+    for name, node in nodes.items():
         for rrset in node.plain:
             if rrset.type == DNAME:
-                references.redirected.update((name, Name(rrset.rdatas[0].lower())))
+                references.dnames[name] = Name(rrset.rdatas[0].lower())
             if rrset.type in (CNAME, DNAME) or rrset.type in NAME_STARTS:
                 for target in _iter_targets(zone, rrset):
-                    references.owners[target].add(name)
+                    added[target].add(name)
+    for target, owners in added.items():
+        references.owners[target] = owners.union(references.owners.get(target, ()))
+    references.covered = _find_covered(zone, references.owners)  # any change can add or hide a wildcard
     return references
+
+
+def _find_covered(zone: Zone, targets: Iterable[Name]) -> dict[Name, list[Name]]:
+    """Return the targets that a wildcard, delegation or DNAME answers for, by its name."""
+
+    @lru_cache(maxsize=1024)
+    def hides_children(name: Name) -> bool:
+        return zone.get(name, DNAME) is not None or locate(zone, name, A).status != NameStatus.EXACT
+
+    covered: dict[Name, list[Name]] = {}
+    for target in targets:
+        node = zone.nodes.get(target, NO_NODE)
+        # Most targets answer for themselves, and this test is faster than ``locate``.
+        if target == zone.name or (node.plain and node.is_visible and not hides_children(parent(target))):
+            continue
+        covered.setdefault(locate(zone, target, A).owner, []).append(target)
+    return covered
 
 
 def _find_sources(zone: Zone, references: References, name: Name) -> list[Name]:
@@ -64,7 +100,8 @@ def _find_sources(zone: Zone, references: References, name: Name) -> list[Name]:
     sources = _find_answering(zone, name)
     seen = set(sources)
     for source in sources:  # the list grows meanwhile
-        for owner in references.owners.get(source, ()):
+        targets = (source, *references.covered.get(source, ()))
+        for owner in chain.from_iterable(references.owners.get(target, ()) for target in targets):
             if len(sources) > SOURCES_MAX:
                 return sources
             if owner not in seen:
@@ -84,7 +121,8 @@ def _find_unseen_uses(state: State, zone: Zone) -> set[str]:
                     names.update(map(plain, _find_answering(zone, name)))
     for class_rrsets in state.class_rrsets.values():
         for rrset in (row.rrset for row in class_rrsets if row.zone == zone.name):
-            names.update(map(plain, _iter_targets(zone, rrset)))
+            for target in _iter_targets(zone, rrset):
+                names.update(map(plain, _find_answering(zone, target)))
     return names
 
 
@@ -106,13 +144,15 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
     """Return when these names of a zone were last queried, on any node. Pass at most 1,000 names."""
     now_s, state = context.cluster.now_ms() // 1000, context.state()
     cache = context.last_queries.references
-    references = cache.pop((zone.name, zone.digest), None) or await asyncio.to_thread(_find_references, zone)
-    cache[zone.name, zone.digest] = references
+    references = await asyncio.to_thread(_find_references, zone, cache.get(zone.name))
+    cache.pop(zone.name, None)
+    cache[zone.name] = references
     if len(cache) > _CACHED_ZONES_MAX:
         del cache[next(iter(cache))]
 
     def find_bits() -> tuple[dict[Name, list[int]], dict[Name, str]]:
         unseen_uses, bits, doubts = _find_unseen_uses(state, zone), {}, {}
+        redirected = {*references.dnames, *references.dnames.values()}
         for name in names:
             sources = _find_sources(zone, references, name)
             # The bits of a child zone's names tell of its traffic, and it may be another client's.
@@ -124,9 +164,9 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
                 doubts[name] = "it does not exist"
             elif len(sources) > SOURCES_MAX:
                 doubts[name] = "too many records point at it"
-            elif any(plain(source) in unseen_uses for source in sources):
+            elif unseen_uses and any(plain(source) in unseen_uses for source in sources):
                 doubts[name] = "an ALIAS, a service or a record for a class points at it"
-            elif any(references.redirected.intersection(iter_ancestors(source)) for source in sources):
+            elif redirected and any(redirected.intersection(iter_ancestors(source)) for source in sources):
                 doubts[name] = "a DNAME record concerns it"
         return bits, doubts
 

@@ -19,6 +19,7 @@ from immutables import Map
 
 from node.api.cluster_tables import ClusterTables, TsigKey
 from node.api.http.watchers import Watchers
+from node.api.http.worker_pool import WorkerPool
 from node.api.monitoring.last_query_cache import LastQueryCache
 from node.api.monitoring.liveness import LivenessChecks
 from node.api.monitoring.problem_rows import StatusProblem
@@ -213,6 +214,10 @@ class ApiContext:
     """Concurrent tests of health checks."""
     trial_counts: LoginAttempts = field(default_factory=LoginAttempts)
     """Such tests in the last minute, by client."""
+    statistics_reads: WorkerPool = field(
+        default_factory=lambda: WorkerPool("for statistics", threads=2, jobs_max=32, jobs_per_client_max=16)
+    )
+    """A pattern over 30 days can take a second, so these reads must not fill the threads that components share."""
     offered_trials: dict[str, Trial] = field(default_factory=dict)
     """Running tests that other nodes have yet to fetch, by secret ID. Change it in the event loop only."""
     login_attempts: LoginAttempts = field(default_factory=LoginAttempts)

@@ -4,7 +4,6 @@ Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutin
 ``Proposal``, which ``node.api.dispatch`` proposes: so a batch can use the handlers of single writes.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Literal
@@ -17,6 +16,7 @@ from node.api.context import ApiContext
 from node.api.http.field_types import Index, doc
 from node.api.http.json_encoding import JSON, encode
 from node.api.http.problem_details import Problem, render_problem
+from node.api.http.worker_pool import wait_forever
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.health.service import Service
 from node.state.model.command import Command
@@ -35,11 +35,6 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 
 async def _submit_nothing(_request: "Request", _command: Command) -> Accepted | Refused:
     raise RuntimeError("only a request that the dispatcher serves can write")
-
-
-async def wait_forever() -> None:
-    """Wait until cancelled."""
-    await asyncio.get_running_loop().create_future()
 
 
 @dataclass(frozen=True, slots=True)

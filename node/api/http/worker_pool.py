@@ -12,13 +12,17 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from node.api.http.cancellation import WORK_S_MAX, RequestCancelled, TimeLimitExceeded, start_work
-from node.api.http.http_types import wait_forever
 from node.api.http.problem_details import Problem
 
 # These limits count running and waiting requests; further ones get status 503.
 ROW_JOBS_MAX = 64
 PAST_JOBS_MAX = 16
 T = TypeVar("T")
+
+
+async def wait_forever() -> None:
+    """Wait until cancelled."""
+    await asyncio.get_running_loop().create_future()
 
 
 @dataclass(slots=True, eq=False)

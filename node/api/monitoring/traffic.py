@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated
 from urllib.parse import quote
 
@@ -11,6 +12,7 @@ from msgspec import Struct
 
 from node.api.context import ApiContext
 from node.api.http.field_types import doc
+from node.api.http.problem_details import Problem
 from node.state.state import State, ZoneView
 from node.stats.reader import Question, Report, read_report
 from node.stats.samples import DAY_S
@@ -87,7 +89,14 @@ def visible_zones(state: State, zone: Name | None = None) -> tuple[str, ...] | N
 
 
 async def read_own_report(context: ApiContext, question: Question) -> Report:
-    return await asyncio.to_thread(read_report, context.dns.stats_directory, context.node, question)
+    """Return the traffic of this node; a report with an error if too many reads are waiting."""
+    read = partial(read_report, context.dns.stats_directory, context.node, question)
+    # All limited clients count as one, so that they leave places for the operators.
+    client = "limited" if context.is_limited else "unlimited"
+    try:
+        return await context.statistics_reads.run(read, client)
+    except Problem:
+        return Report(context.node, error="it is busy with other requests for statistics")
 
 
 def _find_new_zones(state: State, question: Question) -> dict[str, int]:

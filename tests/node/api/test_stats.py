@@ -11,9 +11,11 @@ import pytest
 
 from node.api.context import Token
 from node.api.http.names import default_settings
+from node.api.monitoring.traffic import read_own_report
 from node.api.peers import PeerAnswer, Peers
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import DeleteZone, PutZone
+from node.stats.reader import Question, Report
 from node.stats.samples import DAY_S, NAME_FIELD_BYTES, Sample, name_bit, transfer_mark
 from node.stats.store import Store
 from node.zone.name import from_text
@@ -77,6 +79,17 @@ def test_nodes_are_added_up_and_silent_ones_named(make_api: MakeApi, store: Stor
         assert expected == {row["key"]: row["queries"] for row in reply["items"]}
         assert sum(expected.values()) == reply["queries"]
         assert [{"node": "ns3", "reason": "refused by 10.0.0.9"}] == reply["missing"]
+
+
+def test_reads_beyond_the_limit_are_refused(make_api: MakeApi, store: Store) -> None:
+    add_traffic(store)
+    context = make_api().context
+
+    async def read_at_once() -> list[Report]:
+        return await asyncio.gather(*(read_own_report(context, Question(NOW_S, 3_600)) for _ in range(20)))
+
+    errors = [report.error for report in asyncio.run(read_at_once())]
+    assert [""] * 16 + ["it is busy with other requests for statistics"] * 4 == errors
 
 
 def test_follower_gets_each_query_once(make_api: MakeApi, store: Store) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from tests.live.conftest import Shell
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 
 def test_tsig_key(shell: Shell) -> None:

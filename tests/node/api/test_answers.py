@@ -295,6 +295,15 @@ type = "rfc2136"
 server = "127.0.0.1:1"
 zones = ["example.org"]
 
+[status_page]
+title = "Example"
+services = [{ title = "Web", service = "www.example.org" }]
+
+[oidc]
+issuer = "https://127.0.0.1:1"
+client_id = "qdns"
+roles = [{ value = "ops", scopes = ["read"] }]
+
 [[notify]]
 name = "ops"
 type = "webhook"
@@ -319,6 +328,8 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
         session = requests.Session()
         session.headers["Authorization"] = "Bearer secret"
         assert session.put(f"{url}/v1/users/alice", json={"scopes": ["read"]}, timeout=10).ok
+        incident = {"title": "Slow", "message": "Looking"}
+        assert session.put(f"{url}/v1/incidents/slow", json=incident, timeout=10).ok
         described = Description(session.get(f"{url}/openapi.json", timeout=10).json())
         first = session.get(f"{url}/v1/events", timeout=10).json()["items"][0]["index"]
         for path in described.gets():

@@ -53,7 +53,7 @@ ALLOWED_IN = {
     "tables.seal": {"v1/sealed_tables.py", "powerdns/tsigkeys.py"},
     "tables.change": {"v1/sealed_tables.py"},
     "tables.push_target": {"v1/push.py"},
-    "tables.test_tsig": {"v1/tsig.py", "dashboard/receivers.py"},
+    "tables.test_tsig": {"v1/tsig.py", "dashboard/tsig_keys.py"},
 }
 """Members that concern the whole cluster, with the modules that keep them from limited clients."""
 

@@ -304,6 +304,11 @@ issuer = "https://127.0.0.1:1"
 client_id = "qdns"
 roles = [{ value = "ops", scopes = ["read"] }]
 
+[[tsig]]
+name = "push"
+secret = "file:tsig-secret"
+transfer = true
+
 [[notify]]
 name = "ops"
 type = "webhook"
@@ -314,6 +319,8 @@ url = "http://127.0.0.1:1/"
 @pytest.mark.live
 def test_running_node_matches_openapi(tmp_path: Path) -> None:
     """What a real node shows, asked for every path that can be read, is described to the last key."""
+    (tmp_path / "tsig-secret").touch(0o600)
+    (tmp_path / "tsig-secret").write_text("A" * 44)
     with Process(tmp_path, MORE) as node:
         url = f"http://127.0.0.1:{node.api}"
         wait_until(lambda: requests.get(f"{url}/readyz", timeout=30).ok, "the node is ready")

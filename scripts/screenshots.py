@@ -10,6 +10,7 @@ The cluster listens on free ports of the loopback network. It needs Chromium and
 import base64
 import random
 import re
+import secrets
 import shutil
 import signal
 import socket
@@ -99,6 +100,10 @@ def write_config(folder: Path, nodes: int, api_port: int, dns_port: int, *, has_
     text = (
         f'[cluster]\nname = "prod"\n[raft]\ndata_dir = "{{node}}"\n[dns]\nlisten = ["{{address}}:{dns_port}"]\n'
     )
+    secret = folder / "encryption-secret"
+    secret.touch(mode=0o600)
+    secret.write_text(secrets.token_hex(32))
+    text += f'[encryption]\nsecret = "file:{secret}"\n'
     raft_port = free_port()
     for number, site in enumerate(SITES[:nodes], 1):
         text += f'[[nodes]]\nname = "{site}"\nraft = "127.0.0.{number}:{raft_port}"\n'

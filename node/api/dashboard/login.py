@@ -68,6 +68,12 @@ def get_ca(context: ApiContext, _request: Request) -> Response:
     return Response(content, media_type="application/x-pem-file")
 
 
+@Route("GET", "/login", None, documented=False)
+def open_login(_context: ApiContext, _request: Request) -> Response:
+    """Send a typed or bookmarked address to Home, which shows the form if there is no session."""
+    return RedirectResponse("/", 303)
+
+
 @Route("POST", "/login", None, render_problem=render_problem_page, documented=False)
 def log_in(context: ApiContext, request: Request) -> Reply:
     """Start a session of a user or of a token; only the dashboard uses the cookie."""

@@ -140,6 +140,7 @@ def test_login(cluster: FakeCluster) -> None:
     api = Api(cluster, tokens=(token,), trusted_loopback=False)
     asked = api.get("/")
     assert (401, True) == (asked.status_code, '<form method="post" action="/login"' in asked.text)
+    assert "/" == api.call("GET", "/login").headers["Location"]
     wrong = api.call("POST", "/login", data={"token": "guess"})
     assert (401, True) == (wrong.status_code, "expired token" in wrong.text)
     right = api.call("POST", "/login", data={"token": SECRET})

@@ -430,7 +430,7 @@ class Service(ServiceDefaults, frozen=True):
         Simulated,
         Key(
             "maximum number of endpoints in an answer; `0`: no limit",
-            label="Most endpoints in an answer",
+            label="Maximum endpoints per answer",
             hint="0 means no limit",
             ge=0,
             le=ENDPOINTS_MAX,
@@ -442,7 +442,7 @@ class Service(ServiceDefaults, frozen=True):
         Seconds,
         Key(
             "TTL while an endpoint is undecided, down or changing, in seconds; `0`: always `ttl`",
-            label="TTL during trouble, in seconds",
+            label="TTL during failures, in seconds",
             hint="Used while an endpoint is down or changing. 0 keeps the normal TTL",
             ge=0,
             le=TTL_MAX,
@@ -455,7 +455,7 @@ class Service(ServiceDefaults, frozen=True):
             int,
             Key(
                 "minimum number of votes for a decision; `0`: a majority",
-                label="Fewest nodes for a decision",
+                label="Minimum nodes for a decision",
                 hint="0 means a majority",
                 ge=0,
                 le=99,

@@ -53,7 +53,7 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusPr
         text = f"push target {name} fails: {row['detail']}"
         yield problem_row("push_failing", "warning", text, *show, since_at=since_at)
     elif row["state"] == "behind" and (now_ms - since_ms > PUSH_DELAY_MS_MAX or is_in_future(since_ms, now_ms)):
-        text = f"push target {name} is behind: index {row['applied_index']} of {row['desired_index']}"
+        text = f"push target {name} is behind: it has not received the latest changes"
         yield problem_row("push_behind", "warning", text, *show, since_at=since_at)
 
 

@@ -404,7 +404,7 @@ class Target(Spec, frozen=True):
         Key(
             "records to push: those of services, or whole zones",
             hint="",
-            choice_labels=("Only those of services", "Whole zones"),
+            choice_labels=("Service records only", "Whole zones"),
             public=True,
         ),
     ] = "services"

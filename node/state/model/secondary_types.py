@@ -24,16 +24,20 @@ class SecondaryZone(Spec, frozen=True):
         Key(
             "servers to transfer the zone from, tried in this order; see [secondary zones](secondaries.md#secondary-zones)",
             name="primary",
+            label="Primary servers",
             min_length=1,
             public=True,
             example=["192.0.2.53"],
         ),
     ]
     tsig: Annotated[
-        KeyNameOrEmpty, Key("name of the TSIG key for transfers from the primaries", public=True)
+        KeyNameOrEmpty,
+        Key("name of the TSIG key for transfers from the primaries", label="TSIG key", public=True),
     ] = ""
     tls: Annotated[
-        str, Typed("NAME"), Key("name in the primaries' certificates; with it, transfers use TLS", public=True)
+        str,
+        Typed("NAME"),
+        Key("name in the primaries' certificates; with it, transfers use TLS", label="TLS name", public=True),
     ] = ""
     is_catalog: Annotated[
         bool,

@@ -40,7 +40,7 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
 def test_checklist_ticks_what_is_done(api: Api) -> None:
     shown = text(api.get("/").text)
     assert "Add a health check (done)" in shown
-    assert "Add a notification Learn" in shown
+    assert "Add a notification Get alerts" in shown
 
 
 @pytest.mark.parametrize(

@@ -138,7 +138,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
         title="Undo a change", about=describe_entry(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
         kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
-        sent={"plan": row.plan},
+        sent={"plan": row.plan}, submit_label="Undo this change",
     )  # fmt: skip
 
 

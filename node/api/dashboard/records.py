@@ -46,7 +46,7 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     selection = {key: value for key, value in body.items() if value and key != "plan"}
     return render_page(
         "records_plan.html.j2", context, request, part="zones",
-        command=_COMMAND, title="Change records", action="/records",
+        command=_COMMAND, title="Change records", action="/records", submit_label="Change records",
         back=(f"/records?{urlencode(selection)}", "Change the selection"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
         kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],

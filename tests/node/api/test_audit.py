@@ -150,6 +150,7 @@ def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     (path,) = re.findall(r'href="(/undo/[0-9]+)"', page.text)
     preview = api.get(path)
     assert "added: service www.example.org" in text(preview.text)
+    assert "Undo this change Cancel" in text(preview.text)
     done = api.call("POST", path, data=hidden(preview))
     assert 200 == api.get(WWW).status_code
     assert f'action="/undo/{api.cluster.state.index}"' in api.get(done.headers["location"]).text

@@ -7,6 +7,7 @@ Pages of other sites can neither read nor guess it.
 import hashlib
 import hmac
 import json
+import re
 import secrets
 from collections.abc import Sequence
 from dataclasses import replace
@@ -62,6 +63,13 @@ _SETTINGS_TABS = {
     "status-page": "Status page",
     "cluster": "Cluster",
 }
+_PRONOUNS = frozenset(
+    ("it", "this", "that", "there", "you", "they", "we", "nothing", "nobody", "none", "one", "the", "a", "no")
+)
+_VERB_AFTER_NAME = re.compile(
+    r"(is|was|has|had|does|did|cannot|could|must|needs|lacks|exists|answers|reaches|leaves|finds|still"
+    r"|accepted|rejected|refused|changed|came|lost)\b"
+)
 
 
 def page(pattern: str) -> Route:
@@ -265,9 +273,18 @@ def _icon(name: str, size: int) -> str:
 
 def as_sentence(text: str) -> str:
     """Give a message a capital and a full stop. A name or address at its start stays as it is."""
-    if text.partition(" ")[0].isalpha():
+    if not _starts_with_name(text):
         text = text[0].upper() + text[1:]
     return text if text.endswith((".", "?")) else f"{text}."
+
+
+def _starts_with_name(text: str) -> bool:
+    # A node or token can be named like a word, and the message can be that there is none of that name. So grammar decides:
+    # a name is followed by its verb ("backup is not a node"), while a noun has an article ("the backup is too old").
+    first_word, _, rest = text.partition(" ")
+    if not (first_word.isalpha() and first_word.islower()):
+        return True
+    return first_word not in _PRONOUNS and _VERB_AFTER_NAME.match(rest) is not None
 
 
 def time_since(now_ms: int, moment: str | None) -> str:

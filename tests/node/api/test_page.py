@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from node.api.context import Token
-from node.api.dashboard.layout import redirect_with_message, time_since
+from node.api.dashboard.layout import as_sentence, redirect_with_message, time_since
 from node.api.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
 from node.state.model.command import PutEndpoint
@@ -91,6 +91,23 @@ def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
     sent = api.call("POST", path, data=fields(api.get("/new-zone"), next="/zones"))
     assert path == sent.headers["location"]
     assert ["192.0.2.2"] == api.get(record).json()["rdatas"]
+
+
+@pytest.mark.parametrize(
+    ("message", "sentence"),
+    [
+        ("backup is not a node of this cluster", "backup is not a node of this cluster."),
+        ("alice lacks the scope admin", "alice lacks the scope admin."),
+        ("ops rejected the test notification: timeout", "ops rejected the test notification: timeout."),
+        ("example.org is not signed", "example.org is not signed."),
+        ("gRPC checks need a port", "gRPC checks need a port."),
+        ("the backup is too old", "The backup is too old."),
+        ("there is no token backup", "There is no token backup."),
+        ("try again", "Try again."),
+    ],
+)
+def test_sentence_keeps_the_case_of_a_name(message: str, sentence: str) -> None:
+    assert sentence == as_sentence(message)
 
 
 def test_line_chart_starts_with_the_data_and_leaves_gaps() -> None:

@@ -151,7 +151,7 @@ def _list_unused(session: Session, zone: str, rrsets: list[Json], period_s: floa
             doubts[row["reason"]] += 1
     write_rrsets(session.out, [rrset for rrset in rrsets if rrset["name"] in unused_names])
     for reason, count in doubts.items():
-        write_stderr(f"warning: unknown for {pluralize(count, 'name')}: {reason}")
+        write_stderr(f"warning: cannot tell whether {pluralize(count, 'name')} had queries: {reason}")
     return ExitCode.DEGRADED if doubts else ExitCode.DONE
 
 

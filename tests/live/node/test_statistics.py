@@ -67,4 +67,4 @@ def test_top_names_are_right_and_survive_a_restart(tmp_path: Path) -> None:
         qdns("record set new.example.net A 192.0.2.3")
         unused = qdns("record list example.net --name new.* --unused 30d -o name")
         assert (10, "") == (unused.returncode, unused.stdout)
-        assert "unknown for 1 name: ns1 has statistics for less than a day" in unused.stderr
+        assert "cannot tell whether 1 name had queries: ns1 has statistics for less than a day" in unused.stderr

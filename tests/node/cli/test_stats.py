@@ -56,7 +56,7 @@ def test_only_certainly_unused_names_are_listed(qdns: Qdns, serve: Serve) -> Non
     )
     result = qdns("record", "list", "example.org", "--unused", "30d", "-o", "name")
     assert (10, "idle.example.org. A\n") == (result.code, result.out)
-    assert "unknown for 1 name: a DNAME record concerns it" in result.err
+    assert "cannot tell whether 1 name had queries: a DNAME record concerns it" in result.err
 
 
 def test_last_query_is_shown_before_a_deletion(

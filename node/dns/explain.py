@@ -250,7 +250,7 @@ def _describe_location(state: State, zone: Zone, location: NameLocation, name: N
         case NameStatus.EXACT:
             return f"{text} exists {where}"
         case NameStatus.WILDCARD:
-            return f"{text} does not exist {where}; the wildcard {owner} stands for it"
+            return f"{text} does not exist {where}; the wildcard {owner} matches it"
         case NameStatus.CUT:
             return f"{text} is delegated at {owner} {where}: the client is referred to its name servers"
         case NameStatus.DNAME:

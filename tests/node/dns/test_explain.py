@@ -101,7 +101,7 @@ def test_reason_for_name() -> None:
     for name, type_, expected in (
         ("www.example.net", A, "no zone of this cluster holds www.example.net.; ours: example.org."),
         ("nothing.example.org", A, "nothing.example.org. does not exist in the zone example.org."),
-        ("x.wild.example.org", A, "the wildcard *.wild.example.org. stands for it"),
+        ("x.wild.example.org", A, "the wildcard *.wild.example.org. matches it"),
         ("alias.example.org", A, "it has a CNAME to www.example.org."),
         ("loop.example.org", A, "the aliases form a loop"),
         ("deep.example.org", A, "has no records of its own"),

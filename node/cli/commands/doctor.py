@@ -300,7 +300,7 @@ def check_targets(status: Json) -> Iterator[CheckResult]:
             yield CheckResult(subject, "warning", text, f"qdns push show {row['name']}")
 
 
-_SIGNS = {"ok": "● ok", "warning": "! look", "critical": "✕ bad", "skipped": "- skipped"}
+_SIGNS = {"ok": "● ok", "warning": "! warning", "critical": "✕ critical", "skipped": "- skipped"}
 COLUMNS = (
     Column("SUBJECT", "subject"),
     Column("RESULT", lambda row: _SIGNS[row["verdict"]], raw=lambda row: row["verdict"]),

@@ -63,7 +63,7 @@ _SETTINGS_TABS = {
     "status-page": "Status page",
     "cluster": "Cluster",
 }
-_PRONOUNS = frozenset(
+_PRONOUNS_AND_ARTICLES = frozenset(
     ("it", "this", "that", "there", "you", "they", "we", "nothing", "nobody", "none", "one", "the", "a", "no")
 )
 _VERB_AFTER_NAME = re.compile(
@@ -284,7 +284,7 @@ def _starts_with_name(text: str) -> bool:
     first_word, _, rest = text.partition(" ")
     if not (first_word.isalpha() and first_word.islower()):
         return True
-    return first_word not in _PRONOUNS and _VERB_AFTER_NAME.match(rest) is not None
+    return first_word not in _PRONOUNS_AND_ARTICLES and _VERB_AFTER_NAME.match(rest) is not None
 
 
 def time_since(now_ms: int, moment: str | None) -> str:

@@ -193,6 +193,8 @@ class Request:
     """The new host names of these commands whose first lookup failed or found nothing. They are warnings, too."""
     changed_index: int = 0
     """The log index of the last of these commands that made a difference; 0 if there is none."""
+    ambiguous_parameter: str = ""
+    """A query parameter that was sent with different values; ``query`` has only the last one."""
     is_tls: bool = False
     """Whether it came over TLS."""
     wait_disconnected: Callable[[], Awaitable[object]] = wait_forever

@@ -94,6 +94,10 @@ Row = Mapping[str, Any]
 
 def check_parameters(request: Request) -> None:
     """Refuse impossible values, and unknown parameters of a list. Raises ``Problem``."""
+    # Else ``hostname=a&hostname=b`` would skip a, and ``dry_run=true&dry_run=false`` would make the change.
+    if request.is_write and request.ambiguous_parameter:
+        name = request.ambiguous_parameter[:40]
+        raise Problem("bad_request", f"the parameter {name} has several values; send it once")
     schemas = {parameter.name: parameter.schema for parameter in request.route.parameters}
     for name, text in request.query.items():
         schema = schemas.get(name)

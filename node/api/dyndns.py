@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from starlette.responses import PlainTextResponse, Response
 
+from node.api.auth.authentication import is_loopback
 from node.api.context import ApiContext
 from node.api.http import names
 from node.api.http.http_types import Proposal, Request
@@ -28,7 +29,7 @@ from node.zone.zone import Zone
 HOSTS_MAX = 20
 NEW_TTL_S = 60
 _UNSUPPORTED = ("wildcard", "mx", "backmx", "offline")
-_PROXY_HEADERS = ("forwarded", "x-forwarded-for", "x-real-ip")
+_PROXY_HEADERS = ("forwarded", "via", "x-forwarded-for", "x-real-ip")
 _WORDS = {"unauthorized": "badauth", "forbidden": "badauth", "bad_request": "badagent", "too_large": "numhost"}
 
 Address = IPv4Address | IPv6Address
@@ -90,8 +91,12 @@ def _read_addresses(request: Request) -> list[Address]:
     given = ",".join(request.query.get(key, "") for key in ("myip", "myipv6"))
     texts = given.replace(",", " ").split()
     if not texts:
-        if request.client.startswith(UNIX) or any(header in request.headers for header in _PROXY_HEADERS):
-            raise Problem("bad_request", "a proxy hides the address of the client; send it as myip")
+        # A proxy on this machine need not add a header.
+        is_local = request.client.startswith(UNIX) or is_loopback(request.client)
+        if is_local or any(header in request.headers for header in _PROXY_HEADERS):
+            raise Problem(
+                "bad_request", "this node cannot see the public address of the client; send it as myip"
+            )
         texts = [request.client]
     by_version: dict[int, Address] = {}
     for text in texts:

@@ -54,9 +54,18 @@ def test_ip_versions_are_independent(api: Api) -> None:
 
 
 def test_default_is_address_of_client(api: Api) -> None:
+    api.client_address = "198.51.100.7"
     assert "badagent\n" == update(api, f"hostname={HOME}", Forwarded="for=192.0.2.9")
-    assert "good 127.0.0.1\n" == update(api, f"hostname={HOME}&myip=")
-    assert ["127.0.0.1"] == addresses(api)
+    assert "badagent\n" == update(api, f"hostname={HOME}", Via="1.1 proxy")
+    assert "good 198.51.100.7\n" == update(api, f"hostname={HOME}&myip=")
+    assert ["198.51.100.7"] == addresses(api)
+
+
+@pytest.mark.parametrize("proxy", ["127.0.0.1", "::1", "::ffff:127.0.0.1"])
+def test_address_of_local_proxy_is_not_published(api: Api, proxy: str) -> None:
+    """By default, nginx and HAProxy add no header that reveals them."""
+    api.client_address = proxy
+    assert ("badagent\n", [], []) == (update(api, f"hostname={HOME}"), addresses(api), addresses(api, AAAA))
 
 
 def test_ttl_and_comment_stay(api: Api) -> None:
@@ -85,8 +94,10 @@ def test_each_host_has_a_line(api: Api) -> None:
         (f"hostname={HOME}&myip=good", "badagent"),
         (f"hostname={HOME}&myip=0.0.0.0", "badagent"),
         (f"hostname={HOME}&myip=192.0.2.7,192.0.2.8", "badagent"),
-        (f"hostname={HOME}&offline=YES", "badagent"),
-        (f"hostname={HOME}&dry_run=true", "badagent"),
+        (f"hostname=a.example.org&hostname={HOME}&myip=192.0.2.7", "badagent"),
+        (f"hostname={HOME}&myip=2001:db8::7&myip=192.0.2.7", "badagent"),
+        (f"hostname={HOME}&myip=192.0.2.7&offline=YES", "badagent"),
+        (f"hostname={HOME}&myip=192.0.2.7&dry_run=true", "badagent"),
         (f"hostname={','.join([HOME] * 21)}", "numhost"),
     ],
 )
@@ -105,8 +116,9 @@ def test_token_is_required(cluster: FakeCluster, tokens: tuple[Token, ...], head
 
 
 def test_other_sites_and_head_change_nothing(api: Api) -> None:
-    assert "badauth\n" == update(api, f"hostname={HOME}", **{"Sec-Fetch-Site": "cross-site"})
-    assert 400 == api.call("HEAD", f"/nic/update?hostname={HOME}", headers=basic("qdns_router")).status_code
+    assert "badauth\n" == update(api, f"hostname={HOME}&myip=192.0.2.7", **{"Sec-Fetch-Site": "cross-site"})
+    path = f"/nic/update?hostname={HOME}&myip=192.0.2.7"
+    assert 400 == api.call("HEAD", path, headers=basic("qdns_router")).status_code
     assert [] == addresses(api)
 
 
@@ -120,3 +132,9 @@ def test_no_success_without_quorum(api: Api) -> None:
     api.cluster.refusal = NotCommitted("no-quorum", "")
     for address in ("192.0.2.7", "192.0.2.8"):
         assert "911\n" == update(api, f"hostname={HOME}&myip={address}")
+
+
+def test_other_writes_refuse_repeated_parameter(api: Api) -> None:
+    path = f"/v1/zones/example.org/rrsets/{HOME}/A?dry_run=true&dry_run=false"
+    response = api.put(path, json={"ttl": 60, "rdatas": ["192.0.2.1"]}, headers=basic("qdns_admin"))
+    assert (400, []) == (response.status_code, addresses(api))

@@ -2,6 +2,9 @@
 
 The link's secret is its fragment, which browsers send neither to servers nor in ``Referer``. A script moves it into the
 form. Nodes have only its hash.
+
+The secret ends with ``_`` and the Unix time at which it expires. The hash covers that time, so it cannot be changed, and
+it also holds after a restore from a backup that was made before the link was used.
 """
 
 import hmac
@@ -46,6 +49,9 @@ def create_first_account(context: ApiContext, request: Request) -> Reply:
     )
     if not hmac.compare_digest(hash_secret(code).hex(), context.file.setup_sha256):
         raise BadToken("unauthorized", "This setup link is wrong. Open the whole link that qdns init printed.")
+    expires_s = code.rpartition("_")[2]
+    if not expires_s.isdecimal() or context.cluster.now_ms() >= int(expires_s) * 1000:
+        raise Problem("gone", "this link has expired", "create a user with qdns user create")
     user = UserState(name, ("admin",))
     reasons = {
         "user": user_problem(user.spec) or _name_conflict(context, name),

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from node.cli import times
 from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.ca import CA_KEY, REVOKED_HEAD
 from node.cli.errors import ConfigFailure, usage
@@ -29,6 +30,7 @@ ADMIN_TOKEN = "admin-token"  # noqa: S105 - a file name
 API_FOLDER = "tls/api"
 """The folder of the API certificates. In ``tls`` itself, their names could collide with those of nodes."""
 _NODES_MAX = 99
+_SETUP_LINK_DAYS = 7
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,7 +217,7 @@ _API_SECTION = f"""# The HTTP API of each node uses port 7380 and HTTPS, with ce
 # reads the CA from this file; import tls/ca.pem into browsers. Clients need a token.
 [api]
 tls = {{ cert = "{API_FOLDER}/{{node}}.pem", key = "file:{API_FOLDER}/{{node}}.key", ca = "tls/ca.pem" }}
-# Hash of the link that creates the first account. It works once, and only while there is no user.
+# Hash of the link that creates the first account. It works once within {_SETUP_LINK_DAYS} days, while there is no user.
 """
 _TOKEN_SECTION = f"""# Nodes need only the hash of the token. The token itself is in the file {ADMIN_TOKEN} that qdns init created.
 [[api.tokens]]
@@ -298,7 +300,7 @@ def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
     from raft.identity import NodeIdentity
 
     admin_token = f"qdns_{secrets.token_hex(32)}"
-    setup_code = secrets.token_hex(16)
+    setup_code = f"{secrets.token_hex(16)}_{int(times.now_s()) + _SETUP_LINK_DAYS * 86_400}"
     text = cluster_toml(new, admin_token, setup_code)
     _check(text, out)
     ca = create_ca(new.cluster)
@@ -374,7 +376,7 @@ def _show_next_remote(session: Session, new: NewCluster, out: Path, setup_code: 
     options = f"--api https://{new.nodes[0].api_authority} --ca {shlex.quote(str(out / 'tls/ca.pem'))}"
     say(f"  QDNS_TOKEN_FILE={shlex.quote(str(out / ADMIN_TOKEN))} qdns status {options}")
     say(f"Import {out / 'tls/ca.pem'} into your browser. Then create the first account with this link.")
-    say("Keep it secret. It works once, and is not shown again:")
+    say(f"Keep it secret. It works once within {_SETUP_LINK_DAYS} days, and is not shown again:")
     say(f"  https://{new.nodes[0].api_authority}/setup#{setup_code}")
 
 

@@ -7,7 +7,7 @@ from node.api.server import ApiServer
 from tests.node.api.conftest import SEED, FakeCluster
 from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread
 
-CODE = "secret-of-the-link"
+CODE = "secret_4000000000"
 pytestmark = BROWSER_MARKS
 
 

@@ -10,7 +10,8 @@ from node.state.apply.users import USER
 from node.state.model.command_types import PutUser
 from tests.node.api.conftest import Api, FakeCluster
 
-CODE, PASSWORD = "secret-of-the-link", "a long password"
+EXPIRES_S = 4_000_000_000
+CODE, PASSWORD = f"secret_{EXPIRES_S}", "a long password"
 
 
 @pytest.fixture(name="api")
@@ -41,6 +42,14 @@ def test_account_from_other_node_wins(api: Api, name: str) -> None:
     api.cluster.before = lambda: api.cluster.do(PutUser(name, ("read",)))
     assert 409 == send(api).status_code
     assert [(name, ("read",))] == [(user.name, user.scopes) for user in api.cluster.state.users.values()]
+
+
+def test_link_expires(api: Api) -> None:
+    api.cluster.now_ms = EXPIRES_S * 1000
+    assert (410, 401) == (send(api).status_code, send(api, code=f"secret_{EXPIRES_S + 1}").status_code)
+    assert 0 == len(api.cluster.state.users)
+    api.cluster.now_ms -= 1
+    assert 303 == send(api).status_code
 
 
 def test_wrong_codes_are_limited(api: Api) -> None:

@@ -16,7 +16,7 @@ from raft.errors import RaftError, Refusal
 from raft.identity import NodeIdentity
 from raft.settings import TlsFiles
 from raft.tls import FileCredentials, check_files
-from tests.node.cli.conftest import Qdns
+from tests.node.cli.conftest import NOW_S, Qdns
 from tests.support.cli.init import THREE, certificate_end, files_of, print_of
 
 API_1 = TlsFiles(Path("tls/ca.pem"), Path("tls/api/ns1.pem"), Path("tls/api/ns1.key"), None)
@@ -184,6 +184,7 @@ def test_config_check_warns_before_expiry(cluster: Qdns, days: int, message: str
 
 def test_files_have_only_hash_of_setup_link(qdns: Qdns) -> None:
     output = qdns("init", "--cluster", "prod", *THREE).out
-    (code,) = re.findall(r"https://192.0.2.1:7380/setup#(\w{32})\n", output)
+    (code,) = re.findall(r"https://192.0.2.1:7380/setup#(\w{32}_\d+)\n", output)
+    assert NOW_S + 7 * 86_400 == int(code.partition("_")[2])
     assert hashlib.sha256(code.encode()).hexdigest() == load("cluster.toml", {}, "ns1").api.setup_sha256
     assert not any(code in path.read_text() for path in Path().rglob("*") if path.is_file())

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from node.cli.stored_login import write_login
 from node.daemon.settings import DevSettings
 from tests.node.cli.conftest import Qdns
 from tests.node.cli.fake import DATA
@@ -60,6 +61,18 @@ def test_dev(qdns: Qdns, arguments: list[Any]) -> None:
     result = qdns("dev")
     assert (70, "  one node\n  Ctrl-C stops everything.\n") == (result.code, result.out)
     assert [DevSettings(None)] == arguments
+
+
+@pytest.mark.usefixtures("arguments")
+def test_dev_warns_of_login_elsewhere(qdns: Qdns, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    path = tmp_path / "quorumdns/login.json"
+    write_login(path, ("https://192.0.2.1:7380",), "qdns_secret", None)
+    warning = qdns("dev").err
+    assert "https://192.0.2.1:7380" in warning
+    assert "QDNS_API=http://127.0.0.1:7380" in warning
+    write_login(path, ("http://127.0.0.1:7380",), "qdns_secret", None)
+    assert "" == qdns("dev").err
 
 
 def test_dev_options(qdns: Qdns, arguments: list[Any]) -> None:

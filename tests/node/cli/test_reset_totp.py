@@ -1,0 +1,27 @@
+"""``qdns user set --reset-totp``."""
+
+import hashlib
+from pathlib import Path
+
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import AddUserToken, ApiToken, PutUser
+from tests.node.api.conftest import FakeCluster
+from tests.node.cli.conftest import RunCommands
+from tests.support.api.users import password_hash
+
+
+def test_only_second_factor_and_sessions_end(cluster: FakeCluster, run_commands: RunCommands) -> None:
+    Path("token").write_text("qdns_admin")
+    cluster.do(TOKEN.put(ApiToken("admin", hashlib.sha256(b"qdns_admin").digest(), ("admin",))))
+    password = password_hash()
+    cluster.do(PutUser("alice", ("read",), password, totp=b"sealed"))
+    cluster.do(AddUserToken("alice", ApiToken("session", bytes(32), (), cluster.now_ms + 60_000)))
+    before, line = cluster.state.users["alice"], "user set alice --reset-totp --token-file token"
+    assert (True, 1) == (before.totp is not None, len(before.tokens))
+    (tried,) = run_commands(f"{line} --dry-run")
+    assert (12, before) == (tried.code, cluster.state.users["alice"])
+    reset, again, unknown = run_commands(line, line, line.replace("alice", "bob"))
+    after = cluster.state.users["alice"]
+    assert (None, (), ("read",), password) == (after.totp, after.tokens, after.scopes, after.password)
+    assert (0, False, True) == (reset.code, "unchanged" in reset.out, "unchanged" in again.out)
+    assert (True, ["alice"]) == (unknown.code != 0, list(cluster.state.users))

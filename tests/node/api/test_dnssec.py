@@ -131,7 +131,7 @@ def key_of(zone: str) -> dict[str, str]:
         ({"keys": [key_of("example.net")]}, "a key of example.net."),
         (
             {"keys": [key_of("example.org") | {"private_key": key_of("example.org")["private_key"]}]},
-            "does not fit",
+            "does not match",
         ),
         ({"keys": [key_of("example.org"), key_of("example.org")]}, "could each be the KSK"),
     ],

@@ -55,7 +55,7 @@ def test_name_without_zone(api: Api) -> None:
     """Outside development mode a name in no zone is not found, and the zones are named."""
     refused = set_(api, "/com/example/foo/A", "192.0.2.1")
     assert (404, 100) == error(refused)
-    assert "foo.example.com is in none" in refused.json()["cause"]
+    assert "foo.example.com is not in any zone" in refused.json()["cause"]
     assert "the zones are: example.org" in refused.json()["cause"]
 
 

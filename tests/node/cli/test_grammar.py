@@ -57,7 +57,7 @@ def options_of(command: click.Command) -> dict[str, click.Option]:
     """Return the visible options by each of their names, without the common ones."""
     options = {}
     for param in command.get_params(click.Context(command)):
-        is_common = isinstance(param, CommonOption) or param.name == "help"
+        is_common = isinstance(param, CommonOption) or "--help" in param.opts
         if isinstance(param, click.Option) and not is_common and not param.hidden:
             options |= dict.fromkeys((*param.opts, *param.secondary_opts), param)
     return options

@@ -295,6 +295,20 @@ type = "rfc2136"
 server = "127.0.0.1:1"
 zones = ["example.org"]
 
+[status_page]
+title = "Example"
+services = [{ title = "Web", service = "www.example.org" }]
+
+[oidc]
+issuer = "https://127.0.0.1:1"
+client_id = "qdns"
+roles = [{ value = "ops", scopes = ["read"] }]
+
+[[tsig]]
+name = "push"
+secret = "file:tsig-secret"
+transfer = true
+
 [[notify]]
 name = "ops"
 type = "webhook"
@@ -305,6 +319,8 @@ url = "http://127.0.0.1:1/"
 @pytest.mark.live
 def test_running_node_matches_openapi(tmp_path: Path) -> None:
     """What a real node shows, asked for every path that can be read, is described to the last key."""
+    (tmp_path / "tsig-secret").touch(0o600)
+    (tmp_path / "tsig-secret").write_text("A" * 44)
     with Process(tmp_path, MORE) as node:
         url = f"http://127.0.0.1:{node.api}"
         wait_until(lambda: requests.get(f"{url}/readyz", timeout=30).ok, "the node is ready")
@@ -319,6 +335,8 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
         session = requests.Session()
         session.headers["Authorization"] = "Bearer secret"
         assert session.put(f"{url}/v1/users/alice", json={"scopes": ["read"]}, timeout=10).ok
+        incident = {"title": "Slow", "message": "Looking"}
+        assert session.put(f"{url}/v1/incidents/slow", json=incident, timeout=10).ok
         described = Description(session.get(f"{url}/openapi.json", timeout=10).json())
         first = session.get(f"{url}/v1/events", timeout=10).json()["items"][0]["index"]
         for path in described.gets():

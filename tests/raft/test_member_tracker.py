@@ -138,7 +138,8 @@ def test_different_initial_members_prevent_bootstrap(cluster: RaftCluster) -> No
         cluster.start(name, "n1", "n2", "n3")
     cluster.start("n3", "n1", "n2", "n3", "n4")
     wait_until(
-        lambda: all("other voters" in refusal(cluster, *each) for each in CONFLICTS), "the reason on both sides"
+        lambda: all("different voters" in refusal(cluster, *each) for each in CONFLICTS),
+        "the reason on both sides",
     )
     assert not any(cluster.core(name).members.may_start_election() for name in cluster.nodes)
     assert cluster.leader() is None
@@ -160,7 +161,7 @@ def test_bootstrap_conflict_is_noticed_on_incoming_connections(cluster: RaftClus
         cluster.start(name, "n1", "n2", "n3", unreachable="n3")
     cluster.start("n3", "n1", "n2", "n3", "n4")
     wait_until(
-        lambda: all("other voters" in refusal(cluster, name, "n3") for name in ("n1", "n2")), "the reason"
+        lambda: all("different voters" in refusal(cluster, name, "n3") for name in ("n1", "n2")), "the reason"
     )
     assert all(cluster.core(name).members.has_bootstrap_conflict for name in ("n1", "n2"))
 

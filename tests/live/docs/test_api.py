@@ -16,12 +16,14 @@ ADMIN = "export QDNS_TOKEN_FILE=admin-token\n"
 def test_the_examples(shell: Shell) -> None:
     """From the first token on, every client needs one."""
     shell("qdns zone create example.org --ns ns1.example.org")
-    tokens, users = blocks(PAGE, "sh", heading="Authentication and scopes")
+    tokens, users, reset_totp = blocks(PAGE, "sh", heading="Authentication and scopes")
     assert 2 == len(re.findall(r"^qdns_\w+_[0-9a-f]{64}$", shell(tokens), re.MULTILINE))
     assert "token is required" in shell("qdns token list 2>&1 || test $? = 5")
     assert ["admin", "ci"] == shell(f"{ADMIN}qdns token list -o name").split()
 
     shell(ADMIN + users.replace("qdns user", "echo correct horse battery | qdns user"))
+    shell(ADMIN + "echo correct horse battery | qdns user create alice --scope read")
+    assert "unchanged" in shell(ADMIN + reset_totp)  # she has no second factor
 
     for write in blocks(PAGE, "sh", heading="Writes"):
         assert '"changed":true' in shell(write)

@@ -23,8 +23,10 @@ def stderr_on_terminal() -> Iterator[Callable[[str], None]]:
 
     def wait_for(text: str) -> None:
         shown = b""
+        poll = select.poll()
+        poll.register(parent, select.POLLIN)
         while text.encode() not in shown:
-            assert select.select([parent], [], [], 30)[0], shown
+            assert poll.poll(30_000), shown
             shown += os.read(parent, 65_536)
 
     with os.fdopen(child, "w", encoding="utf-8") as stream, pytest.MonkeyPatch.context() as patch:

@@ -34,7 +34,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return self._now_s
 
 
-class _JumpingSelector(selectors.SelectSelector):
+class _JumpingSelector(selectors.PollSelector):  # select() takes no descriptors above 1023
     def __init__(self, loop):
         super().__init__()
         self._loop = loop

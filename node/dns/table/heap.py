@@ -16,6 +16,7 @@ import mmap
 import os
 import secrets
 import time
+import weakref
 from collections import deque
 
 from node.dns.table import layout
@@ -31,6 +32,11 @@ class TableFull(Exception):
     """The address space reserved for the table is used up."""
 
 
+def _close_all(fds: tuple[int, ...]) -> None:
+    for fd in fds:
+        os.close(fd)
+
+
 class Heap:
     """Memory of one table. One process writes; readers write only their epoch, in other memory."""
 
@@ -38,6 +44,9 @@ class Heap:
         self.fd = create_memory("table", layout.MAPPED_BYTES)
         self.reader_fds = reopen(self.fd, os.O_RDONLY), create_memory("epochs", layout.EPOCHS_BYTES)
         """What a worker gets: the table, which it cannot map for writing, and the epochs."""
+        # Like a file, a heap that nobody closes gives its descriptors back when it is collected.
+        self._close_fds = weakref.finalize(self, _close_all, (self.fd, *self.reader_fds))
+        self._close_fds.atexit = False  # other threads may still use them
         self.epochs = memoryview(mmap.mmap(self.reader_fds[1], layout.EPOCHS_BYTES)).cast("Q")
         self.buffer = mmap.mmap(self.fd, layout.MAPPED_BYTES)
         self.words = memoryview(self.buffer).cast("Q")
@@ -58,8 +67,7 @@ class Heap:
         self.words.release()
         self.buffer.close()
         self.epochs.release()
-        for fd in (self.fd, *self.reader_fds):
-            os.close(fd)
+        self._close_fds()
 
     def put(self, data: bytes) -> int:
         """Write a block and return its offset. Readers see it when a word points to it."""

@@ -161,3 +161,11 @@ def test_reader_follows_growth() -> None:
     last = packet(from_text("h2999.example."), 1)
     assert table.expected(last, 1) == [table.answer(last)]
     assert 3_000 < table.writer.nodes
+
+
+def test_dropped_heap_closes_its_descriptors() -> None:
+    heap = Heap()
+    paths = [Path(f"/proc/self/fd/{fd}") for fd in (heap.fd, *heap.reader_fds)]
+    assert all(path.exists() for path in paths)
+    del heap
+    assert not any(path.exists() for path in paths)

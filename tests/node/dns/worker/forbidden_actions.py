@@ -31,7 +31,8 @@ def call(function: str, *arguments: int) -> None:
 
 
 def make_actions(folder: Path, victim: int) -> dict[str, Callable[[], object]]:
-    table = Heap().reader_fds[0]
+    heap = Heap()
+    table = os.dup(heap.reader_fds[0])  # the actions outlive the heap
     mapped = mmap.mmap(table, layout.PAGE_BYTES, access=mmap.ACCESS_READ)
     secret = folder / "secret"
     secret.write_text("secret")

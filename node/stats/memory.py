@@ -57,7 +57,9 @@ For dnstap the parts are the query and the response, if there was one. A sample 
 _HEADER_BYTES = 16_384
 _INDEX_BYTES = 2 * ZONES_MAX * 2
 _ROWS_BYTES = ZONES_MAX * _ROW_WORDS * 8
-_SAMPLES_BYTES, _DNSTAP_BYTES = 1 << 19, 1 << 23
+_SAMPLES_BYTES = 1 << 19
+_DNSTAP_BYTES = 1 << 25
+"""Enough for a stall of 2 seconds at 20,000 queries a second with responses of 600 bytes."""
 _LINES_AT = _HEADER_BYTES + 2 * NAME_FIELD_BYTES
 _LINE_BYTES = _INDEX_BYTES + _ROWS_BYTES + _SAMPLES_BYTES + _DNSTAP_BYTES
 _HEAD, _TAIL, _DROPPED = range(3)

@@ -7,6 +7,7 @@ import signal
 import statistics
 import subprocess
 import tempfile
+import threading
 import time
 from pathlib import Path
 
@@ -21,6 +22,10 @@ from tests.support.wait import wait_until
 NAMES = 10_000
 COST_MAX = 0.03
 DNSTAP_RATE = 20_000
+STALL_S = 2.0
+"""How long the collector is stopped, as on an overloaded machine."""
+LARGE_RECORD = f"large.{ORIGIN.rstrip('.')}. 60 TXT {'x' * 255} {'y' * 255} {'z' * 30}\n"
+"""Gives a response of about 600 bytes."""
 GROWTH_MB_MAX = 2.0
 CONFIG = f"""[dns]
 listen = "127.0.0.1:{{port}}"
@@ -44,6 +49,9 @@ def run(arguments: argparse.Namespace) -> int:
         dns_load.write_zone(folder / "zone", NAMES)
         dns_load.write_queries(folder / "mixed", NAMES, "mixed")
         dns_load.write_queries(folder / "flood", NAMES, "flood", 300_000)
+        with (folder / "zone").open("a") as zone:
+            zone.write(LARGE_RECORD)
+        (folder / "large").write_text(f"large.{ORIGIN} TXT\n")
         with Process(folder, CONFIG.replace("DNSTAP", "")) as node:
             bench = Bench(node)
             results = [
@@ -143,13 +151,16 @@ class Bench:
         return sizes_mb[-1] - sizes_mb[0] <= GROWTH_MB_MAX
 
     def measure_dnstap(self, seconds: float) -> bool:
+        """Send large responses. The collector is stopped for ``STALL_S`` at first, and must then catch up."""
         output, address = self._node.folder / "dnstap", self._node.folder / "tap"
         words = ["fstrm_capture", "-t", "protobuf:dnstap.Dnstap", "-u", str(address), "-w", str(output)]
         with subprocess.Popen(words, stderr=subprocess.DEVNULL) as receiver:
             try:
                 wait_until(address.exists, "the receiver listens")
                 self._node.reload(CONFIG.replace("DNSTAP", f'dnstap = {{ socket = "{address}" }}'))
-                answers, share = self._collector_share("mixed", 2 * seconds, DNSTAP_RATE)
+                os.kill(self._collector, signal.SIGSTOP)
+                threading.Timer(STALL_S, os.kill, (self._collector, signal.SIGCONT)).start()
+                answers, share = self._collector_share("large", 2 * seconds, DNSTAP_RATE)
                 rate = answers / (2 * seconds)
                 wait_until(lambda: not self._line.dnstap.peek(2**18)[0], "the collector has sent all")
                 self._node.reload(CONFIG.replace("DNSTAP", ""))
@@ -161,7 +172,8 @@ class Bench:
             responses = sum(b" AR " in line for line in reader.stdout)
         dropped = self._memory.dnstap_dropped()
         print(
-            f"dnstap at {rate:,.0f} queries a second: {answers:,} answered, {responses:,} read by dnstap-read, "
+            f"dnstap at {rate:,.0f} queries a second, with a stall of {STALL_S:g} s: "
+            f"{answers:,} answered, {responses:,} read by dnstap-read, "
             f"{dropped:,} dropped; the collector takes {share:.0%} of a core"
         )
         return responses >= answers and not dropped and rate > 0.95 * DNSTAP_RATE

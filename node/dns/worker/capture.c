@@ -11,7 +11,7 @@
 #include "native.h"
 
 enum { NAME_HASH_BITS = 22, DAY_S = 86400, RCODES = 8, ZONES_MAX = 1 << 16, INDEX_BITS = 17, PROBES_MAX = 64 };
-enum { SAMPLES_BYTES = 1 << 19, DNSTAP_BYTES = 1 << 23, SAMPLES_PER_S = 200, INTERVAL_MAX = 1 << 24 };
+enum { SAMPLES_BYTES = 1 << 19, DNSTAP_BYTES = 1 << 25, SAMPLES_PER_S = 200, INTERVAL_MAX = 1 << 24 };
 
 struct ring {
     uint64_t head, tail, dropped;

@@ -144,12 +144,12 @@ def test_failures_of_the_collector_delay_no_answer(tmp_path: Path) -> None:
         with socket.socket(type=socket.SOCK_DGRAM) as client:
             client.settimeout(30)
             client.connect(("127.0.0.1", node.port))
-            for _ in range(20_000 // 20):
+            for _ in range(80_000 // 20):
                 for _ in range(20):
                     client.send(long_query)
                 assert all(client.recv(512).endswith(bytes((192, 0, 2, 1))) for _ in range(20))
         wait_until(lambda: has_problem(node, "dnstap_dropped"), "the loss is reported")
-        assert 0 < status(node)["answers"]["dnstap_dropped"] < 20_000
+        assert 0 < status(node)["answers"]["dnstap_dropped"] < 80_000
         last = collector_pid(node)
     assert not Path(f"/proc/{last}").exists()
 

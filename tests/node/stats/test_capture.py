@@ -182,7 +182,7 @@ def test_dnstap_gets_every_nth_query_with_its_response(answerer: Answerer) -> No
 def test_full_ring_drops_and_counts(answerer: Answerer) -> None:
     ring = answerer.memory.lines[0].dnstap
     answerer.memory.words[WORD_DNSTAP_INTERVAL] = 1
-    ring.words[0] = 2**23 - 50
+    ring.words[0] = 2**25 - 50
     assert answerer.ask(WWW)
     assert 1 == answerer.memory.dnstap_dropped()
     ring.clear()

@@ -61,6 +61,8 @@ def name_bit(wire: bytes) -> int:
 
     A response sets the bit of the name that has answered: the queried name if it exists (whatever the type), the
     wildcard such as ``*.example.com``, or the delegation. It sets none for the target of a CNAME, or for glue.
+
+    The hash has no key, so a client can find a name in its zone that has the bit of a name in another client's zone.
     """
     return hash_name(wire) >> 64 - _NAME_HASH_BITS
 

@@ -14,7 +14,7 @@ from itertools import chain, islice
 
 from node.api.context import ApiContext
 from node.api.monitoring.last_query_cache import LastQueried, References
-from node.api.monitoring.traffic import ask_nodes
+from node.api.monitoring.traffic import Traffic, ask_nodes
 from node.dns.tree_walk import NAME_STARTS, NameStatus, locate, targets_of
 from node.state.state import State
 from node.stats.database import NAME_DAYS
@@ -140,68 +140,95 @@ def _find_other_servers(context: ApiContext, zone: Name) -> str:
     return "the zone has secondaries" if context.dns.monitor.has_secondaries(zone) else ""
 
 
-async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Name]) -> dict[Name, LastQueried]:
-    """Return when these names of a zone were last queried, on any node. Pass at most 1,000 names."""
-    now_s, state = context.cluster.now_ms() // 1000, context.state()
+async def _update_references(context: ApiContext, zone: Zone) -> References:
     cache = context.last_queries.references
     references = await asyncio.to_thread(_find_references, zone, cache.get(zone.name))
     cache.pop(zone.name, None)
     cache[zone.name] = references
     if len(cache) > _CACHED_ZONES_MAX:
         del cache[next(iter(cache))]
+    return references
 
-    def find_bits() -> tuple[dict[Name, list[int]], dict[Name, str]]:
-        unseen_uses, bits, doubts = _find_unseen_uses(state, zone), {}, {}
-        redirected = {*references.dnames, *references.dnames.values()}
-        for name in names:
-            sources = _find_sources(zone, references, name)
-            # The bits of a child zone's names tell of its traffic, and it may be another client's.
-            own_sources = [source for source in sources if not _is_in_child_zone(state, zone, source)]
-            bits[name] = [name_bit(source) for source in own_sources]
-            if name not in own_sources:
-                doubts[name] = "another zone answers for it"
-            elif sources == [name] and name not in zone.nodes and name not in state.class_rrsets:
-                doubts[name] = "it does not exist"
-            elif len(sources) > SOURCES_MAX:
-                doubts[name] = "too many records point at it"
-            elif unseen_uses and any(plain(source) in unseen_uses for source in sources):
-                doubts[name] = "an ALIAS, a service or a record for a class points at it"
-            elif redirected and any(redirected.intersection(iter_ancestors(source)) for source in sources):
-                doubts[name] = "a DNAME record concerns it"
-        return bits, doubts
 
-    bits, doubts = await asyncio.to_thread(find_bits)
-    transfer_bit = name_bit(transfer_mark(zone.name))
-    wanted = dict.fromkeys([transfer_bit, *(name_bits[0] for name_bits in bits.values() if name_bits)])
-    for name_bits in bits.values():
-        wanted.update(dict.fromkeys(name_bits))
-    asked = frozenset(islice(wanted, BITS_MAX))
-    traffic = await ask_nodes(context, Question(now_s, bits=tuple(sorted(asked))))
-    created_s = state.whole.zone_created_ms.get(zone.name, 0) // 1000
+def _find_bits(
+    state: State, zone: Zone, references: References, names: Iterable[Name]
+) -> tuple[dict[Name, list[int]], dict[Name, str]]:
+    """Return the bits that tell of each name's use, and for some names why they do not tell all."""
+    unseen_uses, bits, doubts = _find_unseen_uses(state, zone), {}, {}
+    redirected = {*references.dnames, *references.dnames.values()}
+    for name in names:
+        sources = _find_sources(zone, references, name)
+        # The bits of a child zone's names tell of its traffic, and it may be another client's.
+        own_sources = [source for source in sources if not _is_in_child_zone(state, zone, source)]
+        bits[name] = [name_bit(source) for source in own_sources]
+        if name not in own_sources:
+            doubts[name] = "another zone answers for it"
+        elif sources == [name] and name not in zone.nodes and name not in state.class_rrsets:
+            doubts[name] = "it does not exist"
+        elif len(sources) > SOURCES_MAX:
+            doubts[name] = "too many records point at it"
+        elif unseen_uses and any(plain(source) in unseen_uses for source in sources):
+            doubts[name] = "an ALIAS, a service or a record for a class points at it"
+        elif redirected and any(redirected.intersection(iter_ancestors(source)) for source in sources):
+            doubts[name] = "a DNAME record concerns it"
+    return bits, doubts
 
-    def find_last_day(own_bits: list[int]) -> int | None:
-        days = [report.days[bit] for report in traffic.reports for bit in own_bits if bit in report.days]
-        return max((day for day in days if day >= created_s // DAY_S), default=None)
 
-    zone_doubt = _find_other_servers(context, zone.name)
-    transfer_day = find_last_day([transfer_bit])
-    if transfer_day is not None and now_s // DAY_S - transfer_day <= NAME_DAYS:
-        zone_doubt = zone_doubt or "the zone was transferred, so it may have secondaries"
+def _choose_bits(transfer_bit: int, bits: dict[Name, list[int]]) -> frozenset[int]:
+    """Return the bits to ask the nodes for. If they are too many, the first one of each name has priority."""
+    first_bits = [name_bits[0] for name_bits in bits.values() if name_bits]
+    wanted = dict.fromkeys(chain([transfer_bit], first_bits, *bits.values()))
+    return frozenset(islice(wanted, BITS_MAX))
+
+
+def _find_last_day(traffic: Traffic, bits: list[int], created_s: int) -> int | None:
+    """Return the last day on which a node set one of the bits, since the zone was created."""
+    days = [report.days[bit] for report in traffic.reports for bit in bits if bit in report.days]
+    return max((day for day in days if day >= created_s // DAY_S), default=None)
+
+
+def _find_zone_doubt(context: ApiContext, zone: Name, traffic: Traffic, transfer_day: int | None) -> str:
+    """Return why queries for any name of the zone may be missing; an empty text if none are."""
+    if reason := _find_other_servers(context, zone):
+        return reason
+    if transfer_day is not None and traffic.question.now_s // DAY_S - transfer_day <= NAME_DAYS:
+        return "the zone was transferred, so it may have secondaries"
     if traffic.missing:
-        zone_doubt = zone_doubt or f"no statistics from {', '.join(node.node for node in traffic.missing)}"
+        return f"no statistics from {', '.join(node.node for node in traffic.missing)}"
+    return ""
+
+
+def _find_known_period(traffic: Traffic, created_s: int) -> tuple[int, str]:
+    """Return the arguments ``known_s`` and ``limit`` of ``_describe``."""
+    now_s = traffic.question.now_s
     youngest = max(traffic.reports, key=lambda report: report.complete_since_s)
     known_s = max(0, min(int(now_s - youngest.complete_since_s), NAME_DAYS * DAY_S))
-    limit = f"{youngest.name} has statistics for"
     zone_age_s = max(0, now_s - created_s)
     if zone_age_s // DAY_S < known_s // DAY_S:
-        limit = "the zone has been in this cluster for"
-    known_s = min(known_s, zone_age_s)
+        return zone_age_s, "the zone has been in this cluster for"
+    return min(known_s, zone_age_s), f"{youngest.name} has statistics for"
+
+
+async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Name]) -> dict[Name, LastQueried]:
+    """Return when these names of a zone were last queried, on any node. Pass at most 1,000 names."""
+    now_s, state = context.cluster.now_ms() // 1000, context.state()
+    references = await _update_references(context, zone)
+    bits, doubts = await asyncio.to_thread(_find_bits, state, zone, references, names)
+    transfer_bit = name_bit(transfer_mark(zone.name))
+    asked = _choose_bits(transfer_bit, bits)
+    traffic = await ask_nodes(context, Question(now_s, bits=tuple(sorted(asked))))
+
+    created_s = state.whole.zone_created_ms.get(zone.name, 0) // 1000
+    transfer_day = _find_last_day(traffic, [transfer_bit], created_s)
+    zone_doubt = _find_zone_doubt(context, zone.name, traffic, transfer_day)
+    known_s, limit = _find_known_period(traffic, created_s)
     rows = {}
     for name, name_bits in bits.items():
         doubt = zone_doubt or doubts.get(name, "")
         if not asked.issuperset(name_bits):
             doubt = doubt or "too many records point at it"
-        rows[name] = _describe(name, now_s, find_last_day(name_bits), 0 if doubt else known_s, doubt, limit)
+        day = _find_last_day(traffic, name_bits, created_s)
+        rows[name] = _describe(name, now_s, day, 0 if doubt else known_s, doubt, limit)
     return rows
 
 

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from node.stats.samples import DAY_S
 
 FILE_NAME = "traffic.sqlite"
-VERSION = 2
+VERSION = 3
 BYTES_MAX = 256 * 2**20
 ALL_ZONES = " "
 """The zone of the figures for the whole node. No name is written like this."""
@@ -45,6 +45,7 @@ Topic = Literal["name", "zone", "client", "class", "type", "name-client"]
 """What a table of top keys counts. A key is the rcode, a space and the value; ``name-client`` has two values."""
 
 # The column ``tier`` has the ``span_s`` of a tier, or ``OPEN``.
+# ``tops.counts`` has the queries by rcode and value, so that readers need not split each key of each period.
 # The table ``zones`` tells since when a zone's name has traffic, so that readers notice a former zone of that name.
 SCHEMA = f"""
 BEGIN;

@@ -25,7 +25,7 @@ _CHARACTERS_MAX = 90_000
 """Space for the keys of a report, and half as much for its samples: other nodes accept only short responses."""
 _FLUSH_DELAY_S = 30
 """Traffic counts for the time of its flush, which can be this much later."""
-_COUNTS = msgspec.json.Decoder(dict[str, int])
+_COUNTS = msgspec.json.Decoder(dict[str, dict[str, int]])
 
 
 class Question(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -94,11 +94,11 @@ class _Reader:
     def __init__(self, connection: sqlite3.Connection, question: Question) -> None:
         self._execute = connection.execute
         self._question = question
-        self._matches = lru_cache(4 * KEYS_MAX)(Glob(question.name or "*").matches)  # periods share names
+        # Periods share names, and the counts and the top names read the same 31 periods.
+        self._matches = lru_cache(32 * KEYS_MAX)(Glob(question.name or "*").matches)
         self._starts_s = question.starts_s
         self._zones = json.dumps((ALL_ZONES,) if question.zones is None else question.zones)
         self._period_values = (OPEN, question.tier.span_s, self._starts_s.start)
-        self._sums: dict[Topic, dict[str, int]] = {}
         self._own_from_s = self._find_recreated_zones()
 
     def _find_recreated_zones(self) -> dict[str, int]:
@@ -153,16 +153,15 @@ class _Reader:
         if not self._question.name:
             yield from ((start_s, rcode, queries) for start_s, _, rcode, queries in self._select_counts())
             return
-        for start_s, counts in self._iter_tables("name"):
-            for key, queries in counts.items():
-                rcode, _, name = key.partition(" ")
-                if self._matches(name):
-                    yield start_s, rcode, queries
+        for start_s, rcode, counts in self._iter_tables("name"):
+            if queries := sum(counts[name] for name in filter(self._matches, counts)):
+                yield start_s, rcode, queries
 
-    def _iter_tables(self, topic: Topic) -> Iterator[tuple[int, dict[str, int]]]:
+    def _iter_tables(self, topic: Topic) -> Iterator[tuple[int, str, dict[str, int]]]:
+        """Yield the start of a period, an rcode, and the queries by value."""
         if topic == "zone" and self._question.zones is not None:
             for start_s, zone, rcode, queries in self._select_counts():
-                yield start_s, {f"{rcode} {zone}": queries}
+                yield start_s, rcode, {zone: queries}
             return
         # A period of top keys can begin before the first step in which the node has counted.
         step_s = self._question.tier.top_step_s
@@ -177,31 +176,33 @@ class _Reader:
             statement, (*self._period_values, topic, json.dumps(starts_s), self._zones)
         ):
             if start_s >= self._own_from_s.get(zone, 0):
-                yield start_s, _COUNTS.decode(text)
+                for rcode, counts in _COUNTS.decode(text).items():
+                    yield start_s, rcode, counts
 
-    def _sum_tables(self, topic: Topic) -> dict[str, int]:
-        """Return the queries by key over all periods. Tops of one topic with different rcodes share them."""
-        if topic not in self._sums:
-            sums = self._sums[topic] = {}
-            for _, counts in self._iter_tables(topic):
-                for key, queries in counts.items():
-                    sums[key] = sums.get(key, 0) + queries
-        return self._sums[topic]
-
-    def _read_top(self, topic: Topic, wanted_rcode: str) -> dict[str, int]:
-        question = self._question
-        is_pair = topic == "client" and bool(question.name)
-        prefix = f"{wanted_rcode} " if wanted_rcode else ""
+    def _sum_tables(self, topic: Topic, wanted_rcode: str) -> dict[str, int]:
+        """Return the queries by value over all periods; an empty rcode stands for all."""
         totals: dict[str, int] = {}
-        for key, queries in self._sum_tables("name-client" if is_pair else topic).items():
-            if key.startswith(prefix):
-                value = key.partition(" ")[2]
-                if question.name:
-                    name, _, network = value.partition(" ")
-                    if not self._matches(name):
-                        continue
-                    value = network if is_pair else name
-                totals[value] = totals.get(value, 0) + queries
+        for _, rcode, counts in self._iter_tables(topic):
+            if wanted_rcode in ("", rcode):
+                for value, queries in counts.items():
+                    totals[value] = totals.get(value, 0) + queries
+        return totals
+
+    def _sum_matching(self, topic: Topic, wanted_rcode: str) -> dict[str, int]:
+        """Return the queries for the names that match the pattern, by name or by client."""
+        if topic != "client":
+            by_name = self._sum_tables(topic, wanted_rcode)
+            return {name: by_name[name] for name in filter(self._matches, by_name)}
+        by_network: dict[str, int] = {}
+        for pair, queries in self._sum_tables("name-client", wanted_rcode).items():
+            name, _, network = pair.partition(" ")
+            if self._matches(name):
+                by_network[network] = by_network.get(network, 0) + queries
+        return by_network
+
+    def _read_top(self, topic: Topic, rcode: str) -> dict[str, int]:
+        question = self._question
+        totals = self._sum_matching(topic, rcode) if question.name else self._sum_tables(topic, rcode)
         top, characters_left = {}, _CHARACTERS_MAX // len(question.tops)
         for value, queries in nlargest(question.limit, totals.items(), key=itemgetter(1)):
             characters_left -= len(value)

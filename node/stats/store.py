@@ -229,7 +229,7 @@ def _close_minute(connection: sqlite3.Connection, start_s: int) -> None:
     counts = connection.execute(f"SELECT zone, rcode, queries FROM counts {where}").fetchall()
     tables: Tables = defaultdict(TopKeys)
     for zone, topic, text in connection.execute(f"SELECT zone, topic, counts FROM tops {where}"):
-        tables[zone, topic] = TopKeys(json.loads(text))
+        tables[zone, topic] = TopKeys(_decode_counts(text))
     for table in ("counts", "recorded", "tops"):
         connection.execute(f"DELETE FROM {table} {where}")
     for tier in TIERS:
@@ -252,7 +252,7 @@ def _merge_tables(connection: sqlite3.Connection, tier: int, start_s: int, addit
     def load(place: tuple[str, Topic]) -> TopKeys:
         statement = f"SELECT counts, credits, floor FROM tops {where} AND zone = ? AND topic = ?"
         row = connection.execute(statement, place).fetchone()
-        return TopKeys() if row is None else TopKeys(json.loads(row[0]), json.loads(row[1]), row[2])
+        return TopKeys() if row is None else TopKeys(_decode_counts(row[0]), json.loads(row[1]), row[2])
 
     changed = {place: load(place) for place in additions}
     for place, table in changed.items():
@@ -270,10 +270,24 @@ def _merge_tables(connection: sqlite3.Connection, tier: int, start_s: int, addit
             *place,
             len(table.counts),
             table.floor,
-            json.dumps(table.counts),
+            _encode_counts(table.counts),
             json.dumps(table.credits),
         )
         connection.execute("REPLACE INTO tops VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row)
+
+
+def _encode_counts(counts: dict[str, int]) -> str:
+    """Write the column ``tops.counts``: ``{"NOERROR www": 5}`` becomes ``{"NOERROR": {"www": 5}}``."""
+    by_rcode = defaultdict[str, dict[str, int]](dict)
+    for key, queries in counts.items():
+        rcode, _, value = key.partition(" ")
+        by_rcode[rcode][value] = queries
+    return json.dumps(by_rcode)
+
+
+def _decode_counts(text: str) -> dict[str, int]:
+    by_rcode = json.loads(text)
+    return {f"{rcode} {value}": queries for rcode in by_rcode for value, queries in by_rcode[rcode].items()}
 
 
 def _zone_share(sizes: dict[tuple[str, Topic], int]) -> int:

@@ -61,7 +61,10 @@ class Record(Struct, frozen=True, gc=False):
 def records_of(rrset: RRset) -> list[Record]:
     """Return the enabled records of an RRset, and then the disabled ones."""
     enabled, disabled = split_records(rrset)
-    return [Record(rrset, rdata) for rdata in enabled] + [Record(rrset, rdata, True) for rdata in disabled]
+    records = [Record(rrset, rdata) for rdata in enabled]
+    if disabled:
+        records += [Record(rrset, rdata, True) for rdata in disabled]
+    return records
 
 
 def data_text(type_: int, rdata: bytes) -> str:
@@ -92,8 +95,9 @@ def _unquoted_text(rdata: bytes) -> str:
 
 def record_text(record: Record) -> str:
     """Return the data of a record; for a service all its records."""
-    rdatas = record.rrset.rdatas if record.rdata is None else (record.rdata,)
-    return ", ".join([data_text(record.rrset.type, rdata) for rdata in rdatas])
+    if record.rdata is not None:
+        return data_text(record.rrset.type, record.rdata)
+    return ", ".join([data_text(record.rrset.type, rdata) for rdata in record.rrset.rdatas])
 
 
 def natural_key(name: Name, *, from_left: bool = False) -> tuple[bytes, ...]:
@@ -252,10 +256,16 @@ class RecordList:
         zone_text = f"{plain(self.zone.name)}."
         if word in (zone_text, zone_text[:-1]):
             return "@\t"
-        for position, character in enumerate(word):
-            if position and character == "." and zone_text.startswith(word[position + 1 :]):
-                return f"{word[:position]}\t"
-        return ""
+        short_name = cut_zone_name(word, zone_text)
+        return f"{short_name}\t" if short_name != word else ""
+
+
+def cut_zone_name(word: str, zone_text: str) -> str:
+    """Remove the start of a zone's name from the end of a word: ``mail.exam`` gives ``mail`` in ``example.org.``."""
+    for position, character in enumerate(word):
+        if position and character == "." and zone_text.startswith(word[position + 1 :]):
+            return word[:position]
+    return word
 
 
 def _matching_lines(block: _Block, spellings: list[tuple[str, str]], type_: int | None) -> Sequence[int]:

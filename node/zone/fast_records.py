@@ -161,7 +161,7 @@ def plain_address(type_: int, text: str) -> bytes | None:
 def plain_text(type_: int, rdata: bytes, origin: Name | None) -> str | None:
     """Write record data in zone file syntax, with names relative to ``origin``; None if it needs dnspython."""
     if type_ == A:
-        return ".".join(map(str, rdata)) if len(rdata) == 4 else None
+        return f"{rdata[0]}.{rdata[1]}.{rdata[2]}.{rdata[3]}" if len(rdata) == 4 else None
     if type_ == AAAA:
         # Addresses that begin with ten zero bytes are left to dnspython, which may write them as ::ffff:192.0.2.1.
         return str(IPv6Address(rdata)) if len(rdata) == 16 and any(rdata[:10]) else None

@@ -113,9 +113,12 @@ def relative_text(name: Name, origin: Name) -> str:
     """Write a name relative to ``origin``, as in a zone file: ``@``, a relative name, or an absolute one."""
     if name == origin:
         return "@"
-    if origin == ROOT or not is_within(name, origin):
-        return to_text(name)
-    return to_text(Name(name[: -len(origin)] + b"\x00"))[:-1]
+    labels, position, origin_at = [], 0, len(name) - len(origin)
+    while position < origin_at:
+        end = position + 1 + name[position]
+        labels.append(_label_text(name[position + 1 : end]))
+        position = end
+    return ".".join(labels) if origin != ROOT and name[position:] == origin else to_text(name)
 
 
 def iter_labels(name: Name) -> Iterator[bytes]:

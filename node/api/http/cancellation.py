@@ -14,6 +14,7 @@ T = TypeVar("T")
 SLICE_S = 0.002
 """After working for this many seconds, a thread sleeps, so that the event loop and Raft can run."""
 PAUSE_S = 0.0002
+_CHECK_INTERVAL_S = 0.0002
 WORK_S_MAX = 30.0
 """Processor time that one request may use."""
 
@@ -61,7 +62,11 @@ def raise_if_cancelled() -> None:
 
 
 def until_cancelled(rows: Iterable[T]) -> Iterator[T]:
-    """Yield the rows, and call ``raise_if_cancelled`` before each."""
+    """Yield the rows, and call ``raise_if_cancelled`` between them."""
+    check_at_s = 0.0
     for row in rows:
-        raise_if_cancelled()
+        # A check costs as much as the work on a simple row, so cheap rows share one.
+        if time.perf_counter() >= check_at_s:
+            raise_if_cancelled()
+            check_at_s = time.perf_counter() + _CHECK_INTERVAL_S
         yield row

@@ -21,7 +21,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
-from node.api.record_index import RecordList, natural_key
+from node.api.record_index import RecordList, cut_zone_name, natural_key
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
@@ -142,10 +142,7 @@ def _as_indexed(word: str, zone_text: str) -> str:
     """
     if word in f".{zone_text}" or word in "disabled," or '"' in word or "\\" in word:
         return ""
-    for position, character in enumerate(word):
-        if character == "." and zone_text.startswith(word[position + 1 :]):
-            return word[:position]
-    return word
+    return cut_zone_name(word, zone_text)
 
 
 def _address_prefix(network: Network) -> str:

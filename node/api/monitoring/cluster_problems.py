@@ -90,6 +90,11 @@ def find_problems(
     push_problems: list[StatusProblem] = []
     for push in pushes:
         push_problems += find_push_problems(state, push, now_ms)
+    receiver_problems = list(find_receiver_problems(context))
+    if is_for_people:
+        # Nodes also report a receiver as a fault of their own when it does not take their alarms.
+        failing = {(problem.code, problem.subject) for problem in receiver_problems}
+        fault_problems = [fault for fault in fault_problems if (fault.code, fault.subject) not in failing]
     problems = [
         *find_digest_problems(nodes),
         *find_consistency_problems(nodes),
@@ -107,7 +112,7 @@ def find_problems(
         *zone_problems,
         *find_class_problems(state),
         *push_problems,
-        *find_receiver_problems(context),
+        *receiver_problems,
         *find_transfer_problems(state, nodes),
     ]
     if is_for_people:

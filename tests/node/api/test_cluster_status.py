@@ -14,6 +14,7 @@ from node.state.model.command_formats import unsupported_reason
 from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
 from node.state.state import Receiver
+from node.util.faults import Fault, faults
 from node.util.fields import to_data
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
 from tests.support.api.status import codes, decided, peers, read_status
@@ -150,7 +151,11 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
         ReceiverStatus("new", "script", "/bin/page", None),
         ReceiverStatus("ops", "webhook", "hooks.test", Receiver(7, 9, delivered=3)),
     )
-    status = read_status(cluster.context(notifier__status=lambda: rows), peers(cluster))
+    faults.begin(Fault("receiver_failing", "warning", "notifications to mail fail: HTTP 503", "mail"), "mail")
+    try:
+        status = read_status(cluster.context(notifier__status=lambda: rows), peers(cluster))
+    finally:
+        faults.end("receiver_failing", "mail")
     (problem,) = status["problems"]
     assert ("degraded", "receiver_failing") == (status["health"], problem["code"])
     assert problem["text"] == ("notifications to mail fail: 3 failed attempts, the last from ns2: HTTP 503")

@@ -168,6 +168,19 @@ class _Source:
         return lines
 
 
+def count_records(state: State, zone: Zone) -> int:
+    """Return the length of a zone's list of records without building it. Another signer's signatures do not count."""
+    source, count = _Source(state, zone), zone.record_count
+    # Only at these names does the list differ from what is stored: it hides the SOA and the keys, and joins addresses.
+    for name in until_cancelled({zone.name, *source.services, *zone.aliases}):
+        node = zone.nodes.get(name)
+        for rrset in node.rrsets if node else ():
+            if rrset.type not in GENERATED_TYPES:
+                count -= len(rrset.rdatas) + len(rrset.disabled_rdatas)
+        count += sum(record.rrset.type not in GENERATED_TYPES for record in source.records_at(name))
+    return count
+
+
 @dataclass(frozen=True, slots=True)
 class _Index:
     """The lines of a zone at a log index."""

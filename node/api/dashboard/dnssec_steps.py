@@ -19,8 +19,8 @@ def dnssec_steps(signing: ZoneSigning | None, parent: str) -> list[DnssecStep]:
     """Return the three steps. ``parent`` names the zone of this cluster that gets the DS; empty for a registrar."""
     if signing is None:
         return [
-            DnssecStep("Sign the zone", "The nodes create a key and keep the signatures fresh."),
-            DnssecStep("Wait for caches", "Resolvers first have to forget unsigned answers."),
+            DnssecStep("Sign the zone", "A key is created, and signatures are renewed automatically."),
+            DnssecStep("Wait for caches", "Unsigned answers must first expire from resolver caches."),
             _ds_step("Add", parent, "Resolvers then verify the answers."),
         ]
     if signing.step in ("signing", "signed"):
@@ -53,16 +53,18 @@ def _signing_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
     is_signed = signing.step == "signed"
     has_waited = is_signed and not signing.next_s
     sign_text = (
-        "The nodes renew the signatures." if is_signed else f"Started on {format_minute(signing.since_s)}."
+        "Signatures are renewed automatically."
+        if is_signed
+        else f"Started on {format_minute(signing.since_s)}."
     )
     if is_signed and signing.valid_until_s:
-        sign_text += f" None expires before {format_minute(signing.valid_until_s)}."
+        sign_text += f" The current ones are valid until at least {format_minute(signing.valid_until_s)}."
     if has_waited:
         since = f" since {format_minute(signing.ds_from_s)}" if signing.ds_from_s else ""
         wait_text, ds_text = f"Resolvers have had only signed answers{since}.", _last_check(signing)
     elif is_signed:
         end = _end_of_wait(signing.next_s)
-        wait_text = f"Resolvers may have unsigned answers until {end}."
+        wait_text = f"Resolvers may cache unsigned answers until {end}."
         ds_text = f"This happens after {end}." if parent else f"Add the DS below after {end}."
     else:
         wait_text, ds_text = "The wait starts when all names are signed.", "The DS appears here after that."
@@ -83,7 +85,7 @@ def _rollover_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
     is_replaced = is_published and not is_waiting_for_ds and (tag in signing.ds_tags or not signing.ds_tags)
     progress = f"Started on {format_minute(signing.since_s)}."
     if signing.next_s:
-        progress = f"The nodes continue after {_end_of_wait(signing.next_s)}."
+        progress = f"The next step starts after {_end_of_wait(signing.next_s)}."
     ds_text = _last_check(signing) if is_published else "Keep the current DS until the new one appears here."
     is_retiring = is_published and not is_waiting_for_ds
     return [
@@ -91,18 +93,18 @@ def _rollover_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
             "Publish the new key", f"Key {tag} is published." if is_published else progress, is_published
         ),
         _ds_step("Replace", parent, ds_text, is_done=is_replaced),
-        DnssecStep("Retire the old key", progress if is_retiring else "The nodes do this on their own."),
+        DnssecStep("Retire the old key", progress if is_retiring else "This happens automatically."),
     ]
 
 
 def _unsigning_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
     has_waited = signing.step == "unsign"
     is_removed = not signing.ds_tags and (has_waited or bool(signing.next_s))
-    wait_text, remove_text = "The wait starts when the DS is gone.", "The nodes do this on their own."
+    wait_text, remove_text = "The wait starts when the DS is gone.", "This happens automatically."
     if has_waited:
         wait_text, remove_text = "The wait is over.", f"Started on {format_minute(signing.since_s)}."
     elif signing.next_s:
-        wait_text = f"Resolvers may have the DS until {_end_of_wait(signing.next_s)}."
+        wait_text = f"Resolvers may cache the DS until {_end_of_wait(signing.next_s)}."
     return [
         _ds_step("Remove", parent, _last_check(signing), is_done=is_removed),
         DnssecStep("Wait for caches", wait_text, has_waited),

@@ -56,9 +56,9 @@ def create_first_account(context: ApiContext, request: Request) -> Reply:
     reasons = {
         "user": user_problem(user.spec) or _name_conflict(context, name),
         "password": password_problem(password),
-        "repeated": None if repeated == password else "the passwords differ",
+        "repeated": None if repeated == password else "the passwords do not match",
     }
-    errors = {field: as_sentence(reason) for field, reason in reasons.items() if reason}
+    errors = {field: as_sentence(reason, {name}) for field, reason in reasons.items() if reason}
     if errors:
         return _render_form(code, name, errors)
     return Compute(partial(_propose_account, context, request, user, password), kind="passwords")
@@ -98,6 +98,7 @@ def _render_form(code: str, name: str, errors: dict[str, str]) -> Response:
         status_code=422 if errors else 200,
         code=code,
         user_name=name,
+        object_names={name},
         field_errors=errors,
         characters_min=CHARACTERS_MIN,
     )

@@ -11,13 +11,14 @@ from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.badges import health_badge
-from node.api.dashboard.layout import as_sentence, page, render_page, url_part
+from node.api.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.api.dashboard.sentences import activity_lines
 from node.api.dashboard.traffic import read_range, summarize
 from node.api.http.http_types import Reply, Request
 from node.api.monitoring.cluster_status import ClusterStatus, compute_with_status
 from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.traffic import RANGES_S, ask_nodes
+from node.api.record_index import natural_key
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import ServiceSummary
 from node.probe.history import uptime_percent
@@ -68,12 +69,16 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     charted, last_hour = await asyncio.gather(
         *(ask_nodes(context, Question(now_s, RANGES_S[key]), asks_replicas=False) for key in (chosen, "1h"))
     )
+    steps = zip(charted.question.starts_s, charted.rates(), strict=True)
+    has_history = any(rate is not None for start_s, rate in steps if start_s < now_s - RANGES_S["1h"])
+    if "range" not in request.query and not has_history:
+        chosen, charted = "1h", last_hour  # the first minutes of a cluster would be one dot in a chart of a day
 
     def show(context: ApiContext, status: ClusterStatus) -> Response:
         state = context.state()
         tones = Counter(health_badge(stored)[1] for stored in listed_services(state).values())
         words = {"ok": "healthy", "warn": "degraded", "bad": "down", "": "not checked"}
-        banners = _iter_banners(status)
+        banners = _iter_banners(status, find_names(context, request))
         return render_page(
             "home.html.j2", context, request, part="home", command="qdns status", status=status,
             range=chosen, traffic=summarize(charted), last_hour=summarize(last_hour),
@@ -93,9 +98,9 @@ def _service_rows(context: ApiContext, state: State) -> list[Row]:
     services = listed_services(state)
     badges = {fqdn: health_badge(stored) for fqdn, stored in services.items()}
     rows: list[Row] = []
-    for fqdn in sorted(services, key=lambda fqdn: (_TONE_ORDER.index(badges[fqdn][1]), plain(fqdn)))[
-        :SERVICES_SHOWN
-    ]:
+    for fqdn in sorted(
+        services, key=lambda fqdn: (_TONE_ORDER.index(badges[fqdn][1]), natural_key(fqdn, from_left=True))
+    )[:SERVICES_SHOWN]:
         bars = context.prober.history.availability(fqdn)
         cells = [{"degraded": "some"}.get(bar.state, bar.state) for bar in bars]
         rows.append(
@@ -104,7 +109,7 @@ def _service_rows(context: ApiContext, state: State) -> list[Row]:
     return rows
 
 
-def _iter_banners(status: ClusterStatus) -> Iterator[ProblemBanner]:
+def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBanner]:
     """Yield the problems, the worst first. The failed endpoints of a service share one banner."""
     services = {service.fqdn: service for service in status.services}
     zones = {zone.zone for zone in status.zones}
@@ -119,7 +124,7 @@ def _iter_banners(status: ClusterStatus) -> Iterator[ProblemBanner]:
                 continue
             degraded.add(problem.subject)
         service = services.get(problem.subject)
-        title, text, cause = "", as_sentence(problem.text), ""
+        title, text, cause = "", as_sentence(problem.text, names), ""
         if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
             title, text, cause = _describe_failure(problem, service)
         button, path = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
@@ -142,7 +147,7 @@ def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[
     title = f"{down[0].address} is down." if len(down) == 1 else f"{len(down)} endpoints are down."
     return (
         title,
-        f"{service.fqdn} is answered with {pluralize(len(service.published), 'other endpoint')}.",
+        f"{service.fqdn} now points to {pluralize(len(service.published), 'other endpoint')}.",
         cause,
     )
 

@@ -7,9 +7,8 @@ Pages of other sites can neither read nor guess it.
 import hashlib
 import hmac
 import json
-import re
 import secrets
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import cache, partial
@@ -63,13 +62,7 @@ _SETTINGS_TABS = {
     "status-page": "Status page",
     "cluster": "Cluster",
 }
-_PRONOUNS_AND_ARTICLES = frozenset(
-    ("it", "this", "that", "there", "you", "they", "we", "nothing", "nobody", "none", "one", "the", "a", "no")
-)
-_VERB_AFTER_NAME = re.compile(
-    r"(is|was|has|had|does|did|cannot|could|must|needs|lacks|exists|answers|reaches|leaves|finds|still"
-    r"|accepted|rejected|refused|changed|came|lost)\b"
-)
+_BUTTON_FIELDS = ("action", "step")
 
 
 def page(pattern: str) -> Route:
@@ -177,8 +170,8 @@ def read_form(context: ApiContext, request: Request) -> None:
         raise Problem("bad_request", "this is not a form of the dashboard") from None
     sent = {key: values[-1].strip() for key, values in fields.items()}
     if not hmac.compare_digest(sent.get(FIELD, "").encode(), form_token(context, request).encode()):
-        detail = "this form is outdated: the node has restarted"
-        raise Problem("forbidden", detail, "go back, reload the page, and send it again")
+        detail = "this form has expired because the node restarted"
+        raise Problem("forbidden", detail, "go back, reload the page, and try again")
     if _SEALED in sent:  # the secret fields that ``fields_to_repeat`` has encrypted for a preview
         try:
             sent |= json.loads(
@@ -271,20 +264,32 @@ def _icon(name: str, size: int) -> str:
     return str(heroicon_outline(name, size=size, stroke_width=1.8, **{"class": "icon"}))
 
 
-def as_sentence(text: str) -> str:
-    """Give a message a capital and a full stop. A name or address at its start stays as it is."""
-    if not _starts_with_name(text):
+def as_sentence(text: str, names: Container[str] = ()) -> str:
+    """Give a message a capital and a full stop. An address or one of ``names`` at its start stays as it is."""
+    if not _starts_with_name(text, names):
         text = text[0].upper() + text[1:]
     return text if text.endswith((".", "?")) else f"{text}."
 
 
-def _starts_with_name(text: str) -> bool:
-    # A node or token can be named like a word, and the message can be that there is none of that name. So grammar decides:
-    # a name is followed by its verb ("backup is not a node"), while a noun has an article ("the backup is too old").
-    first_word, _, rest = text.partition(" ")
-    if not (first_word.isalpha() and first_word.islower()):
-        return True
-    return first_word not in _PRONOUNS_AND_ARTICLES and _VERB_AFTER_NAME.match(rest) is not None
+def _starts_with_name(text: str, names: Container[str]) -> bool:
+    first_word = text.partition(" ")[0].removesuffix(",")
+    return first_word in names or not (first_word.isalpha() and first_word.islower())
+
+
+def find_names(context: ApiContext, request: Request) -> set[str]:
+    """Return the names that can start a message and look like words, such as that of a node "backup".
+
+    They include what the client typed, because the message can be that nothing has that name.
+    """
+    state = context.state()
+    names = {context.node, request.identity.name, *context.cluster.status().replica_names}
+    names.update(node.name for node in (*state.members, *state.learners))
+    names.update(token.name for token in context.file.tokens)
+    names.update(state.users, state.tokens, state.receivers, state.sealed_receivers)
+    names.update(state.targets, state.tsig_keys, state.classes, state.class_maps)
+    for typed in (request.values, request.query, request.form):
+        names.update(value for field, value in typed.items() if field not in _BUTTON_FIELDS)
+    return names
 
 
 def time_since(now_ms: int, moment: str | None) -> str:
@@ -346,11 +351,14 @@ def _environment() -> "jinja2.Environment":
         "line_chart": line_chart,
         "bar_paths": bar_paths,
         "heroicon": _icon,
+        "starts_with_name": jinja2.pass_context(
+            lambda values, text: _starts_with_name(text, values.get("object_names", ()))
+        ),
     }
     environment.filters |= {
         "grouped": format_number,
         "urlencode": url_part,
-        "sentence": as_sentence,
+        "sentence": jinja2.pass_context(lambda values, text: as_sentence(text, values.get("object_names", ()))),
         "plain": lambda name: name.removesuffix(".") or ".",
     }
     return environment
@@ -365,6 +373,7 @@ def render_page(
     query = {key: value for key, value in request.query.items() if key not in ("done", _MESSAGE, _WARNINGS)}
     frame: dict[str, Any] = {
         "query": query,
+        "object_names": find_names(context, request),
         "here": f"{request.path}?{urlencode(query)}" if query else request.path,
         "has_leader": raft.has_quorum and raft.leader is not None,
         "nodes_up": (raft.node in raft.voters) + sum(peer.connected for peer in raft.peers),

@@ -43,11 +43,11 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
         raise invalid_body([("/name", "enter the name of the zone")])
     apex = read_field("name", lambda: read_name(sent["name"]))
     if apex in context.state().zones:
-        raise invalid_body([("/name", f"{plain(apex)} exists already")])
+        raise invalid_body([("/name", f"{plain(apex)} already exists")])
     if sent.get("file"):
         return import_file(context, request, apex)
     if sent.get("start") == "file":
-        raise invalid_body([("/file", "paste a zone file, or open one")])
+        raise invalid_body([("/file", "paste a zone file, or choose one")])
     if sent.get("start") == "template" and not sent.get("template"):
         raise invalid_body([("/template", "enter the zone to copy")])
     if not sent.get("nameservers") and not sent.get("template"):

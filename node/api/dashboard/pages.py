@@ -6,6 +6,7 @@ from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import page, render_page, settings_tabs
+from node.api.dashboard.record_fields import write_seconds
 from node.api.http.http_types import Compute, Request
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
@@ -65,5 +66,5 @@ def _search_page(context: ApiContext, request: Request) -> Response:
         error = problem.detail
     return render_page(
         "search.html.j2", context, request, part="search", command=f"qdns find {quote(words) or 'WORD'}",
-        words=words, matches=matches, is_cut=is_cut, error=error,
+        words=words, matches=matches, is_cut=is_cut, error=error, write_seconds=write_seconds,
     )  # fmt: skip

@@ -112,6 +112,8 @@ def propose_or_preview(
     notes: Sequence[str] = (),
     no_undo: str = "",
     message: str = "",
+    submit_label: str = "Confirm",
+    is_destructive: bool = False,
 ) -> Proposal | Response:
     """Make the change if the form's ``step`` is commit, and show ``message`` at ``next_path``. Else show what it would do.
 
@@ -140,6 +142,7 @@ def propose_or_preview(
         "preview.html.j2", context, request, part=part, command=command, title=title, path=request.path,
         changes=changes, events=events, lines=lines or details, notes=notes,
         can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request), confirmation=confirmation,
+        submit_label=submit_label, is_destructive=is_destructive,
     )  # fmt: skip
 
 

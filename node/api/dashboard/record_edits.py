@@ -62,7 +62,7 @@ class RecordLookup:
         name_text, type_text, identity, version = key.rsplit("/", 3)
         name, type_ = read_name(name_text), read_type(type_text)
         rrset = find_own_rrset(state, zone, name, type_)
-        self._title = f"{type_to_text(type_)} record of {relative_text(name, zone.name)}"
+        self._title = f"{type_to_text(type_)} record for {relative_text(name, zone.name)}"
         self._present = [] if rrset is None else records_of(rrset)
         unchanged = [record for record in self._present if _version(record) == version]
         if identity == _ONLY:
@@ -127,7 +127,7 @@ class ZoneEdit:
         key, present = (new.name, new.type), self.rrset(new.name, new.type)
         enabled, disabled = split_records(present) if present else ((), ())
         if comparable_rdatas(new.type, new.rdatas) <= comparable_rdatas(new.type, enabled + disabled):
-            raise Problem("conflict", "This record exists already.")
+            raise Problem("conflict", "This record already exists.")
         new_enabled, new_disabled = split_records(new)
         # The emptied RRset still has the texts and comments that clients of the PowerDNS API compare.
         model = without_deletion(present or self._rrsets.get(key) or new)

@@ -19,7 +19,7 @@ from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry
-from node.zone.name import Name, plain, relative_text, to_text
+from node.zone.name import Name, is_within, plain, relative_text, to_text
 from node.zone.rrset import RRset, type_to_text
 
 ENTRIES_SHOWN = 25
@@ -54,7 +54,10 @@ def _history_page(context: ApiContext, request: Request) -> Response:
 
 def _entry_row(entry: AuditEntry, apex: Name, *, can_undo: bool) -> Row:
     differences = find_differences(entry, raise_if_cancelled) if len(entry.changes) <= CHANGES_BYTES_MAX else ()
-    lines = [line for difference in differences for line in _difference_lines(difference, apex)]
+    lines: list[tuple[str, str]] = []
+    for difference in differences:
+        if not _is_about_other_zone(difference, apex):
+            lines += _difference_lines(difference, apex)
     if not lines:
         lines = [
             ("changed", f"{subject.removesuffix('.')}: {text}") for _, subject, text in entry.events if text
@@ -67,7 +70,15 @@ def _entry_row(entry: AuditEntry, apex: Name, *, can_undo: bool) -> Row:
         "lines": list(islice(lines, LINES_SHOWN)),
         "more": max(0, len(lines) - LINES_SHOWN),
         "can_undo": can_undo,
+        "other_zones": len(set(zones_of_entry(entry)) - {to_text(apex)}),
     }
+
+
+def _is_about_other_zone(difference: PlanDifference, apex: Name) -> bool:
+    if difference.kind == "zone":
+        return difference.name.removesuffix(".") != plain(apex).removesuffix(".")
+    rrset = difference.after or difference.before
+    return isinstance(rrset, RRset) and not is_within(rrset.name, apex)
 
 
 def _difference_lines(difference: PlanDifference, apex: Name) -> list[tuple[str, str]]:

@@ -220,9 +220,8 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
         ttl = default_ttl(state, zone.name)
     new = RRset(name, type_, ttl, (rdata,), comment, disabled="disabled" in sent)
     edit.add(new)
-    message = (
-        f"{type_to_text(type_)} record {'added' if old is None else 'saved'}.{_describe_sharing(others, new)}"
-    )
+    verb = "Added" if old is None else "Saved"
+    message = f"{verb} the {type_to_text(type_)} record for {plain(name)}.{_describe_sharing(others, new)}"
     next_path = _address(zone, _read_view(request) | {"focus": _row_id(Record(new, rdata))})
     return redirect_after(_proposal(edit), next_path, message)
 
@@ -233,14 +232,14 @@ def _describe_sharing(others: RRset | None, new: RRset) -> str:
         return ""
     changes = [("TTL", others.ttl != new.ttl), ("comment", others.comment != new.comment)]
     shared = " and ".join(word for word, is_changed in changes if is_changed)
-    return f" All {type_to_text(new.type)} records of this name now have its {shared}." if shared else ""
+    return f" All {type_to_text(new.type)} records with this name now have the same {shared}." if shared else ""
 
 
 def _delete(state: State, zone: Zone, request: Request) -> Proposal:
     lookup, edit = RecordLookup(state, zone, request.form.get("record", "")), ZoneEdit(state, zone)
     record = lookup.require_unchanged("" if lookup.record is None else "Delete it again if you still want to.")
     edit.remove(record)
-    message = f"{type_to_text(record.rrset.type)} record deleted."
+    message = f"Deleted the {type_to_text(record.rrset.type)} record for {plain(record.rrset.name)}."
     return redirect_after(_proposal(edit), _address(zone, _read_view(request)), message)
 
 
@@ -251,7 +250,7 @@ def _describe_last_queries(context: ApiContext, zone: Zone, records: list[Record
     ordered = sorted(by_name.values(), key=lambda result: (result.days_ago is None, result.unused_s))
     sentences = [result.sentence for result in ordered[:LAST_QUERIES_SHOWN]]
     if rest := ordered[LAST_QUERIES_SHOWN:]:
-        sentences.append(f"The list of records shows this for {pluralize(len(rest), 'more name')}.")
+        sentences.append(f"For {pluralize(len(rest), 'more name')}, see the Last queried column.")
     return sentences
 
 
@@ -263,7 +262,8 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
         raise Problem("invalid", f"select at most {PAGE_ROWS} records")
     records = [RecordLookup(state, zone, key).require_unchanged("Select the records again.") for key in keys]
     edit, count, notes = ZoneEdit(state, zone), pluralize(len(records), "record"), []
-    if request.form["action"] == "delete-selected":
+    is_deletion = request.form["action"] == "delete-selected"
+    if is_deletion:
         title, message = f"Delete {count}", f"{count} deleted."
         for record in records:
             edit.remove(record)
@@ -282,5 +282,6 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
             notes.append(f"Records of the same name and type share their TTL, so this also changes {more}.")
     return propose_or_preview(
         context, request, _proposal(edit), part="zones", title=title, notes=notes, message=message,
+        submit_label=f"Delete {count}" if is_deletion else "Set TTL", is_destructive=is_deletion,
         command=f"qdns record list {quote(plain(zone.name))}", next_path=_address(zone, _read_view(request)),
     )  # fmt: skip

@@ -1,6 +1,7 @@
 """The Settings tab of a zone: SOA, import, export, check and deletion."""
 
 from dataclasses import replace
+from functools import partial
 from shlex import quote
 from uuid import uuid4
 
@@ -14,13 +15,18 @@ from node.api.dashboard.zones import render_zone_page, zone_path
 from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
+from node.api.monitoring.traffic import RANGES_S, Traffic, ask_nodes
+from node.api.record_index import count_records
 from node.api.v1 import zone_files
 from node.api.v1.responses import write_response
 from node.api.v1.zone_rows import zone_row
 from node.api.v1.zones import delete_zone, put_zone
 from node.state.apply.quotas import zone_limits, zone_usage
+from node.state.apply.signing import format_minute
 from node.state.changes.staging import PART_CHANGES
 from node.state.state import is_read_only
+from node.stats.reader import Question
+from node.stats.samples import DAY_S
 from node.util.text import pluralize, split_list
 from node.zone.name import Name, plain
 from node.zone.zone import Zone
@@ -32,14 +38,14 @@ _POLICIES = {
     "increment": "Count up",
     "date": "Date (YYYYMMDDnn)",
     "unixtime": "Unix time",
-    "keep": "Keep those of imports",
+    "keep": "Keep the imported serial",
 }
 _TIMES = {
-    "default_ttl": ("Default TTL", "For new records without their own."),
-    "negative_ttl": ("Negative TTL", "How long resolvers remember that a name does not exist."),
-    "refresh_s": ("Refresh", "How often secondaries look for changes."),
-    "retry_s": ("Retry", "How soon they try again after a failure."),
-    "expire_s": ("Expire", "How long they answer without contact."),
+    "default_ttl": ("Default TTL", "Used when a new record has no TTL."),
+    "negative_ttl": ("Negative TTL", "How long resolvers cache a missing name."),
+    "refresh_s": ("Refresh", "How often secondaries check for changes."),
+    "retry_s": ("Retry", "How soon secondaries retry after a failure."),
+    "expire_s": ("Expire", "How long secondaries answer without a refresh."),
 }
 
 
@@ -83,18 +89,52 @@ def get_zone_file(context: ApiContext, request: Request) -> Download:
 def post_zone_settings(context: ApiContext, request: Request) -> Reply:
     """Save the settings, or preview and make an import or the deletion: ``action`` says which."""
     zone, action = named_zone(context.state(), request.values["zone"]), request.form.get("action")
-    name = plain(zone.name)
     if action == "import":
         return import_file(context, request, zone.name)
     if action == "delete":
-        return propose_or_preview(
-            context, request, call_api(delete_zone, context, request, {"zone": name}), part="zones",
-            title=f"Delete zone {name}", command=f"qdns zone delete {quote(name)}", next_path="/zones",
-            notes=[f"This deletes {pluralize(zone.record_count, 'record')}."], message=f"Zone {name} deleted.",
-        )  # fmt: skip
+        return _delete(context, request, zone)
     if action != "settings":
         raise Problem("bad_request", f"{action!r} is none of settings, import, delete")
     return _save_settings(context, request, zone)
+
+
+def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
+    name = plain(zone.name)
+    proposal = call_api(delete_zone, context, request, {"zone": name})
+    if request.form.get("step") == "commit":
+        return redirect_after(proposal, "/zones", f"Zone {name} deleted.")
+
+    def preview(traffic: Traffic) -> Proposal | Response:
+        records = pluralize(count_records(context.state(), zone), "record")
+        return propose_or_preview(
+            context, request, proposal, part="zones", title=f"Delete zone {name}", next_path="/zones",
+            command=f"qdns zone delete {quote(name)}", submit_label="Delete zone", is_destructive=True,
+            notes=[f"This deletes {records}.", _describe_last_query(name, traffic)],
+            no_undo="The DNSSEC keys of the zone are deleted too." if zone.name in context.state().signing else "",
+        )  # fmt: skip
+
+    async def ask_and_preview() -> Compute:
+        question = Question(context.cluster.now_ms() // 1000, RANGES_S["30d"], zones=(name,))
+        return Compute(partial(preview, await ask_nodes(context, question)))
+
+    return ask_and_preview()
+
+
+def _describe_last_query(name: str, traffic: Traffic) -> str:
+    """Say on which day (UTC) any name of a zone was last queried."""
+    starts_s: list[int] = []
+    for report in traffic.reports:
+        for steps in report.counts.values():
+            starts_s += [start_s for start_s, queries in steps.items() if queries]
+    since_s = max([traffic.question.starts_s.start, *(report.complete_since_s for report in traffic.reports)])
+    sentence = f"No queries for {name} have been recorded since {format_minute(int(since_s))}."
+    if starts_s:
+        days_ago = traffic.question.now_s // DAY_S - max(starts_s) // DAY_S
+        day = {0: "today", 1: "yesterday"}.get(days_ago, f"{days_ago} days ago")
+        sentence = f"{name} was last queried {day}."
+    if traffic.missing:
+        sentence += f" Queries to {', '.join(node.node for node in traffic.missing)} are not included."
+    return sentence
 
 
 def _save_settings(context: ApiContext, request: Request, zone: Zone) -> Proposal:
@@ -124,7 +164,7 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     # A preview adds the zone's serial to the form, and the commit sends it back.
     request.form = {"serial": str(plan.base_serial), **request.form}
     if request.form["serial"] != str(plan.base_serial):
-        raise Problem("precondition", f"{name} changed since the preview", "look at the changes again")
+        raise Problem("precondition", f"{name} changed since the preview", "preview the import again")
     notes = list(row.findings)
     if row.diff_is_cut:
         notes.append("Only the first differences are shown.")
@@ -138,5 +178,5 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Import {name}", message="Zone file imported.",
         command=f"qdns zone import {name} FILE", next_path=zone_path(apex),
-        lines=row.diff, notes=notes,
+        lines=row.diff, notes=notes, submit_label="Import",
     )  # fmt: skip

@@ -13,7 +13,7 @@ from node.api.dashboard.paging import read_page
 from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Request
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.record_index import natural_key
+from node.api.record_index import count_records, natural_key
 from node.api.v1.rows import Row, format_time
 from node.api.v1.zone_rows import zone_row
 from node.state.changes.audit_log import iter_newest
@@ -55,7 +55,7 @@ def _alphabetic_key(name: Name) -> tuple[bytes, ...]:
 def _list_row(state: State, zone: Zone, change: AuditEntry | None) -> Row:
     return {
         "name": plain(zone.name),
-        "records": zone.record_count,
+        "records": count_records(state, zone),
         "serial": zone.serial,
         "source": source_badges(state, zone),
         "signing": signing_badges(state, zone),

@@ -51,7 +51,7 @@ class Administrator:
     def log_in(self, path: str) -> None:
         self.page.context.clear_cookies()
         self.page.goto(path)
-        self.page.get_by_label("Name").fill("alice")
+        self.page.get_by_label("Username").fill("alice")
         self.page.get_by_label("Password").fill(PASSWORD)
         self.click("button", "Log in")
 
@@ -59,7 +59,7 @@ class Administrator:
         self.click("button", "Continue")
         self.page.get_by_label("Your password").fill(PASSWORD)
         self.enter_code()
-        self.click("button", "Commit")
+        self.click("button", "Confirm")
 
     def set_up_second_factor(self) -> None:
         self.log_in("/account")

@@ -75,7 +75,7 @@ def test_add_an_mx_record(has_mouse: bool) -> None:
             user.page.keyboard.type(text)
             user.page.keyboard.press("Tab")
         user.page.keyboard.press("Enter")
-        user.page.get_by_text("MX record added.").wait_for()
+        user.page.get_by_text("Added the MX record for").wait_for()
         assert (3, 0) == (user.clicks, user.page.evaluate("scrollY"))
 
     rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(ZONE, MX)
@@ -97,7 +97,7 @@ def test_find_and_change_a_record(has_mouse: bool) -> None:
         user.wait_for_focus("[name=ipv4]")
         page.keyboard.press("Control+a")
         page.keyboard.type("192.0.2.26\n")
-        page.get_by_text("A record saved.").wait_for()
+        page.get_by_text("Saved the A record for").wait_for()
         assert (4, ["mail"]) == (user.clicks, page.get_by_role("rowheader").all_inner_texts())
 
     rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(MAIL, A)

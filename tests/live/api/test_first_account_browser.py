@@ -25,7 +25,7 @@ def test_secret_is_only_in_body_of_form() -> None:
             assert CODE not in page.url
             for name in ("admin", "alice"):  # the first is taken, so the form comes back
                 assert [] == page_defects(page)
-                page.get_by_label("Your name").fill(name)
+                page.get_by_label("Username").fill(name)
                 page.get_by_label("Password", exact=True).fill("a long password")
                 page.get_by_label("Repeat the password").fill("a long password")
                 with page.expect_navigation():

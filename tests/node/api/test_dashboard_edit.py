@@ -44,7 +44,12 @@ def test_zone_file(api: Api) -> None:
 
 def test_delete_zone(api: Api) -> None:
     api.put("/v1/zones/new.test", json={"nameservers": ["ns1"]})
-    commit(api, "/zones/new.test/settings", "This deletes 2 records", action="delete")
+    commit(
+        api,
+        "/zones/new.test/settings",
+        "This deletes 1 record. No queries for new.test have been recorded",
+        action="delete",
+    )
     assert from_text("new.test") not in api.cluster.state.zones
 
 

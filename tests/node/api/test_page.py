@@ -27,7 +27,7 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
     assert (200, "text/html; charset=utf-8") == (page.status_code, page.headers["content-type"])
     shown = text(page.text)
     for expected in (
-        "2001:db8::12 is down. www.example.org is answered with 2 other endpoints. HTTP 503 from ns1, ns2",
+        "2001:db8::12 is down. www.example.org now points to 2 other endpoints. HTTP 503 from ns1, ns2",
         "ns2 is connected; its status is unknown: connection refused 127.0.0.2:7380",
         "Services 1 1 degraded",
         "www.example.org 1 of 3 up",
@@ -103,11 +103,13 @@ def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
         ("gRPC checks need a port", "gRPC checks need a port."),
         ("the backup is too old", "The backup is too old."),
         ("there is no token backup", "There is no token backup."),
+        ("ops timed out", "ops timed out."),
+        ("signing is paused", "Signing is paused."),
         ("try again", "Try again."),
     ],
 )
 def test_sentence_keeps_the_case_of_a_name(message: str, sentence: str) -> None:
-    assert sentence == as_sentence(message)
+    assert sentence == as_sentence(message, {"backup", "alice", "ops"})
 
 
 def test_line_chart_starts_with_the_data_and_leaves_gaps() -> None:

@@ -13,7 +13,7 @@ from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_text, type_from_text
 from tests.node.api.conftest import ZONE, Api
-from tests.support.api.forms import fields, hidden
+from tests.support.api.forms import fields, hidden, send
 from tests.support.api.pages import text
 
 PATH = "/zones/example.org"
@@ -46,7 +46,7 @@ def key_in_form(page: httpx.Response) -> str:
 
 
 def names(page: httpx.Response) -> list[str]:
-    return [text(name) for name in re.findall(r'<th scope="row">(.*?)</th>', page.text)]
+    return [text(name) for name in re.findall(r'<th scope="row"[^>]*>(.*?)</th>', page.text)]
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,9 @@ def test_add_with_the_fields_of_the_type(api: Api, sent: dict[str, str], rdata: 
     saved = post(api, name="new", ttl="1h30m", **sent)
     type_ = sent.get("other_type", sent["type"]).upper()
     assert {"rdatas": [rdata], "ttl": 5400}.items() <= (stored(api, "new", type_) or {}).items()
-    assert f"{type_} record added. Undo" in text(api.get(saved.headers["location"]).text)
+    assert re.search(
+        rf"Added the {type_} record for \S*example.org. Undo", text(api.get(saved.headers["location"]).text)
+    )
 
 
 @pytest.mark.parametrize(
@@ -122,9 +124,9 @@ def test_adding_keeps_the_other_records_with_their_ttl_and_comment(api: Api) -> 
     post(api, name="a.example.org", type="A", ipv4="192.0.2.2")
     expected = {"rdatas": ["192.0.2.1", "192.0.2.2"], "ttl": 60, "comment": "rack 7"}
     assert expected.items() <= (stored(api, "a") or {}).items()
-    assert "exists already" in post(api, name="a", type="A", ipv4="192.0.2.2").text
+    assert "already exists" in post(api, name="a", type="A", ipv4="192.0.2.2").text
     saved = post(api, name="a", type="A", ipv4="192.0.2.3", ttl="5m")
-    assert "All A records of this name now have its TTL." in api.get(saved.headers["location"]).text
+    assert "All A records with this name now have the same TTL." in api.get(saved.headers["location"]).text
 
 
 def test_a_new_name_moves_the_record_in_one_entry_and_undo_moves_it_back(api: Api) -> None:
@@ -286,3 +288,24 @@ def test_a_link_offers_no_undo_of_the_change_of_another_client(api: Api) -> None
     rrset = make_rrset(from_text("a", ZONE), A, 60, [bytes(4)])
     index = api.cluster.do(ChangeZone(ZONE, (PutRRset(rrset),)), actor="colleague").index
     assert f"/undo/{index}" not in api.get(PATH, params={"done": index}).text
+
+
+def test_list_of_zones_counts_the_rows_of_the_editor(api: Api) -> None:
+    put(api, "two", "A", "192.0.2.1", "192.0.2.2")
+    put(api, "off", "A", "192.0.2.3", disabled=True)
+    rows = len(names(api.get(PATH)))
+    assert rows < api.cluster.state.zones[ZONE].record_count
+    assert f'data-label="Records">{rows}<' in api.get("/zones?q=example.org").text
+
+
+def test_history_leaves_out_the_records_of_other_zones(api: Api) -> None:
+    api.put("/v1/zones/other.test", json={"nameservers": ["ns1.example.org."]}).raise_for_status()
+    put(api, "here", "A", "192.0.2.77")
+    api.put(
+        "/v1/zones/other.test/rrsets/there.other.test/A", json={"rdatas": ["192.0.2.77"]}
+    ).raise_for_status()
+    preview = send(api, "/records", data="192.0.2.77", new_data="192.0.2.78", step="preview")
+    assert 303 == api.call("POST", "/records", data=hidden(preview)).status_code
+    history = text(api.get(f"{PATH}/history").text)
+    assert "here 1m A 192.0.2.78 This also changed 1 other zone." in history
+    assert "there" not in history

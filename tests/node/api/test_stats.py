@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from node.stats.samples import DAY_S, NAME_FIELD_BYTES, Sample, name_bit, transf
 from node.stats.store import Store
 from node.zone.name import from_text
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
+from tests.support.api.forms import send
 from tests.support.api.pages import text
 
 NOW_S = NOW_MS // 1000
@@ -310,3 +312,28 @@ def test_pages_tell_of_the_last_query_before_a_deletion(make_api: MakeApi, store
                     shown = (await client.get(page)).text
 
     api.run(wait_for_sentences)
+
+
+def test_deletion_of_a_zone_says_when_it_was_queried(
+    cluster: FakeCluster, make_api: MakeApi, store: Store
+) -> None:
+    create_zone(cluster, "team.example")
+    create_zone(cluster, "idle.example")
+    store.add_counts({("team.example", "NOERROR"): 1})
+    store.flush(NOW_S)
+    pass_days(cluster, store, 3)
+    api = make_api(silent="ns3")
+    preview = text(send(api, "/zones/team.example/settings", action="delete").text)
+    assert "team.example was last queried 3 days ago. Queries to ns3 are not included." in preview
+    assert "No queries for idle.example" in send(api, "/zones/idle.example/settings", action="delete").text
+
+
+def test_deletion_of_a_service_says_when_it_was_queried(
+    cluster: FakeCluster, make_api: MakeApi, store: Store
+) -> None:
+    pass_days(cluster, store, 2, from_text("www.example.org"))
+    api = make_api()
+    assert "today" == last_queried(api, "www", "example.org")
+    deadline_s = time.monotonic() + 30
+    while "www.example.org was queried today." not in api.get("/services/www.example.org/settings").text:
+        assert time.monotonic() < deadline_s  # the page does not wait for slow nodes

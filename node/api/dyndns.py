@@ -91,8 +91,10 @@ def _read_addresses(request: Request) -> list[Address]:
     given = ",".join(request.query.get(key, "") for key in ("myip", "myipv6"))
     texts = given.replace(",", " ").split()
     if not texts:
-        # A proxy on this machine need not add a header.
-        is_local = request.client.startswith(UNIX) or is_loopback(request.client)
+        # A proxy on this machine need not add a header. If it connects to the node's public address, which the
+        # certificate names, it also comes from that address.
+        client = request.client
+        is_local = client.startswith(UNIX) or is_loopback(client) or client == request.server
         if is_local or any(header in request.headers for header in _PROXY_HEADERS):
             raise Problem(
                 "bad_request", "this node cannot see the public address of the client; send it as myip"

@@ -141,6 +141,18 @@ def require_same_site(request: Request) -> None:
     # "same-site" is refused, too: it covers other subdomains and ports, which may belong to somebody else.
     if is_foreign or request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
         raise Problem("forbidden", "requests from pages of other sites are refused")
+    # A GET for <img src="http://ns1:7380/nic/update?..."> has neither header, but has the Basic credentials that the
+    # browser remembers. Nothing tells it from an address that the user has typed.
+    if request.route.is_get_write and _is_browser(request):
+        raise Problem("forbidden", "browsers cannot send this request; use a program such as curl")
+
+
+def _is_browser(request: Request) -> bool:
+    """Return whether a request has two headers that all browsers send, and that a page cannot remove.
+
+    The name alone is not enough, as simple clients may also call themselves Mozilla.
+    """
+    return request.headers.get("user-agent", "").startswith("Mozilla/") and "accept-encoding" in request.headers
 
 
 def _host_of(origin: str) -> str | None:

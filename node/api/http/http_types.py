@@ -168,6 +168,8 @@ class Request:
     body: bytes = b""
     client: str = ""
     """The client's IP address; over the Unix socket ``unix:`` and the user's name."""
+    server: str = ""
+    """The IP address of this machine to which the client has connected."""
     identity: Identity = LOCAL
     """Who the client is. On a route without a scope, the dispatcher leaves this default: do not trust it there."""
     form: Mapping[str, str] = field(default_factory=dict)

@@ -68,6 +68,12 @@ def test_address_of_local_proxy_is_not_published(api: Api, proxy: str) -> None:
     assert ("badagent\n", [], []) == (update(api, f"hostname={HOME}"), addresses(api), addresses(api, AAAA))
 
 
+def test_address_of_node_is_not_published(api: Api) -> None:
+    api.client_address = "198.51.100.1"
+    url = f"http://198.51.100.1:7380/nic/update?hostname={HOME}"
+    assert ("badagent\n", []) == (api.get(url, headers=basic("qdns_router")).text, addresses(api))
+
+
 def test_ttl_and_comment_stay(api: Api) -> None:
     path, admin = f"/v1/zones/example.org/rrsets/{HOME}/A", basic("qdns_admin")
     api.call("PUT", path, json={"ttl": 77, "rdatas": ["192.0.2.1"], "comment": "router"}, headers=admin)
@@ -120,6 +126,15 @@ def test_other_sites_and_head_change_nothing(api: Api) -> None:
     path = f"/nic/update?hostname={HOME}&myip=192.0.2.7"
     assert 400 == api.call("HEAD", path, headers=basic("qdns_router")).status_code
     assert [] == addresses(api)
+
+
+@pytest.mark.parametrize("credentials", [{}, basic("qdns_router")])
+def test_browser_gets_no_challenge_and_changes_nothing(api: Api, credentials: dict[str, str]) -> None:
+    """Over HTTP, the request for an image of another site has no header that names that site."""
+    headers = {"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)", "Accept-Encoding": "gzip, deflate"}
+    response = api.call("GET", f"/nic/update?hostname={HOME}&myip=192.0.2.7", headers=headers | credentials)
+    assert (403, "badauth\n", []) == (response.status_code, response.text, addresses(api))
+    assert "WWW-Authenticate" not in response.headers
 
 
 def test_name_of_service_is_refused(api: Api) -> None:

@@ -8,6 +8,7 @@ from ipaddress import ip_network
 from typing import Any
 
 import httpx
+from structlog.testing import capture_logs
 
 from node.api.context import Token
 from node.api.peers import Peers
@@ -113,6 +114,14 @@ def test_token_of_the_nodes_cannot_define_a_probe(cluster: FakeCluster) -> None:
     assert 403 == api.call("POST", PATH, json={}, headers=headers).status_code
     assert 404 == api.get("/v1/trial?id=guess", headers=headers).status_code
     assert "voting node" in api.get("/v1/trial-run?node=evil&id=1", headers=headers).json()["error"]
+
+
+def test_log_names_who_asked(cluster: FakeCluster) -> None:
+    draft = {"healthcheck": "tcp://{}:22", "endpoints": ["192.0.2.1"]}
+    with capture_logs() as lines:
+        Api(cluster, tokens=TOKENS).call("POST", PATH, json=draft, headers=bearer(ADMIN))
+    (line,) = (line for line in lines if line["event"] == "service.tested")
+    assert ("admin", ["192.0.2.1"], 22) == (line["actor"], line["targets"], line["port"])
 
 
 def test_limits_of_a_limited_client(cluster: FakeCluster) -> None:

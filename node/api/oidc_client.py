@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from node.state.apply.settings import OIDC, OIDC_SECRET
+from node.state.apply.settings import OIDC, OIDC_SECRET, oidc_index
 from node.state.kinds import SINGLE_KEY
 from node.state.model.command_types import SealedTable, purpose
 from node.state.model.settings_types import SECRET_COMMAND, Oidc
@@ -16,6 +16,8 @@ class OidcClient:
 
     provider: Oidc
     secret: str = field(repr=False)
+    index: int = 0
+    """Log index of the last change of ``provider``."""
 
 
 def _purpose(provider: Oidc) -> bytes:
@@ -36,7 +38,9 @@ def read_client(state: State, keyring: Keyring) -> OidcClient | None:
     if table is None:
         raise CannotDecrypt(f"the client secret is missing; run: {SECRET_COMMAND}")
     try:
-        return OidcClient(provider, keyring.decrypt(_purpose(provider), table.sealed).decode())
+        return OidcClient(
+            provider, keyring.decrypt(_purpose(provider), table.sealed).decode(), oidc_index(state)
+        )
     except CannotDecrypt:
         reason = (
             "the client secret is for another issuer or client ID, or this node lacks its [encryption] secret"

@@ -3,8 +3,7 @@
 The link's secret is its fragment, which browsers send neither to servers nor in ``Referer``. A script moves it into the
 form. Nodes have only its hash.
 
-The secret ends with ``_`` and the Unix time at which it expires. The hash covers that time, so it cannot be changed, and
-it also holds after a restore from a backup that was made before the link was used.
+The secret ends with ``_`` and the Unix time at which it expires. The hash covers that time, so it cannot be changed.
 """
 
 import hmac

@@ -103,7 +103,10 @@ def _finish(context: ApiContext, settings: OidcClient, request: Request) -> Prop
         f"{settings.provider.issuer} {claims['sub']}",
         has_no_other_way(context, request),
     )
-    account = PutUser(name, scopes, subject=subject, keeps_administrator=keeps_administrator)
+    # The settings may have changed while the provider answered, or this node may be behind.
+    account = PutUser(
+        name, scopes, subject=subject, keeps_administrator=keeps_administrator, oidc_index=settings.index
+    )
     user = context.state().users.get(name) or UserState(name, scopes)
 
     is_tls = request.is_tls or login.get("redirect_uri", "").startswith("https:")

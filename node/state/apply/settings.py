@@ -5,10 +5,10 @@ import msgspec
 from node.state.apply.sealed_tables import table_problem
 from node.state.apply.tokens import has_administrator
 from node.state.draft import Draft
-from node.state.kinds import Edit, SingleKind, store_setting
+from node.state.kinds import SINGLE_KEY, Edit, SingleKind, store_setting
 from node.state.model.command_types import SealedTable
 from node.state.model.settings_types import ClusterSettings, Oidc
-from node.state.state import Refused
+from node.state.state import Refused, State
 from node.util.fields import find_problem
 
 SETTINGS = SingleKind(
@@ -36,6 +36,12 @@ def _lockout(draft: Draft, edit: Edit[Oidc] | Edit[SealedTable]) -> Refused | No
         return None
     detail = "no administrator can log in without single sign-on, so a mistake would lock everybody out"
     return draft.refused("conflict", detail, "first run: qdns token create NAME --scope admin")
+
+
+def oidc_index(state: State) -> int:
+    """Return the log index of the last change of single sign-on; 0 if it is off."""
+    row = state.oidc.get(SINGLE_KEY)
+    return 0 if row is None else row.index
 
 
 def _grants(provider: Oidc | None) -> set[tuple[str, str, str, str]]:

@@ -9,6 +9,7 @@ import re
 
 import msgspec
 
+from node.state.apply.settings import oidc_index
 from node.state.apply.tokens import RESERVED, lockout, scopes_problem, token_problem
 from node.state.apply.zones import check_index
 from node.state.draft import Draft
@@ -44,6 +45,8 @@ def setup_refusal(state: State, link_sha256: str) -> str | None:
     """Return why a setup link cannot create the first account, or None."""
     if link_sha256 in state.used_setup_links:
         return "this link has been used already"
+    if state.restored:  # the backup may be older than the use of the link
+        return "this link does not work after a restore from a backup"
     return "the first account exists already" if state.users else None
 
 
@@ -55,6 +58,8 @@ def put_user(draft: Draft, command: PutUser) -> Result:
         if used := setup_refusal(state, command.setup_link):
             return draft.refused("conflict", used)
         draft.update(used_setup_links=state.used_setup_links.set(command.setup_link, name))
+    if command.oidc_index is not None and command.oidc_index != oidc_index(state):
+        return draft.refused("conflict", "single sign-on was changed during this login", "log in again")
     old = state.users.get(name)
     error = check_index(draft, command.if_index, old.index if old is not None else 0)
     if error:

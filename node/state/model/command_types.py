@@ -112,6 +112,8 @@ class PutUser(BaseCommand, frozen=True):
     """Name of a session that does not end: the one in which the user changes the second factor."""
     setup_link: str = ""
     """Hash of the link that creates this first account. Refused if there is a user, or the link was used."""
+    oidc_index: int | None = None
+    """The version of the settings of single sign-on that gave the scopes. Refused if they have changed since."""
 
 
 class TryTotpCode(BaseCommand, frozen=True):

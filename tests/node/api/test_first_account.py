@@ -9,6 +9,7 @@ from node.api.context import FileSettings, Token
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser
 from tests.node.api.conftest import Api, FakeCluster
+from tests.node.state.test_restore import restore
 
 EXPIRES_S = 4_000_000_000
 CODE, PASSWORD = f"secret_{EXPIRES_S}", "a long password"
@@ -50,6 +51,13 @@ def test_link_expires(api: Api) -> None:
     assert 0 == len(api.cluster.state.users)
     api.cluster.now_ms -= 1
     assert 303 == send(api).status_code
+
+
+def test_restore_does_not_revive_link(api: Api) -> None:
+    before_use = api.cluster.state
+    assert 303 == send(api).status_code
+    api.cluster.state = restore(before_use).state
+    assert (410, 0) == (send(api, user="eve").status_code, len(api.cluster.state.users))
 
 
 def test_wrong_codes_are_limited(api: Api) -> None:

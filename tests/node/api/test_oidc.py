@@ -17,6 +17,7 @@ from node.api.http.problem_details import Problem
 from node.api.oidc_client import OidcClient
 from node.state.apply.settings import OIDC
 from node.state.apply.tokens import TOKEN
+from node.state.kinds import SINGLE_KEY
 from node.state.model.command_types import ApiToken, PutUser
 from node.state.model.settings_types import Oidc, OidcRole
 from tests.node.api.conftest import KEYRING, Api, FakeCluster
@@ -157,6 +158,13 @@ def test_sessions_end_with_their_provider(api: Api, provider: Provider) -> None:
     assert api.cluster.state.users["alice"].tokens
     api.cluster.do(OIDC.put(Oidc("https://other.test", "qdns", ROLES)))
     assert not api.cluster.state.users["alice"].tokens
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_settings_change_during_login(api: Api, provider: Provider, is_deleted: bool) -> None:
+    demoted = Oidc(provider.issuer, "qdns", (OidcRole("dns-*", ("read",)),))
+    api.cluster.before = lambda: api.cluster.do(OIDC.delete(SINGLE_KEY) if is_deleted else OIDC.put(demoted))
+    assert (409, 0) == (log_in(api, provider).status_code, len(api.cluster.state.users))
 
 
 def test_another_state(api: Api, provider: Provider) -> None:

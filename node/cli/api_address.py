@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, unquote
 
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
+from node.cli.stored_login import running_dev_urls
 
 if TYPE_CHECKING:
     from node.config.model import Config
@@ -33,8 +34,8 @@ def segment(text: str) -> str:
 
 def api_urls(flag: str | None, config: Path | None, environ: Mapping[str, str]) -> tuple[str, ...]:
     """Return the base URLs to try in order. Raises ``Failure``."""
-    given = flag or environ.get("QDNS_API")
-    if given:
+    given = (environ.get("QDNS_API") or None) if flag is None else flag
+    if given is not None:
         urls = tuple(_url(address) for address in given.replace(",", " ").split())
         if not urls:
             raise usage("--api is empty", f"qdns status --api {DEFAULT_URL}")
@@ -54,11 +55,18 @@ def urls_with_login(
     """Like ``api_urls``, for a user who has logged in at ``login_urls``. Raises ``Failure``.
 
     A configuration that the user names or has in the current directory has priority, unless it is that of the same
-    cluster. Otherwise ``qdns init --yes`` in a new directory would be followed by experiments on the real cluster.
+    cluster. Otherwise ``qdns init --yes`` in a new directory would be followed by experiments on the real cluster. For
+    the same reason, the user must name the cluster while ``qdns dev`` runs.
     """
-    if flag or environ.get("QDNS_API") or not login_urls:
+    if flag is not None or environ.get("QDNS_API") or not login_urls:
         return api_urls(flag, config, environ)
     if config is None and not environ.get("CONF") and not SEARCH[0].is_file():
+        dev_urls = [url for url in running_dev_urls(environ) if url not in login_urls]
+        if dev_urls:
+            raise usage(
+                f"qdns dev is running, and you are logged in to {login_urls[0]}; choose one of them",
+                f"export QDNS_API={dev_urls[0]}   or: export QDNS_API={','.join(login_urls)}",
+            )
         return login_urls
     urls = api_urls(None, config, environ)
     return login_urls if {*urls} & {*login_urls} else urls

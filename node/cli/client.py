@@ -27,6 +27,7 @@ from node.cli.api_address import UNIX_SCHEME
 from node.cli.api_errors import WRITE_METHODS, RetryLater, value_of
 from node.cli.errors import BusyFailure, DryRunResult, ExitCode, Failure, PreconditionFailure
 from node.cli.output import Json
+from node.cli.stored_login import Login
 from node.cli.write_state import Writes
 
 T = TypeVar("T")
@@ -155,18 +156,19 @@ class Client:
         timeout_s: float,
         environ: Mapping[str, str],
         ca: str | None = None,
-        token_urls: tuple[str, ...] | None = None,
+        login: Login | None = None,
         unconfirmed: dict[str, str] | None = None,
         warnings: list[str] | None = None,
         writes: Writes | None = None,
     ) -> None:
         """With ``unconfirmed``, writes wait for all nodes; it receives those that do not confirm in time.
 
-        ``warnings`` receives those of accepted writes. With ``token_urls``, only these base URLs get the token.
+        ``warnings`` receives those of accepted writes. The URLs of ``login``, and no others, get its token and CA in
+        place of ``token`` and ``ca``.
         """
         self.urls = urls
         self._token = token
-        self._token_urls = token_urls
+        self._login = login
         self._timeout_s = timeout_s
         self._environ = environ
         is_waiting = unconfirmed is not None
@@ -181,8 +183,6 @@ class Client:
         self._session.mount(UNIX_SCHEME, UnixAdapter())
         self._session.hooks["response"] += [self._note_unconfirmed, self._note_warnings, self._note_undo]
         self._ca = ca
-        # --ca has priority over the variables for all servers.
-        self._session.verify = ca or environ.get("REQUESTS_CA_BUNDLE") or environ.get("SSL_CERT_FILE") or True
         self._session.headers["Accept"] = "application/json"
 
     def _note_unconfirmed(self, response: requests.Response, **_options: object) -> None:
@@ -208,7 +208,7 @@ class Client:
             timeout_s=self._timeout_s,
             environ=self._environ,
             ca=self._ca,
-            token_urls=self._token_urls,
+            login=self._login,
         )
 
     def get(self, path: str, **params: object) -> Any:
@@ -452,9 +452,13 @@ class Client:
         if method in WRITE_METHODS:
             params = {**(params or {}), **self._write_params}
             headers = {**(headers or {}), **_reason_header(self._writes.reason)}
-        may_get_token = self._token_urls is None or any(url.startswith(f"{base}/") for base in self._token_urls)
-        if self._token is not None and may_get_token:
-            headers = {**(headers or {}), "Authorization": f"Bearer {self._token}"}
+        token, ca = self._token, self._ca
+        if self._login is not None and any(url.startswith(f"{base}/") for base in self._login.urls):
+            token, ca = self._login.token, self._login.ca
+        if token is not None:
+            headers = {**(headers or {}), "Authorization": f"Bearer {token}"}
+        # --ca has priority over the variables for all servers.
+        ca = ca or self._environ.get("REQUESTS_CA_BUNDLE") or self._environ.get("SSL_CERT_FILE")
         try:
             return self._session.request(
                 method,
@@ -464,6 +468,7 @@ class Client:
                 data=None if isinstance(body, dict) else body,
                 headers=headers,
                 timeout=(connect_s, read_s),
+                verify=ca or True,
                 allow_redirects=False,
                 stream=stream,
             )

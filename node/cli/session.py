@@ -4,7 +4,7 @@ import os
 import shlex
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -115,19 +115,22 @@ class Session:
         login_urls = login.urls if login else ()
         urls = api_address.urls_with_login(settings.api, settings.config, self.environ, login_urls)
         token = api_address.token(settings.token_file, self.environ)
-        token_urls = None
-        if login is not None and {*urls} & {*login_urls}:
-            ca = api_address.given_ca(settings.ca, self.environ) or login.ca
-            if token is None:
-                token, token_urls = login.token, login_urls
+        other_urls = tuple(url for url in urls if url not in login_urls)
+        if login is None or other_urls == urls:
+            login = None
         else:
-            ca = api_address.ca_path(settings.ca, settings.api, urls, settings.config, self.environ)
+            given_ca = api_address.given_ca(settings.ca, self.environ)
+            login = replace(login, token=token or login.token, ca=given_ca or login.ca)
+        if login is None or other_urls:
+            ca = api_address.ca_path(settings.ca, settings.api, other_urls, settings.config, self.environ)
+        else:
+            ca = login.ca  # for the further nodes that this cluster names, as in qdns doctor
         timeout = self.timeout_s if timeout_s is None else timeout_s
         unconfirmed = self.unconfirmed if settings.wait == "all" else None
         return Client(
             urls,
             token=token,
-            token_urls=token_urls,
+            login=login,
             timeout_s=timeout,
             environ=self.environ,
             ca=ca,

@@ -1,7 +1,12 @@
-"""The addresses, CA and token that ``qdns login`` stores in the user's configuration directory."""
+"""The addresses, CA and token that ``qdns login`` stores in the user's configuration directory.
 
+Each ``qdns dev`` leaves a marker there, so that commands that are meant for it do not go to the stored cluster.
+"""
+
+import contextlib
+import fcntl
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -9,6 +14,7 @@ from node.cli.errors import os_reason, usage
 
 _LOGIN_FILE = "login.json"
 _CA_FILE = "login-ca.pem"
+_DEV_PREFIX = "running-dev-"
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,3 +77,46 @@ def delete_login(path: Path) -> bool:
     except OSError as error:
         raise usage(f"cannot delete {error.filename}: {os_reason(error)}") from None
     return existed
+
+
+@contextlib.contextmanager
+def mark_dev_running(environ: Mapping[str, str], url: str) -> Iterator[None]:
+    """Keep a locked file with the URL of ``qdns dev``. Raises ``Failure`` if a stored login needs it and that fails."""
+    from tempfile import NamedTemporaryFile
+
+    path = login_path(environ)
+    with contextlib.ExitStack() as stack:
+        try:
+            if path is not None:  # also without a login, as the user may log in later
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                marker = stack.enter_context(NamedTemporaryFile(prefix=_DEV_PREFIX, dir=path.parent))
+                fcntl.flock(marker, fcntl.LOCK_EX)
+                marker.write(url.encode())
+                marker.flush()
+        except OSError as error:
+            if path is not None and read_login(environ) is not None:
+                raise usage(
+                    f"cannot write to {path.parent}: {os_reason(error)}",
+                    "make it writable, so that commands for this node do not go to the cluster of qdns login",
+                ) from None
+        yield
+
+
+def running_dev_urls(environ: Mapping[str, str]) -> list[str]:
+    """Return the API URLs of this user's running ``qdns dev``, and delete the markers of killed ones."""
+    path = login_path(environ)
+    if path is None:
+        return []
+    urls = []
+    for marker_path in sorted(path.parent.glob(f"{_DEV_PREFIX}*")):
+        with contextlib.suppress(OSError), marker_path.open(encoding="ascii", errors="replace") as marker:
+            url = marker.read()
+            if not url:  # it is being created, and may not be locked yet
+                continue
+            try:
+                fcntl.flock(marker, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                urls.append(url)
+            else:
+                marker_path.unlink()
+    return urls

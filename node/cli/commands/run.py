@@ -16,7 +16,7 @@ from node.cli.main import Command
 from node.cli.options import daemon_options, output_options
 from node.cli.output import write_stderr
 from node.cli.session import Session
-from node.cli.stored_login import read_login
+from node.cli.stored_login import mark_dev_running, read_login
 from node.util.import_check import foreign_package
 
 _SHELLS = ("bash", "zsh", "fish")
@@ -117,22 +117,22 @@ def dev(session: Session, with_demo: bool, data: Path | None, dns_port: int, api
     if session.settings.config is not None:
         raise usage("qdns dev does not read a configuration", "remove --config, or use qdns run")
     require_own_packages()
-    login = read_login(session.environ)
+    login, url = read_login(session.environ), f"http://127.0.0.1:{api_port or 'PORT'}"
     _prepare_process()
     from node.daemon import run as daemon
     from node.daemon.settings import DevSettings
 
     def announce(lines: Iterable[str]) -> None:
         _announce(lines)
-        url = f"http://127.0.0.1:{api_port or 'PORT'}"
         if login is not None and url not in login.urls:
             write_stderr(
-                f"warning: you are logged in to {login.urls[0]}, so qdns commands change that cluster\n"
+                f"warning: you are logged in to {login.urls[0]}, so qdns commands need an address while this node runs\n"
                 f"To use this node, run: export QDNS_API={url}"
             )
 
     settings = DevSettings(data_dir=data, dns_port=dns_port, api_port=api_port, with_demo=with_demo)
-    return daemon.run_dev(settings, ready=lambda info: announce(info.lines))
+    with mark_dev_running(session.environ, url):
+        return daemon.run_dev(settings, ready=lambda info: announce(info.lines))
 
 
 def _prepare_process() -> None:

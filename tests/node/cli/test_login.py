@@ -13,6 +13,7 @@ import pytest
 
 from node.api.context import FileSettings, Token
 from node.api.server import ApiServer
+from node.cli.api_errors import UNTRUSTED
 from node.cli.session import Session, Settings
 from node.cli.stored_login import read_login, write_login
 from raft.certificates import create_ca, issue_server_certificate
@@ -132,6 +133,27 @@ def test_other_addresses_do_not_get_token(cluster: FakeCluster, tmp_path: Path) 
         await asyncio.to_thread(check, f"http://{server.addresses[0]}")
 
     serve(cluster, work, tokens=(token,))
+
+
+def test_stored_ca_is_only_for_stored_addresses(qdns: Qdns, https: Https, tmp_path: Path) -> None:
+    def check(url: str) -> None:
+        stopped, ca = "https://127.0.0.1:1", Path("ca.pem").read_bytes()
+        words = ("zone", "list", "--api", f"{stopped},{url}", "--token-file", "token")
+        write_login(tmp_path / STORED, (stopped,), SECRET, ca)
+        result = qdns(*words)
+        assert (4, True) == (result.code, UNTRUSTED in result.err)
+        assert "example.org" in qdns(*words, "--ca", "ca.pem").out
+        write_login(tmp_path / STORED, (url,), SECRET, ca)
+        assert "example.org" in qdns(*words).out
+
+    https(check)
+
+
+def test_empty_address_does_not_mean_login(qdns: Qdns, tmp_path: Path) -> None:
+    """A script may have ``--api "$STAGING"`` without that variable."""
+    write_login(tmp_path / STORED, ("http://127.0.0.1:1",), SECRET, None)
+    result = qdns("zone", "delete", "example.org", "--yes", "--api", "")
+    assert (2, True) == (result.code, "--api is empty" in result.err)
 
 
 def test_file_of_other_cluster_has_priority(tmp_path: Path) -> None:

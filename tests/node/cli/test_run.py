@@ -1,6 +1,7 @@
 """``qdns run`` and ``qdns dev`` pass their options to the node."""
 
 import gc
+import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -8,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from node.cli.session import Session, Settings
 from node.cli.stored_login import write_login
 from node.daemon.settings import DevSettings
 from tests.node.cli.conftest import Qdns
@@ -73,6 +75,25 @@ def test_dev_warns_of_login_elsewhere(qdns: Qdns, monkeypatch: pytest.MonkeyPatc
     assert "QDNS_API=http://127.0.0.1:7380" in warning
     write_login(path, ("http://127.0.0.1:7380",), "qdns_secret", None)
     assert "" == qdns("dev").err
+
+
+@pytest.mark.usefixtures("arguments")
+def test_commands_beside_dev_need_address(qdns: Qdns, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    path, stored_url = tmp_path / "quorumdns/login.json", "http://127.0.0.1:1"
+
+    def run_dev(_settings: DevSettings, **_options: Any) -> int:
+        write_login(path, (stored_url,), "qdns_secret", None)
+        result = qdns("zone", "delete", "example.org", "--yes")
+        assert (2, True) == (result.code, "QDNS_API=http://127.0.0.1:7380" in result.err)
+        assert (stored_url,) == Session(Settings(api=stored_url)).client.urls
+        (marker,) = set(path.parent.iterdir()) - {path}
+        shutil.copy(marker, f"{marker}-killed")  # a killed process leaves its file without the lock
+        return 0
+
+    monkeypatch.setattr("node.daemon.run.run_dev", run_dev)
+    assert 0 == qdns("dev").code
+    assert ((stored_url,), [path]) == (Session().client.urls, list(path.parent.iterdir()))
 
 
 def test_dev_options(qdns: Qdns, arguments: list[Any]) -> None:

@@ -9,7 +9,7 @@ from node.api.context import FileSettings, Token
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser
 from tests.node.api.conftest import Api, FakeCluster
-from tests.node.state.test_restore import restore
+from tests.support.state.restore import restore
 
 EXPIRES_S = 4_000_000_000
 CODE, PASSWORD = f"secret_{EXPIRES_S}", "a long password"

@@ -60,16 +60,18 @@ def urls_with_login(
     """
     if flag is not None or environ.get("QDNS_API") or not login_urls:
         return api_urls(flag, config, environ)
-    if config is None and not environ.get("CONF") and not SEARCH[0].is_file():
-        dev_urls = [url for url in running_dev_urls(environ) if url not in login_urls]
-        if dev_urls:
-            raise usage(
-                f"qdns dev is running, and you are logged in to {login_urls[0]}; choose one of them",
-                f"export QDNS_API={dev_urls[0]}   or: export QDNS_API={','.join(login_urls)}",
-            )
-        return login_urls
-    urls = api_urls(None, config, environ)
-    return login_urls if {*urls} & {*login_urls} else urls
+    has_named_config = config is not None or bool(environ.get("CONF"))
+    if has_named_config or SEARCH[0].is_file():
+        urls = api_urls(None, config, environ)
+        if not {*urls} & {*login_urls}:
+            return urls
+    dev_urls = [url for url in running_dev_urls(environ) if url not in login_urls]
+    if dev_urls and not has_named_config:
+        raise usage(
+            f"qdns dev is running, and you are logged in to {login_urls[0]}; choose one of them",
+            f"export QDNS_API={dev_urls[0]}   or: export QDNS_API={','.join(login_urls)}",
+        )
+    return login_urls
 
 
 def shown(url: str) -> str:

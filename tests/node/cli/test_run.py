@@ -87,6 +87,8 @@ def test_commands_beside_dev_need_address(qdns: Qdns, monkeypatch: pytest.Monkey
         result = qdns("zone", "delete", "example.org", "--yes")
         assert (2, True) == (result.code, "QDNS_API=http://127.0.0.1:7380" in result.err)
         assert (stored_url,) == Session(Settings(api=stored_url)).client.urls
+        Path("cluster.toml").write_text(f'[[nodes]]\napi = "{stored_url}"\n')
+        assert "qdns dev is running" in qdns("zone", "list").err
         (marker,) = set(path.parent.iterdir()) - {path}
         shutil.copy(marker, f"{marker}-killed")  # a killed process leaves its file without the lock
         return 0

@@ -17,7 +17,7 @@ from typing import Any
 import structlog
 
 from node.cluster.cluster import Cluster
-from node.state.backup import SERIAL_STEP_MAX, BackupHeader, BackupReader, BadBackup, pieces_for_log
+from node.state.backup import NOT_EMPTY, SERIAL_STEP_MAX, BackupHeader, BackupReader, BadBackup, pieces_for_log
 from node.state.model.command import Command, Member, RestorePieces, StartRestore
 from node.state.node_tags import decode
 from node.state.snapshot import BadState
@@ -166,7 +166,7 @@ class Restorer:
             self._parts.close()
         if self._cluster.state.restored != self._backup.checksum:
             raise CannotRestore(
-                "the cluster has been seeded already, so the backup was not restored. Stop all nodes, empty their data "
+                "the cluster has already been seeded, so the backup was not restored. Stop all nodes, empty their data "
                 "directories, and start this one with qdns restore first, or all of them."
             )
         logger.info("restore.finished", source=self._backup.source)
@@ -187,7 +187,7 @@ class Restorer:
             self._position, self._progress_at_s = place, self._monotonic_s()
         if state.restoring is not None and state.restoring.checksum != self._backup.checksum:
             raise CannotRestore(
-                f"another backup ({state.restoring.source}) is being restored already. Give all nodes the same file."
+                f"another backup ({state.restoring.source}) is already being restored. Give all nodes the same file."
             )
         status = self._cluster.status()
         is_stalled = self._monotonic_s() - self._progress_at_s >= STALLED_S
@@ -213,7 +213,7 @@ class Restorer:
 
     def _is_accepted(self, outcome: Outcome) -> bool:
         if isinstance(outcome, Committed) and isinstance(outcome.result, Refused):
-            if outcome.result.code == "invalid" or "written to already" in outcome.result.detail:
+            if outcome.result.code == "invalid" or outcome.result.detail == NOT_EMPTY:
                 raise CannotRestore(f"{outcome.result.detail}.")
             return False
         if isinstance(outcome, NotCommitted) and outcome.reason == "too-large":

@@ -237,7 +237,7 @@ class Draft:
         if service_name is not None:
             why = f"{describe_owner(self.state, service_name)} changes its records"
             read_only_as = why_read_only(self.state, zone.name)
-            detail = f"{to_text(zone.name)} cannot be a zone that is {read_only_as}: {why}"
+            detail = f"{to_text(zone.name)} cannot be {read_only_as}: {why}"
             hint = (
                 "qdns record remove {} ALIAS"
                 if is_alias(self.state, service_name)

@@ -27,11 +27,11 @@ def describe_host(name: str, host: HostState) -> str:
     if not host.lookup:
         return "from this cluster's zones" if host.service is None else "from a service of this cluster"
     if host.basis == "differing":
-        source = "the nodes differ, so the addresses that most have count, or else those of the first node"
+        source = "the nodes disagree, so the addresses that most of them found are used, or else those of the first node"
     elif host.basis != "majority":
         source = "not yet confirmed by a majority of the nodes"
     elif host.reports and not _has_support(host):
-        source = "found by a majority earlier; the nodes differ now"
+        source = "found by a majority earlier; the nodes disagree now"
     else:
         source = "found by a majority of the nodes"
     return source if host.lookup == name else f"{source} (a CNAME leads to {host.lookup})"

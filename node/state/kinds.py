@@ -314,7 +314,7 @@ def put_object(
     before = kind.find(draft.state, key)
     if problem := kind.problem(spec):
         return draft.refused("invalid", problem)
-    if refusal := check_index(draft, if_index, kind.index_of(draft.state, key)):
+    if refusal := check_index(draft, kind.noun, if_index, kind.index_of(draft.state, key)):
         return refusal
     if before is None and kind.count_max is not None and len(kind.rows(draft.state)) >= kind.count_max:
         detail = f"there are {kind.count_max} {kind.plural}, which is the limit"
@@ -327,6 +327,6 @@ def delete_object(draft: Draft, kind: Kind[S], key: Any, if_index: int | None, *
     before = kind.find(draft.state, key)
     if before is None:
         return kind.not_found(draft, key)
-    if refusal := check_index(draft, if_index, kind.index_of(draft.state, key)):
+    if refusal := check_index(draft, kind.noun, if_index, kind.index_of(draft.state, key)):
         return refusal
     return kind.apply(draft, Edit(kind, key, before, None, force)) or draft.accepted()

@@ -31,7 +31,7 @@ _LATEST_MS = 253_402_300_799_000
 """The end of the year 9999, the last time that has a text."""
 _NAMES_MAX = 100
 _SELECTIONS = {
-    "weighted": "one endpoint, drawn by weight",
+    "weighted": "one endpoint, chosen at random by weight",
     "sticky": "one endpoint, the same for all clients of a network",
 }
 _PREFERENCES = {
@@ -247,7 +247,7 @@ def _verdict_lines(
     service, host = service_state.service, service_state.hosts.get(endpoint.address)
     if host is not None and (host.is_down or (host.unresolved_ms and not host.addresses)):
         why = "all endpoints of that service are down" if host.is_down else "it has no address"
-        yield Line(1, f"verdict {endpoint_state.verdict}, whatever the nodes vote: {why}")
+        yield Line(1, f"verdict {endpoint_state.verdict}, regardless of the nodes' votes: {why}")
         return
     if service.check.kind == "none":
         yield Line(1, f"verdict {endpoint_state.verdict}: the service has no health check")
@@ -425,7 +425,7 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         plan = delivery.applied_index
         refused = [failure for failure in delivery.failures if _concerns(failure, service_state)]
         if refused:
-            yield Line(0, f"push target {name} refuses it: {refused[0].detail}")
+            yield Line(0, f"push target {name} rejected it: {refused[0].detail}")
         elif plan >= index:
             yield Line(0, f"push target {name} has it (last push {format_time(delivery.at_ms)})")
         else:
@@ -434,7 +434,7 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         site = _PREFERENCES[service_state.service.prefer]
         yield Line(0, f"answers come from the endpoints at {site}, or else from all published ones")
     if service_state.service.selection != "all":
-        yield Line(0, f"an answer holds {_SELECTIONS[service_state.service.selection]}")
+        yield Line(0, f"each answer contains {_SELECTIONS[service_state.service.selection]}")
     if service_state.service.ttl_min:
         yield Line(0, _ttl_text(service_state))
     yield Line(

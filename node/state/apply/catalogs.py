@@ -59,15 +59,17 @@ def _selecting(state: State, zone: Name) -> list[Catalog]:
 def catalog_problem(catalog: Catalog) -> str | None:
     """Return why a definition is invalid, or None."""
     if catalog.name == ROOT or len(catalog.name) > CATALOG_NAME_BYTES_MAX:
-        return f"the name of a catalog has 1 to {CATALOG_NAME_BYTES_MAX - 2} characters"
+        return f"the name of a catalog must have 1 to {CATALOG_NAME_BYTES_MAX - 2} characters"
     if not 0 < len(catalog.zones) <= PATTERNS_MAX or len(catalog.groups) > PATTERNS_MAX:
-        return f"a catalog has 1 to {PATTERNS_MAX} patterns of zones, and at most as many of groups"
+        return f"a catalog must have 1 to {PATTERNS_MAX} zone patterns, and at most as many group patterns"
     if plain(catalog.name) in catalog.zones:
         return f"the catalog {plain(catalog.name)} cannot be its own member"
     if not all(0 < len(group.encode()) <= STRING_BYTES_MAX for _, group in catalog.groups):
-        return f"the name of a group has 1 to {STRING_BYTES_MAX} bytes"
+        return f"the name of a group must have 1 to {STRING_BYTES_MAX} bytes"
     if len(catalog.secondaries) > SECONDARIES_MAX or not all(map(is_server, catalog.secondaries)):
-        return f"a catalog has at most {SECONDARIES_MAX} secondaries, each with the IP address of one server"
+        return (
+            f"a catalog can have at most {SECONDARIES_MAX} secondaries, each with the IP address of one server"
+        )
     try:
         for pattern in (*catalog.zones, *dict(catalog.groups)):
             read_pattern(pattern)
@@ -100,7 +102,7 @@ def _apply(draft: Draft, edit: Edit[Catalog]) -> Refused | None:
 def _name_problem(draft: Draft, name: Name) -> Refused | None:
     if name in draft.state.zones:
         return draft.refused(
-            "conflict", f"{plain(name)} is a zone", "choose another name, such as catalog.invalid"
+            "conflict", f"{plain(name)} is already a zone", "choose another name, such as catalog.invalid"
         )
     return shadow_problem(draft, name)
 

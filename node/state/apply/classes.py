@@ -58,7 +58,7 @@ from node.zone.zone import Zone
 
 NETWORKS_MAX = 5_000
 """Maximum own networks of all classes together. More belong in a map."""
-_TOO_MANY_NETWORKS = f"all classes together can have {NETWORKS_MAX} own networks"
+_TOO_MANY_NETWORKS = f"all classes together can list at most {NETWORKS_MAX} networks"
 SITES_MAX = 64
 NAMES_MAX = 10_000
 """Maximum number of names that have records for classes."""
@@ -76,7 +76,7 @@ def name_problem(name: str) -> str | None:
     """Return why a class or a map cannot have this name, or None."""
     if _WORD.fullmatch(name):
         return None
-    return f'"{name[:70]}" is not a name: use up to 63 lowercase letters, digits and hyphens, starting with a letter'
+    return f'"{name[:70]}" is not a valid class name: use up to 63 lowercase letters, digits and hyphens, starting with a letter'
 
 
 def _class_problem(definition: ClientClass) -> str | None:
@@ -84,7 +84,7 @@ def _class_problem(definition: ClientClass) -> str | None:
     if len(networks) > NETWORKS_MAX:
         return f"{_TOO_MANY_NETWORKS}; load more from a file: qdns class load"
     if len(sites) > SITES_MAX or not all(0 < len(site) < 64 for site in sites):
-        return f"a class has at most {SITES_MAX} sites, each with 1 to 63 characters"
+        return f"a class can have at most {SITES_MAX} sites, each with 1 to 63 characters"
     if len(set(networks)) < len(networks) or len(set(sites)) < len(sites):
         return "a network or a site is listed twice"
     try:
@@ -177,9 +177,7 @@ CLASS = Kind(
 
 def _map_problem(loaded: ClassMap) -> str | None:
     if not 0 < len(loaded.classes) <= CLASSES_MAX or len(loaded.source) > SOURCE_CHARACTERS_MAX:
-        return (
-            f"a map has 1 to {CLASSES_MAX} classes, and a source of at most {SOURCE_CHARACTERS_MAX} characters"
-        )
+        return f"a map must have 1 to {CLASSES_MAX} classes, and a source of at most {SOURCE_CHARACTERS_MAX} characters"
     try:
         class_map.decompress_layer(loaded.data)
     except ValueError as error:
@@ -192,7 +190,7 @@ def put_map(draft: Draft, command: PutClassMap) -> Result:
     """Create or replace a map."""
     new, maps = replace(command.map, index=draft.index), draft.state.class_maps
     old = maps.get(new.name)
-    error = check_index(draft, command.if_index, old.index if old else 0)
+    error = check_index(draft, "map", command.if_index, old.index if old else 0)
     if error:
         return error
     if old and replace(old, index=draft.index) == new:
@@ -200,7 +198,7 @@ def put_map(draft: Draft, command: PutClassMap) -> Result:
     if problem := _map_problem(new):
         return draft.refused("invalid", problem)
     if old is None and len(maps) >= MAPS_MAX:
-        return draft.refused("conflict", f"a cluster has at most {MAPS_MAX} maps", "qdns class unload MAP")
+        return draft.refused("conflict", f"a cluster can have at most {MAPS_MAX} maps", "qdns class unload MAP")
     draft.put_row("class_maps", new.name, new)
     draft.add_event("class.map_loaded", new.name, new.source)
     for name in new.classes:
@@ -218,7 +216,7 @@ def delete_map(draft: Draft, command: DeleteClassMap) -> Result:
         return draft.refused("not-found", f"there is no map {command.name[:63]}", "qdns class maps")
     draft.put_row("class_maps", old.name, None)
     draft.add_event("class.map_deleted", old.name, old.source)
-    return check_index(draft, command.if_index, old.index) or draft.accepted()
+    return check_index(draft, "map", command.if_index, old.index) or draft.accepted()
 
 
 @lru_cache(maxsize=2)
@@ -370,7 +368,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
     old = find_class_rrset(state, command.key)
     before = old.rrset if old else None
     rrset = _merge_changes(before, command)
-    error = check_index(draft, command.if_index, old.index if old else 0)
+    error = check_index(draft, "record", command.if_index, old.index if old else 0)
     if error:
         return error
     if rrset == before:
@@ -419,7 +417,7 @@ def _limit_problem(state: State, rrsets: list[ClassRRset]) -> str | None:
         len(msgspec.msgpack.encode(rrsets)) > NAME_BYTES_MAX
         or len({row.rrset.type for row in rrsets}) > TYPES_MAX
     ):
-        return f"all classes together can have {TYPES_MAX} types and {NAME_BYTES_MAX // 1024} KiB of records at a name"
+        return f"all classes together can have at most {TYPES_MAX} types and {NAME_BYTES_MAX // 1024} KiB of records at a name"
     return None
 
 
@@ -440,7 +438,7 @@ def refuse_too_many(draft: Draft) -> Refused | None:
             )
         if not fits_share(total, after[zone], RRSETS_MAX):
             return draft.refused(
-                "invalid", f"all classes together can have {RRSETS_MAX} RRsets", "qdns class list"
+                "invalid", f"all classes together can have at most {RRSETS_MAX} RRsets", "qdns class list"
             )
     return None
 

@@ -37,7 +37,9 @@ def apply_once(
     # Example: the proposer began at index 90, and the results up to index 100 are gone. Its first attempt may have
     # been applied at 95, so applying this one could repeat the write.
     if result is None and request_id.since < _cache_for(state, request_id).forgotten_index:
-        result = Refused(index, "stale", "this may repeat a request whose result is no longer kept")
+        result = Refused(
+            index, "stale", "this may be a retry of an earlier request whose result is no longer kept"
+        )
     if result is not None:
         return Applied(with_index(state, index), result, Changed())
     applied = first_time(state, index, entry)

@@ -46,7 +46,7 @@ def refuse_foreign_changes(draft: Draft) -> Refused | None:
         change = None if name in own else _find_forbidden_change(draft, name, own)
         if change is not None:
             detail = f"this would also change {change} in the zone {plain(name)}"
-            return draft.refused("forbidden", detail, f"ask somebody who may change {plain(name)}")
+            return draft.refused("forbidden", detail, f"ask someone who is allowed to change {plain(name)}")
     return None
 
 

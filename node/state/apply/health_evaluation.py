@@ -121,7 +121,7 @@ def report_published(draft: Draft, before: ServiceState, after: ServiceState) ->
     published = [address for address in after.published if address not in before.published]
     reasons: dict[str, str] = dict(current_selection(after).reasons) if after.service.endpoints else {}
     parts = [
-        _format_moved(withdrawn, "out", reasons, "no endpoint any more"),
+        _format_moved(withdrawn, "out", reasons, "no longer an endpoint"),
         _format_moved(published, "in", reasons, "fallback"),
         f"ttl {before.ttl} -> {after.ttl}" if before.ttl != after.ttl else "",
         _format_records(after),
@@ -348,11 +348,11 @@ def _report_hold(draft: Draft, service: Service, address: str, hold: Hold) -> No
     limit, failback = service.flap_limit, service.failback
     if hold.kind == "flapping" and limit is not None:
         times = f"{limit.changes} times within {limit.per_ms / 1000:g} s"
-        text = f"up and down {times}: not published until it is steady for {limit.hold_ms / 1000:g} s"
+        text = f"up and down {times}: not published until it has been stable for {limit.hold_ms / 1000:g} s"
     elif failback.kind == "after":
         text = f"up again: published after {failback.after_ms / 1000:g} s"
     else:
-        text = "up again: published when an operator ends the hold"
+        text = "up again: waiting for a manual failback"
     endpoint_event(draft, "endpoint.hold_started", service, address, text, hold=hold.kind)
 
 
@@ -395,7 +395,12 @@ def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> 
                 service=text,
             )
         else:
-            draft.add_event("service.fail_open_ended", text, "verdicts decide again", service=text)
+            draft.add_event(
+                "service.fail_open_ended",
+                text,
+                "health checks decide again which endpoints are published",
+                service=text,
+            )
     if before.is_down != after.is_down:
         if after.is_down:
             draft.add_event("service.down", text, "every endpoint is down", service=text)

@@ -114,7 +114,7 @@ def _with_new_family(host: HostState, command: PutService) -> HostState:
 def addresses_problem(addresses: tuple[str, ...]) -> str | None:
     """Return why these cannot be the addresses of a host name, or None."""
     if len(addresses) > 2 * FAMILY_ADDRESSES_MAX:
-        return f"a host name has at most {FAMILY_ADDRESSES_MAX} addresses in each of IPv4 and IPv6"
+        return f"a host name can have at most {FAMILY_ADDRESSES_MAX} IPv4 addresses and as many IPv6 addresses"
     for address in scan(addresses, 10):
         try:
             if canonical_address(address) != address:
@@ -152,13 +152,13 @@ def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str |
     level = [] if target.service is None else [target.service]
     for _ in range(LEVELS_MAX):
         if fqdn in level:
-            return f"that is a loop, as it leads back to {plain(fqdn)}"
+            return f"that would create a loop back to {plain(fqdn)}"
         if not level:
             return None
         hosts = (row for name in level for row in state.services[name].hosts.items())
         targets = (find_target(state, inner_key, inner.zones) for inner_key, inner in hosts)
         level = sorted({target.service for target in targets if target.service is not None})
-    return f"that makes more than {LEVELS_MAX} levels of services and ALIAS records"
+    return f"that would create more than {LEVELS_MAX} levels of services and ALIAS records"
 
 
 def _refuse_longer_chains(draft: Draft) -> Refused | None:

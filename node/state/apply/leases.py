@@ -175,7 +175,7 @@ def refuse_too_many(draft: Draft) -> Refused | None:
 
 def _refuse_lease(draft: Draft, zone: Name) -> Refused:
     detail = (
-        f"there are {LEASES_MAX} leases already, which is the limit, and {to_text(zone)} has no reserve left"
+        f"the cluster has reached its limit of {LEASES_MAX} leases, and {to_text(zone)} has used up its reserve"
     )
     return draft.refused("conflict", detail, "delete leased records, or let them expire")
 
@@ -186,7 +186,9 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
     if key.zone != zone_name or not is_within(key.name, zone_name):
         return draft.refused("invalid", f"{describe_lease(key)} is not in the zone {to_text(zone_name)}")
     if request.ttl_s is not None and not 0 <= request.ttl_s <= LEASE_S_MAX:
-        return draft.refused("invalid", f"a lease is between 1 and {LEASE_S_MAX} seconds, not {request.ttl_s}")
+        return draft.refused(
+            "invalid", f"a lease must be between 1 and {LEASE_S_MAX} seconds, not {request.ttl_s}"
+        )
     is_own = key.name == zone_name and key.type in (SUBTREE, SOA, NS)
     if is_own and (request.ttl_s or (request.ttl_s == 0 and key.type == SUBTREE)):
         return draft.refused(
@@ -197,7 +199,7 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
     if is_read_only(draft.state, zone):
         return draft.refuse_read_only(zone.name)
     if key.type in UNLEASABLE_TYPES and zone.name in draft.state.signing:
-        detail = f"{describe_lease(key)} cannot be leased in a signed zone: all names below would be signed at its end"
+        detail = f"{describe_lease(key)} cannot be leased in a signed zone: all names below it would have to be signed when it expires"
         return draft.refused("invalid", detail)
     if key.type == ALIAS:
         return draft.refused(
@@ -206,7 +208,7 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
     service_name = _find_service(draft, key)
     if service_name is not None:
         detail = (
-            f"{describe_lease(key)} holds {describe_owner(draft.state, service_name)}, which decides what stays"
+            f"{describe_lease(key)} cannot be leased because of {describe_owner(draft.state, service_name)}"
         )
         return draft.refused("conflict", detail)
     if key.type == SUBTREE:

@@ -26,7 +26,7 @@ class ReceiverStatus(msgspec.Struct, frozen=True):
 def report_node(draft: Draft, command: ReportNode) -> Result:
     """Add the event ``node.down`` or ``node.up``."""
     if not 0 < len(command.node) <= NAME_CHARACTERS_MAX:
-        return draft.refused("invalid", f"the name of a node has 1 to {NAME_CHARACTERS_MAX} characters")
+        return draft.refused("invalid", f"the name of a node must have 1 to {NAME_CHARACTERS_MAX} characters")
     kind = "node.up" if command.is_up else "node.down"
     draft.add_event(kind, command.node, command.detail[:DETAIL_CHARACTERS_MAX], node=command.node)
     return draft.accepted()
@@ -36,7 +36,9 @@ def report_node(draft: Draft, command: ReportNode) -> Result:
 def report_notification(draft: Draft, command: ReportNotification) -> Result:
     """Store a receiver's progress; an older report changes nothing."""
     if not 0 < len(command.receiver) <= NAME_CHARACTERS_MAX:
-        return draft.refused("invalid", f"the name of a receiver has 1 to {NAME_CHARACTERS_MAX} characters")
+        return draft.refused(
+            "invalid", f"the name of a receiver must have 1 to {NAME_CHARACTERS_MAX} characters"
+        )
     receiver = draft.state.receivers.get(command.receiver)
     if command.outcome == "started":
         if receiver is None:

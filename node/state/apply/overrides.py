@@ -357,7 +357,7 @@ def _put_overrides(
     after = draft.state.services[fqdn]
     if not allow_empty and would_be_empty(service_state.service, service_state.published, after.published):
         out = sum(1 for address, _ in after.endpoints if address not in after.published)
-        which = "any record of its family" if after.published else "any record"
+        which = "any address of this IP version" if after.published else "any record"
         return draft.refused(
             "conflict",
             f"this would leave {to_text(fqdn)} without {which}: {out} of {len(after.endpoints)} endpoints would be out of DNS",

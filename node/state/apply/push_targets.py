@@ -24,7 +24,7 @@ TARGETS_MAX = 1_000
 FAILURES_MAX = 100
 """Limit of refused records that are listed; the others are only counted."""
 _RECORDS_FORGOTTEN = (
-    "too many records were removed while it was away, and some may still be there; "
+    "too many records were deleted while the target was unreachable, and it may still have some; "
     "create the zone there again, then: qdns push refresh"
 )
 
@@ -144,7 +144,7 @@ def _report_delivered(draft: Draft, command: ReportPush, before: Delivery) -> No
         text = failures_text(fresh[0], command.failed)
         draft.add_event("push.partially_failed", command.target, text, target=command.target, node=command.node)
     elif not command.failed and (command.index > before.applied_index or before.failed):
-        text = f"{command.node} pushed all changes up to index {command.index}"
+        text = f"{command.node} pushed all changes"
         draft.add_event("push.succeeded", command.target, text, target=command.target, node=command.node)
 
 

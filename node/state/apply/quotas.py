@@ -52,13 +52,13 @@ class Excess(NamedTuple):
 def quota_problem(quota: Quota) -> str | None:
     """Return why a quota is invalid, or None."""
     if not 0 < len(quota.name) <= NAME_CHARACTERS_MAX:
-        return f"the name of a {quota.kind} has 1 to {NAME_CHARACTERS_MAX} characters"
+        return f"the name of a {quota.kind} must have 1 to {NAME_CHARACTERS_MAX} characters"
     for limit, value in quota.limits:
         if limit not in DEFAULTS[quota.kind]:
-            return f"the quota of a {quota.kind} has {', '.join(DEFAULTS[quota.kind])}, not {limit[:40]}"
+            return f"a {quota.kind} has no limit {limit[:40]}; use one of: {', '.join(DEFAULTS[quota.kind])}"
         least = 1 if limit == "writes_per_s" else 0
         if not least <= value <= LIMIT_MAX:
-            return f"{limit} is a number from {least} to {LIMIT_MAX}"
+            return f"{limit} must be a number from {least} to {LIMIT_MAX}"
     return None
 
 

@@ -20,9 +20,9 @@ def table_problem(kind: SealedKind, table: SealedTable) -> str | None:
     if table.kind != kind:  # nodes decrypt and use a table by its own kind
         return f"its kind is {table.kind}, not {kind}"
     if not 0 < len(table.name) <= NAME_CHARACTERS_MAX or not table.name.isprintable():
-        return f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters"
+        return f"a name must have 1 to {NAME_CHARACTERS_MAX} printable characters"
     if not 0 < len(table.sealed) <= SEALED_BYTES_MAX:
-        return f"it has {len(table.sealed)} bytes, and {SEALED_BYTES_MAX} are allowed"
+        return f"it has {len(table.sealed)} bytes; the limit is {SEALED_BYTES_MAX}"
     if len(table.about) > ABOUT_CHARACTERS_MAX:
         return f"its description has more than {ABOUT_CHARACTERS_MAX} characters"
     return None

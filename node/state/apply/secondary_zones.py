@@ -55,13 +55,15 @@ _PLACEHOLDER = ZoneSettings((INVALID,), INVALID, default_ttl=5)
 def source_problem(source: SecondaryZone) -> str | None:
     """Return why a definition is invalid, or None."""
     if not 0 < len(source.primaries) <= PRIMARIES_MAX or not all(map(is_server, source.primaries)):
-        return f"a secondary zone has 1 to {PRIMARIES_MAX} primaries, each with the IP address of one server"
+        return (
+            f"a secondary zone must have 1 to {PRIMARIES_MAX} primaries, each with the IP address of one server"
+        )
     if len(source.tsig) > 255:
-        return "the name of a TSIG key has at most 255 characters"
+        return "the name of a TSIG key can have at most 255 characters"
     if source.tls and not re.fullmatch(r"[\w:-]{1,63}(\.[\w-]{1,63}){0,15}", source.tls, re.ASCII):
-        return f'tls is the name in the certificate of the primary, such as "ns.example.net", not {source.tls[:80]!r}'
+        return f'tls must be the name in the certificate of the primary, such as "ns.example.net", not {source.tls[:80]!r}'
     if source.is_catalog and len(source.name) > CATALOG_NAME_BYTES_MAX:
-        return f"the name of a catalog has at most {CATALOG_NAME_BYTES_MAX - 2} characters"
+        return f"the name of a catalog can have at most {CATALOG_NAME_BYTES_MAX - 2} characters"
     return None
 
 
@@ -162,7 +164,7 @@ def _own_zone_refusal(draft: Draft, source: SecondaryZone, *, may_replace: bool)
     if name not in state.zones:
         return None
     if name in state.catalogs or source.is_catalog:
-        return draft.refused("conflict", f"{text} exists already")
+        return draft.refused("conflict", f"{text} already exists")
     if name in state.signing:
         return draft.refused("conflict", f"the cluster signs {text}", f"qdns dnssec unsign {text}")
     if any(key.zone == name for key in state.leases):
@@ -222,7 +224,7 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
     secondary = draft.state.secondary_zones.get(command.zone)
     if secondary is None:
         return draft.refused("not-found", f"there is no secondary zone {plain(command.zone)}", "qdns zone list")
-    error = zones.check_index(draft, command.if_index, secondary.index)
+    error = zones.check_index(draft, "zone", command.if_index, secondary.index)
     if error:
         return error
     names = followed_members(draft.state, command.zone) if secondary.spec.is_catalog else [command.zone]
@@ -341,7 +343,7 @@ def update_timers(draft: Draft, command: UpdateTimers) -> Result:
     for name in command.overdue:
         overdue = draft.state.secondary_zones.get(name)
         if overdue is not None and is_overdue(draft.state, overdue, draft.entry.at_ms):
-            problem = overdue.problem or "no transfer ended in time"
+            problem = overdue.problem or "no transfer finished in time"
             _store(draft, _expire(draft, replace(overdue, problem=problem)))
             draft.writable.add(name)
             draft.put_zone(draft.state.zones[name], ())  # its answers change
@@ -385,7 +387,7 @@ def _store_version(draft: Draft, command: FinishRefresh, serial: int, *, is_firs
     if command.staged:
         staged = draft.state.imports.get(command.staged)
         if staged is None or (staged.zone.name, staged.base_serial) != (zone.name, zone.serial):
-            return draft.refused("precondition", "the parts of the transfer are gone")
+            return draft.refused("precondition", "the transfer was interrupted and must start again")
         draft.put_import(command.staged, None)
         _replace_zone(draft, staged.zone, serial)
     elif command.changes:
@@ -444,14 +446,14 @@ def member_problem(
         return None if is_given else f"it is in the catalog {plain(secondary.catalog)}"
     if name in state.zones:
         is_followed = secondary is not None and secondary.spec == _member_source(catalog, name)
-        return None if is_followed else "it exists already"
+        return None if is_followed else "it already exists"
     above = zone_above(state, name)
     if above is not None and not _is_member(state, catalog.name, above.name):
         return f"it is inside {plain(above.name)}"
     if name in enclosing:
         return f"it contains {plain(enclosing[name])}"
     if any(name in row.spec.zones for row in state.targets.values()):
-        return "a push target has it"
+        return "it is pushed to a push target"
     homes = (row.service.zone for fqdn, row in scan(state.services).items() if is_within(fqdn, name))
     return "it has a service" if any(len(home) <= len(name) for home in homes) else None
 

@@ -61,7 +61,9 @@ def put_service(draft: Draft, command: PutService) -> Result:
         _SERVICE_STEPS + _ENDPOINT_STEPS * len(service.endpoints) + len(msgspec.msgpack.encode(service)) // 8
     )
     old = draft.state.services.get(service.fqdn)
-    error = check_index(draft, command.if_index, old.index if old else 0) or _service_problem(draft, service)
+    error = check_index(draft, "service", command.if_index, old.index if old else 0) or _service_problem(
+        draft, service
+    )
     if error:
         return error
     for host, first_addresses in command.first_addresses:
@@ -138,14 +140,14 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
     old = draft.state.services.get(command.fqdn)
     if old is None:
         return _service_not_found(draft, command.fqdn)
-    error = check_index(draft, command.if_index, old.index)
+    error = check_index(draft, "service", command.if_index, old.index)
     if error:
         return error
     text = to_text(command.fqdn)
     values = record_values(old)
     if command.keep_records and not values:
         hint = "qdns service delete, without --keep-records"
-        return draft.refused("conflict", f"{text} has no address in DNS that could stay", hint)
+        return draft.refused("conflict", f"{text} has no published address to keep as a record", hint)
     draft.update(services=draft.state.services.delete(command.fqdn))
     draft.mark_service(command.fqdn)
     hosts.update_watches(draft, command.fqdn, old)
@@ -323,7 +325,7 @@ def _service_problem(draft: Draft, service: Service) -> Refused | None:
         return None  # the service is only pushed to other servers
     if zone.name != service.zone:
         return draft.refused(
-            "invalid", f"{text} lies in the zone {to_text(zone.name)}, not {to_text(service.zone)}"
+            "invalid", f"{text} belongs to the zone {to_text(zone.name)}, not {to_text(service.zone)}"
         )
     if is_read_only(draft.state, zone):
         return draft.refuse_read_only(zone.name)
@@ -333,8 +335,8 @@ def _service_problem(draft: Draft, service: Service) -> Refused | None:
         return draft.refused("conflict", f"{what} would hide the service {text}")
     lease = subtree_above(draft, zone.name, service.fqdn)
     if lease is not None:
-        what = f"{text} lies under a lease on {describe_lease(lease)}"
-        return draft.refused("conflict", what, "choose a name that no other client deletes")
+        what = f"{text} would be deleted when the lease on {describe_lease(lease)} expires"
+        return draft.refused("conflict", what, "choose a name outside the lease")
     return _records_problem(draft, zone, service)
 
 

@@ -34,7 +34,7 @@ def _lockout(draft: Draft, edit: Edit[Oidc] | Edit[SealedTable]) -> Refused | No
         return None
     if not any(user.subject for user in state.users.values()):
         return None
-    detail = "no administrator can log in without single sign-on, so a mistake would lock everybody out"
+    detail = "no administrator can log in without single sign-on, so a mistake would lock everyone out"
     return draft.refused("conflict", detail, "first run: qdns token create NAME --scope admin")
 
 

@@ -175,7 +175,7 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
     if present is not None and present.step == "withdraw-ds":
         return _take_back_unsign(draft, present, command)
     if present is not None:
-        return draft.refused("conflict", f"{text} is signed already", f"qdns dnssec status {text}")
+        return draft.refused("conflict", f"{text} is already signed", f"qdns dnssec status {text}")
     if is_automatic(draft.state, zone.name):
         return draft.refuse_read_only(zone.name)
     error = _signing_refusal(draft, zone, command)
@@ -256,16 +256,16 @@ def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | N
             return error
     text, zsk = to_text(zone.name), command.zsk
     if zsk is not None and (zsk.algorithm != command.key.algorithm or zsk.tag == command.key.tag):
-        detail = "the ZSK needs the algorithm of the KSK, and another tag"
+        detail = "the ZSK needs the algorithm of the KSK, and a different key tag"
         return draft.refused("invalid", detail, "import only the KSK, which then signs everything")
     if command.nsec3 and command.key.algorithm == RSASHA1:
-        return draft.refused("invalid", "a key of the algorithm RSASHA1 cannot be used with NSEC3 (RFC 5155)")
+        return draft.refused("invalid", "an RSASHA1 key cannot be used with NSEC3 (RFC 5155)")
     if command.nsec3 and hashed_owner(zone.name, zone.name, 0, b"") is None:
         return draft.refused("invalid", f"{text} is too long a name for NSEC3; use NSEC")
     leased = [key for key in scan(draft.state.leases) if key.zone == zone.name and key.type in UNLEASABLE_TYPES]
     if leased:
         what = describe_lease(min(leased))
-        detail = f"{text} has a lease on {what}: at its end all names below would be signed"
+        detail = f"{text} has a lease on {what}: all names below it would have to be signed when it expires"
         return draft.refused("conflict", detail, "write the record again without a lease")
     stray = _find_stray_denial(zone)
     if stray is not None:
@@ -324,12 +324,12 @@ def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | 
     )
     hint = f"give qdns dnssec import {wanted}; without that file, remove the DS and import the zone without signatures"
     if keys is None or any(key.dnskey not in dnskeys for key in _keys_of(command)):
-        detail = f"{text} is signed elsewhere, and its DNSKEY records do not have this key"
+        detail = f"{text} is signed elsewhere, and its DNSKEY records do not include this key"
         return draft.refused("conflict", detail, hint)
     # BIND signs the DNSKEY records with the ZSK, too, but the DS does not name that key.
     if ksk_tags and command.key.flags != KSK_FLAGS:
         return draft.refused(
-            "conflict", f"the key {command.key.tag} is a ZSK, which the DS does not name", hint
+            "conflict", f"the key {command.key.tag} is a ZSK, but the DS refers to the KSK", hint
         )
     # Anybody can publish a DNSKEY. Without this check the cluster would sign a stranger's key.
     if not has_signed(command.key, keys, zone.get(zone.name, RRSIG)):
@@ -345,7 +345,7 @@ def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | 
         return draft.refused("conflict", detail, again)
     if is_hashed != command.nsec3:
         present, option = ("NSEC3", "with") if is_hashed else ("NSEC", "without")
-        detail = f"{text} has {present} records, and keeps them"
+        detail = f"{text} uses {present}, and the import cannot change that"
         return draft.refused("conflict", detail, f"import the key {option} --nsec3")
     return None
 
@@ -374,7 +374,7 @@ def roll_key(draft: Draft, command: RollKey) -> Result:
         return draft.refused("conflict", problem, f"qdns dnssec status {to_text(command.zone)}")
     error = _key_refusal(draft, command.zone, command.key)
     if error is None and signing.nsec3 and command.key.algorithm == RSASHA1:
-        error = draft.refused("invalid", "a key of the algorithm RSASHA1 cannot be used with NSEC3 (RFC 5155)")
+        error = draft.refused("invalid", "an RSASHA1 key cannot be used with NSEC3 (RFC 5155)")
     if error is None and command.key.tag in [key.tag for key in signing.keys]:
         error = draft.refused("conflict", "an existing key has the same tag; generate a different key")
     if error:
@@ -399,7 +399,9 @@ def roll_problem(zone: Name, signing: ZoneSigning, *, is_emergency: bool) -> str
     is_interruptible = is_emergency and not signing.emergency
     if signing.step == "signed" or (is_interruptible and signing.step in _ROLL_STEPS):
         return None
-    return f"{to_text(zone)} is in the step {signing.step}; wait for its end"
+    return (
+        f"{to_text(zone)} is busy with another DNSSEC change (step {signing.step}); wait until it has finished"
+    )
 
 
 def _publishing_s(signing: ZoneSigning) -> int:
@@ -417,7 +419,7 @@ def unsign_zone(draft: Draft, command: UnsignZone) -> Result:
     has_two_algorithms = len({key.algorithm for key in signing.keys}) > 1
     if has_two_algorithms and not command.force and signing.step not in _BOTH_ALGORITHMS_STEPS:
         text = to_text(command.zone)
-        detail = f"{text} is changing its algorithm; wait for the end of the step {signing.step}"
+        detail = f"{text} is changing its algorithm; wait until the step {signing.step} has finished"
         return draft.refused("conflict", detail, f"qdns dnssec status {text}")
     if command.force:
         _enter(draft, command.zone, signing, "unsign")
@@ -487,7 +489,7 @@ def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
         return _refuse_unsigned(draft, command.zone)
     # The leader prepared this command for one step. An operator may have started another step since.
     if command.index != signing.index:
-        return draft.refused("conflict", f"{to_text(command.zone)} is in the step {signing.step} meanwhile")
+        return draft.refused("conflict", f"{to_text(command.zone)} has moved on to the step {signing.step}")
     names_max = -(-SIGNED_NAMES_MAX // signing.name_weight)
     if len(command.names) > names_max:
         return draft.refused("invalid", f"one entry signs at most {names_max} names")
@@ -575,7 +577,7 @@ def _enter(draft: Draft, name: Name, signing: ZoneSigning, step: SigningStep | N
     if step is None:
         draft.update(signing=draft.state.signing.delete(name))
         text = to_text(name)
-        draft.add_event("dnssec.unsigned", text, "the signatures are removed", zone=text)
+        draft.add_event("dnssec.unsigned", text, "the signatures have been removed", zone=text)
         return
     if step == "signed":
         wait_s = max(0, signing.ds_from_s - signing.time_s)
@@ -601,10 +603,10 @@ _STEP_TEXTS: dict[SigningStep, str] = {
     "spread-signatures": "the zone has signatures of both algorithms",
     "withdraw-key": "the key of the old algorithm is no longer published",
     "publish": "the new key is published",
-    "replace-ds": "the parent zone must replace the DS",
+    "replace-ds": "the DS in the parent zone must be replaced",
     "resign": "the new key signs the zone",
     "retire": "the old key is no longer used",
-    "withdraw-ds": "the parent zone must remove the DS",
+    "withdraw-ds": "the DS must be removed from the parent zone",
     "unsign": "the signatures are being removed",
 }
 

@@ -32,9 +32,7 @@ _ADMIN = Need("cluster:admin")
 def token_problem(token: ApiToken, *, is_session: bool = False) -> str | None:
     """Return why the token is invalid, or None."""
     if not _NAME.fullmatch(token.name):
-        return (
-            f"{token.name[:63]!r} cannot be the name of a token: letters, digits, dots and hyphens, 63 at most"
-        )
+        return f"{token.name[:63]!r} is not a valid token name: use up to 63 letters, digits, dots and hyphens"
     if token.name in RESERVED:
         return f"{token.name} is a reserved name and cannot be used for a token"
     if len(token.sha256) != _DIGEST_BYTES:
@@ -45,7 +43,7 @@ def token_problem(token: ApiToken, *, is_session: bool = False) -> str | None:
 def scopes_problem(scopes: tuple[str, ...]) -> str | None:
     """Return why a token or user cannot have these scopes, or None."""
     if not 0 < len(scopes) <= SCOPES_MAX:
-        return f"a token or user has 1 to {SCOPES_MAX} scopes, not {len(scopes)}"
+        return f"a token or user must have 1 to {SCOPES_MAX} scopes, not {len(scopes)}"
     try:
         for scope in scopes:
             read_scope(scope)
@@ -59,7 +57,7 @@ def _apply(draft: Draft, edit: Edit[ApiToken]) -> Refused | None:
     name, tokens = edit.key, draft.state.tokens
     if edit.after is not None:
         if any(row.spec.sha256 == edit.after.sha256 for row in tokens.values() if row.spec.name != name):
-            return draft.refused("conflict", "another token has this secret", "take a new one")
+            return draft.refused("conflict", "another token has this secret", "generate a new secret")
         if name in draft.state.users:
             return draft.refused("conflict", f"{name} is the name of a user", "choose another name")
     store(draft, edit, used_day=tokens[name].used_day if _keeps_secret(edit) else 0)
@@ -88,7 +86,7 @@ TOKEN = Kind(
     needs_confirmation=("put",),
     in_batch=(),
     deletion_verb="revoked",
-    deletion_text="requests with it are refused",
+    deletion_text="it can no longer be used",
     has_secret=True,
     # A former secret may be stolen, so it never comes back.
     can_undo=lambda change, _before, _after: change.before is None or _keeps_secret(change),
@@ -99,9 +97,7 @@ TOKEN = Kind(
 def record_uses(draft: Draft, command: RecordTokenUses) -> Result:
     """Store the latest day of use, or a corrected one; unknown tokens are skipped."""
     if not 0 < command.day <= DAY_MAX or len(command.names) > TOKENS_MAX:
-        return draft.refused(
-            "invalid", f"a day is a number from 1 to {DAY_MAX}, of at most {TOKENS_MAX} tokens"
-        )
+        return draft.refused("invalid", f"the day must be from 1 to {DAY_MAX}, for at most {TOKENS_MAX} tokens")
     for name in command.names:
         old = find_token(draft.state, name)
         if old is None:
@@ -204,7 +200,7 @@ def lockout(draft: Draft, name: str) -> Refused | None:
     if was_open:
         return draft.refused(
             "conflict",
-            "with the first token or user, clients on this machine must log in, too: so it needs the scope admin and no expiry date",
+            "the first token or user needs the scope admin and no expiry date, because clients on this machine must log in from then on",
             "qdns token create admin --scope admin",
         )
     return draft.refused(

@@ -33,7 +33,7 @@ _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.@+-]{0,98}[A-Za-z0-9])?")
 def user_problem(user: User) -> str | None:
     """Return why the user is invalid, or None."""
     if not _NAME.fullmatch(user.name) or user.name in RESERVED:
-        return f"{user.name[:100]!r} cannot be the name of a user: letters, digits, dots, hyphens, + and @, 100 at most"
+        return f"{user.name[:100]!r} is not a valid user name: use up to 100 letters, digits, dots, hyphens, + and @"
     if user.password and not HASH.fullmatch(user.password):
         return "the password hash must be Argon2id with m=19456, t=2, p=1"
     token_problems = filter(None, map(token_problem, user.tokens))
@@ -43,8 +43,8 @@ def user_problem(user: User) -> str | None:
 def setup_refusal(state: State, link_sha256: str) -> str | None:
     """Return why a setup link cannot create the first account, or None."""
     if link_sha256 in state.used_setup_links:
-        return "this link has been used already"
-    return "the first account exists already" if state.users else None
+        return "this link has already been used"
+    return "the first account already exists" if state.users else None
 
 
 @applies(PutUser)
@@ -56,7 +56,7 @@ def put_user(draft: Draft, command: PutUser) -> Result:
             return draft.refused("conflict", used)
         draft.update(used_setup_links=state.used_setup_links.set(command.setup_link, name))
     old = state.users.get(name)
-    error = check_index(draft, command.if_index, old.index if old is not None else 0)
+    error = check_index(draft, "user", command.if_index, old.index if old is not None else 0)
     if error:
         return error
     if old is None and command.scopes is None:
@@ -66,7 +66,7 @@ def put_user(draft: Draft, command: PutUser) -> Result:
     if old is None and len(state.users) >= USERS_MAX:
         return draft.refused("conflict", f"there are {USERS_MAX} users, which is the limit", "qdns user list")
     if old is not None and command.subject not in (None, old.subject):
-        text = f"{name} is another user, whom the identity provider does not know by this name"
+        text = f"{name} already exists and is not linked to this account at the identity provider"
         return draft.refused("conflict", text, f"qdns user delete {name}")
     before = old or UserState(name, (), subject=command.subject or "")
     after = msgspec.structs.replace(
@@ -120,7 +120,7 @@ def try_totp_code(draft: Draft, command: TryTotpCode) -> Result:
     elif command.step > user.totp.used_step:
         totp = Totp(user.totp.sealed, command.step)
     else:
-        return draft.refused("forbidden", "this code has been used already")
+        return draft.refused("forbidden", "this code has already been used")
     _store(draft, msgspec.structs.replace(user, totp=totp))
     return draft.accepted()
 
@@ -180,14 +180,14 @@ def add_user_token(draft: Draft, command: AddUserToken) -> Result:
     user, token = draft.state.users.get(command.user), command.token
     if user is None:
         return USER.not_found(draft, command.user)
-    error = check_index(draft, command.if_index, user.index)
+    error = check_index(draft, "user", command.if_index, user.index)
     if error:
         return error
     reason = token_problem(token, is_session=not token.scopes)
     if reason is not None:
         return draft.refused("invalid", reason)
     if token.scopes and user.subject:
-        text = f"the identity provider manages {user.name}, and could not end a token"
+        text = f"{user.name} logs in with single sign-on and cannot have tokens: the identity provider could not revoke them"
         return draft.refused("forbidden", text, "ask an administrator for a token")
     lacking = next((scope for scope in token.scopes if not covers(user.scopes, scope)), None)
     if lacking is not None:
@@ -197,7 +197,9 @@ def add_user_token(draft: Draft, command: AddUserToken) -> Result:
     entry = draft.entry
     kept = [row for row in user.tokens if not _gives_way(row.spec, token, entry.at_ms)]
     if any(token.name == row.spec.name for row in kept):
-        return draft.refused("conflict", f"{user.name} has a token {token.name} already", "choose another name")
+        return draft.refused(
+            "conflict", f"{user.name} already has a token named {token.name}", "choose another name"
+        )
     same_kind = [row for row in kept if bool(row.spec.scopes) == bool(token.scopes)]
     if token.scopes and len(same_kind) >= USER_TOKENS_MAX:
         return draft.refused("conflict", f"{user.name} has {USER_TOKENS_MAX} tokens, which is the limit")
@@ -233,7 +235,7 @@ def revoke_user_tokens(draft: Draft, command: RevokeUserTokens) -> Result:
     _store(draft, msgspec.structs.replace(user, tokens=tuple(kept)))
     for row in revoked:
         if row.spec.scopes:
-            draft.add_event("token.revoked", f"{user.name}/{row.spec.name}", "requests with it are refused")
+            draft.add_event("token.revoked", f"{user.name}/{row.spec.name}", "it can no longer be used")
     sessions = sum(not row.spec.scopes for row in revoked)
     if sessions:
         draft.add_event("user.logged_out", user.name, "all sessions" if not command.names else "")

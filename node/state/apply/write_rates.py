@@ -33,7 +33,7 @@ def describe_wait(state: State, client: str, wait_s: int) -> str:
     """Return why a write is refused, and who can change that."""
     rate = _rate_of(state, client)
     return (
-        f"{client} has used its quota of {rate:,} writes per second, and {BURST_S * rate:,} at once: "
+        f"{client} has exceeded its quota of {rate:,} writes per second (bursts of {BURST_S * rate:,}): "
         f"try again in {wait_s} s, or ask an administrator to raise it"
     )
 

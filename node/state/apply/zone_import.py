@@ -44,7 +44,9 @@ def stage(draft: Draft, command: StageImport) -> Result:
     if isinstance(begun, Refused):
         return begun
     if (begun.zone.name, begun.parts) != (command.zone, command.part):
-        return draft.refused("conflict", f"part {command.part} does not follow; {begun.parts} parts are there")
+        return draft.refused(
+            "conflict", f"part {command.part} of the import is out of order; expected part {begun.parts}"
+        )
     overlay = zones.apply_changes(
         draft, begun.zone, ChangeZone(command.zone, command.changes, serial=begun.zone.serial)
     )
@@ -67,10 +69,10 @@ def stage(draft: Draft, command: StageImport) -> Result:
 def _start(draft: Draft, command: StageImport) -> StagedImport | Refused:
     """Copy or create the zone."""
     if not 0 < len(command.id) <= ID_CHARACTERS_MAX:
-        return draft.refused("invalid", f"the id of an import has 1 to {ID_CHARACTERS_MAX} characters")
+        return draft.refused("invalid", f"the id of an import must have 1 to {ID_CHARACTERS_MAX} characters")
     if command.part:
         hint = "import the zone again"
-        return draft.refused("precondition", f"there is no import {command.id} to continue", hint)
+        return draft.refused("precondition", f"the import {command.id} is not in progress", hint)
     imports = draft.state.imports.items()
     rivals = sorted((other.index, id_) for id_, other in imports if other.zone.name == command.zone)
     if len(rivals) >= ZONE_IMPORTS_MAX:
@@ -78,7 +80,7 @@ def _start(draft: Draft, command: StageImport) -> StagedImport | Refused:
     charge(len(draft.state.imports) // 6)
     rrsets = sum(staged.zone.rrset_count for staged in draft.state.imports.values())
     if len(draft.state.imports) >= IMPORTS_MAX or rrsets >= ALL_RRSETS_MAX:
-        hint = "wait until they are done; those that stopped are dropped after a while"
+        hint = "try again when they have finished; abandoned imports expire after a while"
         text = f"imports of {IMPORTS_MAX} zones or {ALL_RRSETS_MAX} RRsets are under way, which is the limit"
         return draft.refused("conflict", text, hint)
     zone = draft.state.zones.get(command.zone)
@@ -100,10 +102,12 @@ def commit(draft: Draft, command: CommitImport) -> Result:
     staged = draft.state.imports.get(command.id)
     if staged is None or staged.zone.name != command.zone:
         return draft.refused(
-            "precondition", f"there is no import {command.id} to commit", "import the zone again"
+            "precondition", f"the import {command.id} is not in progress", "import the zone again"
         )
     if staged.parts != command.parts:
-        return draft.refused("conflict", f"{staged.parts} of {command.parts} parts are there")
+        return draft.refused(
+            "conflict", f"only {staged.parts} of {command.parts} parts of the import have arrived"
+        )
     zone = draft.state.zones.get(command.zone)
     if (zone is None) != (staged.base_serial is None):
         return draft.refused(
@@ -234,6 +238,9 @@ def drop(draft: Draft, command: ExpireImports) -> Result:
             draft.put_import(id_, None)
             text = to_text(staged.zone.name)
             draft.add_event(
-                "import.expired", text, f"{staged.parts} parts were staged and not committed", zone=text
+                "import.expired",
+                text,
+                f"the import was not finished; parts received: {staged.parts}",
+                zone=text,
             )
     return draft.accepted()

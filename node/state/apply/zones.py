@@ -124,7 +124,7 @@ def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
         return None  # only its primary can correct it
     if overlay.get((zone.name, DS)) is not None:
         above = parent_zone(draft.state, zone.name)
-        hint = "give it to your registrar" if above is None else f"name that zone: --zone {plain(above.name)}"
+        hint = "give it to your registrar" if above is None else f"add it there: --zone {plain(above.name)}"
         return draft.refused(
             "invalid", f"{to_text(zone.name)} DS: this record belongs in the parent zone", hint
         )
@@ -228,10 +228,10 @@ def signing_problem(draft: Draft, zone: Name, changes: tuple[Change, ...]) -> Re
         if change.rrset.type in _SIGNING_TYPES and isinstance(change, PutRRset | AddRdatas):
             what = f"{to_text(change.rrset.name)} {type_to_text(change.rrset.type)}"
             if zone in draft.state.signing:
-                return draft.refused("invalid", f"{what}: the cluster makes such records itself")
+                return draft.refused("invalid", f"{what}: the cluster creates these records itself")
             return draft.refused(
                 "invalid",
-                f"{what}: such records come with a signed zone as a whole",
+                f"{what}: these records can only be imported with a whole signed zone",
                 "qdns zone import ZONE FILE",
             )
     return None
@@ -333,7 +333,7 @@ _CHANGE_STEPS = 6
 def put_zone(draft: Draft, command: PutZone) -> Result:
     """Create the zone or change its settings."""
     zone = draft.state.zones.get(command.zone)
-    error = check_index(draft, command.if_index, 0 if zone is None else settings_index(zone))
+    error = check_index(draft, "zone", command.if_index, 0 if zone is None else settings_index(zone))
     error = error or settings_problem(draft, command.settings)
     if error:
         return error
@@ -351,7 +351,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
         return zone_not_found(draft, command.zone)
     if zone.name in draft.state.catalogs:
         return draft.refuse_read_only(zone.name)
-    error = check_index(draft, command.if_index, settings_index(zone))
+    error = check_index(draft, "zone", command.if_index, settings_index(zone))
     if error:
         return error
     tenants = sorted(to_text(fqdn) for fqdn in services_in(draft, command.zone) if fqdn not in zone.aliases)
@@ -473,7 +473,7 @@ def shadow_problem(draft: Draft, name: Name) -> Refused | None:
     if not shadowed:
         return None
     fqdn, zone = min(shadowed)
-    return draft.refused("conflict", f"{describe_owner(draft.state, fqdn)} lives in {to_text(zone)}")
+    return draft.refused("conflict", f"{describe_owner(draft.state, fqdn)} belongs to the zone {to_text(zone)}")
 
 
 @applies(SetZoneMetadata)
@@ -505,7 +505,7 @@ def _store_policy(draft: Draft, command: PutZone | SetZoneMetadata) -> None:
         return
     draft.put_row("serial_policies", command.zone, None if policy == "increment" else policy)
     text = to_text(command.zone)
-    draft.add_event("zone.serial_policy_changed", text, f"serials by {policy}", zone=text)
+    draft.add_event("zone.serial_policy_changed", text, f"serial policy {policy}", zone=text)
 
 
 def _settings_changes(zone: Zone, settings: ZoneSettings) -> Iterator[Replacement]:
@@ -549,7 +549,9 @@ def _changes_problem(draft: Draft, zone: Zone, command: ChangeZone) -> Refused |
         name, type_ = _target(command.changes[0] if command.changes else command.leases[0].key)
         node = zone.node(name)
         present = node is not None and (node.rrsets if type_ == ANY else node.get(type_))
-        error = check_index(draft, command.if_index, node.index if node is not None and present else 0)
+        error = check_index(
+            draft, "record", command.if_index, node.index if node is not None and present else 0
+        )
         if error:
             return error
     if command.if_serial is not None and command.if_serial != zone.serial:
@@ -624,7 +626,7 @@ def _hint_problem(zone: Zone, rrset: RRset) -> str | None:
         if not is_within(target, zone.name):
             return (
                 f"automatic hints need a target in this zone, not {to_text(target)}; "
-                "name an ALIAS to it instead, or leave the hints out"
+                "point to an ALIAS of it instead, or leave the hints out"
             )
     return None
 
@@ -737,14 +739,16 @@ def _rrset_refusal(draft: Draft, name: Name, type_: int, sentence: str | None) -
     return draft.refused("invalid", f"{to_text(name)} {type_to_text(type_)}: {sentence}")
 
 
-def check_index(draft: Draft, if_index: int | None, present: int) -> Refused | None:
+def check_index(draft: Draft, noun: str, if_index: int | None, present: int) -> Refused | None:
     """Check ``if_index`` against the index of the object's last change (0: it does not exist)."""
     if if_index is None or if_index == present:
         return None
     if not present:
-        return draft.refused("precondition", "it does not exist")
-    text = f"it was changed at index {present}, after index {if_index}" if if_index else "it exists already"
-    return draft.refused("precondition", text)
+        return draft.refused("precondition", f"the {noun} does not exist")
+    if not if_index:
+        return draft.refused("precondition", f"the {noun} already exists")
+    hint = "check the current version, then try again"
+    return draft.refused("precondition", f"the {noun} changed in the meantime", hint)
 
 
 def closest_zone(draft: Draft, name: Name) -> Zone | None:

@@ -90,7 +90,7 @@ def _neighbours(state: State, index: int) -> str:
     earlier = max((other for other in indexes if other < index), default=None)
     later = min((other for other in indexes if other > index), default=None)
     near = " and ".join(str(other) for other in (earlier, later) if other is not None)
-    return f"; the events next to it are at {near}" if near else ""
+    return f"; the nearest events are at {near}" if near else ""
 
 
 # --- services -------------------------------------------------------------------------------------

@@ -143,7 +143,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         if isinstance(error, BadPlanRequest):
             raise
-        raise BadPlanRequest(f"it is not what qdns writes: {error}") from None
+        raise BadPlanRequest(f"it was not written by qdns: {error}") from None
     zones_with_rrsets = tuple(
         msgspec.structs.replace(zone, rrsets=tuple(rrsets[name])) for name, zone in zones.items()
     )
@@ -155,7 +155,9 @@ def _read_header(line: bytes) -> PlanHeader:
     # The schema is compared first: the header of another version may have keys that this one would refuse.
     digest = msgspec.json.decode(line, type=dict[str, msgspec.Raw]).get("schema", msgspec.Raw(b'""'))
     if msgspec.json.decode(digest, type=str) != schema_digest():
-        raise BadPlanRequest("it was written by another version of qdns than this node's; use the node's own")
+        raise BadPlanRequest(
+            "it was written by a different version of qdns; use the version that this node runs"
+        )
     return msgspec.json.decode(line, type=PlanHeader)
 
 

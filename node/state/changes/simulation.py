@@ -118,7 +118,7 @@ def _notes(service_state: ServiceState, other: Service) -> tuple[str, ...]:
     for word, before, after in (("bad", now.fall, other.fall), ("good", now.rise, other.rise)):
         if after < before:
             notes.append(
-                f"fewer than {pluralize(before, f'{word} probe')} in a row were never voted on: what these would have made is not known"
+                f"runs of fewer than {pluralize(before, f'{word} probe')} were not recorded, so their effect cannot be simulated"
             )
     if now.check != other.check or (now.interval_ms, now.timeout_ms) != (other.interval_ms, other.timeout_ms):
         notes.append("checks, intervals and timeouts cannot be simulated: single probes are not stored")

@@ -86,7 +86,7 @@ class _ChangeBuilder(RecordPlanBuilder):
         new = after.settings if after else None
         text = describe_changes(old, new)
         if before is not None and after is not None and before.serial_policy != after.serial_policy:
-            policy_text = f"serials by {before.serial_policy} -> {after.serial_policy}"
+            policy_text = f"serial policy {before.serial_policy} -> {after.serial_policy}"
             text = f"{text}, {policy_text}" if text else policy_text
         rrsets = after.rrsets if after is not None else ()
         self.add("zone", plain(name), old, new, pluralize(len(rrsets), "RRset") if rrsets else text)
@@ -272,7 +272,7 @@ def _undo_plain_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> 
     kept_targets = set()
     for change in changes:
         if change.kind is PUSH_TOKEN and _present(builder.state, change) not in (change.before, change.after):
-            builder.keep(TARGET.label, change.name, "it was changed since")
+            builder.keep(TARGET.label, change.name, "it has been changed since")
             kept_targets.add(change.key)
     for change in changes:
         if change.kind in (TARGET, PUSH_TOKEN) and change.key in kept_targets:
@@ -308,7 +308,7 @@ def _require_no_obstacle(state: State, change: Change[Any], present: Any) -> Non
         raise _ChangedSince("it is in a map")
     # An object with a secret is never merged field by field: it is undone as a whole or not at all.
     if kind.has_secret and present not in (change.before, change.after):
-        raise _ChangedSince(f"it was {kind.deletion_verb if present is None else 'changed'} since")
+        raise _ChangedSince(f"it has been {kind.deletion_verb if present is None else 'changed'} since")
 
 
 def _present(state: State, change: Change[Any]) -> Any:
@@ -336,10 +336,10 @@ def _undone(old: Any, new: Any, present: Any) -> Any:
     if present in (old, new):
         return old
     if present is None:
-        raise _ChangedSince("it was deleted since")
+        raise _ChangedSince("it has been deleted since")
     # A value without fields cannot be merged. Neither can an object that the entry created or deleted.
     if not (isinstance(old, msgspec.Struct) and isinstance(new, msgspec.Struct)):
-        raise _ChangedSince("it was created again" if new is None else "it was changed since")
+        raise _ChangedSince("it was created again" if new is None else "it has been changed since")
     # Merge field by field, also inside nested structs. If the entry changed ``check.port`` and a later one
     # ``check.path``, the port goes back and the path stays.
     fields: dict[str, Any] = {}
@@ -351,7 +351,7 @@ def _undone(old: Any, new: Any, present: Any) -> Any:
             merge = _undone_endpoints if field == "endpoints" else _undone
             fields[field] = merge(was, became, now)
         except _ChangedSince:
-            raise _ChangedSince(f"its {field} changed since") from None
+            raise _ChangedSince(f"its {field} has changed since") from None
     return replace(present, **fields)
 
 
@@ -408,7 +408,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
             has_service = apex in with_services
             if has_service or _has_later_records(builder, state.zones[apex], index, pairs):
                 builder.keep(
-                    "zone", plain(apex), "it has services" if has_service else "its records changed since"
+                    "zone", plain(apex), "it has services" if has_service else "its records have changed since"
                 )
                 continue
         if new is None and changes.missing:
@@ -422,7 +422,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
         if apex in state.zones:
             _undo_records(builder, state.zones[apex], records[apex])
         else:
-            builder.keep("zone", plain(apex), "it was deleted since")
+            builder.keep("zone", plain(apex), "it has been deleted since")
 
 
 def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: list[Pair]) -> bool:
@@ -468,7 +468,7 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair]) -> N
         if undone != present:
             pairs.append((present, undone))
         elif present != before:
-            builder.keep("record", record_name(name, type_), "it was changed since")
+            builder.keep("record", record_name(name, type_), "it has been changed since")
     builder.add_zone(zone, pairs)
 
 

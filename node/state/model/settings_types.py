@@ -73,7 +73,7 @@ class ClusterSettings(Spec, frozen=True):
             return
         for address in sorted(set(addresses)):
             if addresses.count(address) > 1:
-                yield "also_notify", f"has {address} twice"
+                yield "also_notify", f"lists {address} twice"
 
 
 class OidcRole(Spec, frozen=True):

@@ -93,7 +93,7 @@ def read_scope(text: str) -> Scope:
         raise BadScope(f"{text[:CHARACTERS_MAX]!r} is not a scope; a scope begins with {', '.join(WORDS)}")
     given = dict(_condition(word, condition) for condition in conditions)
     if len(given) != len(conditions):
-        raise BadScope(f"{text!r} says one thing twice")
+        raise BadScope(f"{text!r} sets the same key twice")
     try:
         zone = from_text(given["zone"]) if "zone" in given else None
         names = grant_from_text(given["name"]) if "name" in given else None

@@ -236,7 +236,7 @@ def test_restore_into_a_seeded_cluster_is_refused(backup: tuple[Path, Node], tmp
         wait_until(lambda: ask("127.0.0.1", new.nodes["ns1"].dns, "seed.test", "SOA"), "the seed is there")
         late = new.start("ns3", "restore", str(path))
         assert 3 == late.wait()
-        assert "the cluster has been seeded already" in late.log()
+        assert "the cluster has already been seeded" in late.log()
     finally:
         new.stop()
 

@@ -92,7 +92,7 @@ def test_undo_reports_later_changes(api: Api) -> None:
     assert (5, "3s") == (row["ttl"], row["definition"]["interval"])
     put(api, path, **definition, ttl=7)
     refused = api.call("POST", f"/v1/audit/{index}/undo", json={})
-    assert (409, True) == (refused.status_code, "new.example.org: its ttl changed since" in refused.text)
+    assert (409, True) == (refused.status_code, "new.example.org: its ttl has changed since" in refused.text)
 
 
 def test_preview_of_an_impossible_undo(api: Api) -> None:

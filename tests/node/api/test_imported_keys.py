@@ -87,7 +87,7 @@ def test_the_zone_shows_which_file_has_which_key(api: Api) -> None:
 
 def test_a_refusal_names_the_key_that_is_needed(api: Api) -> None:
     import_file(api, (KSK, ZSK))
-    for key, text in ((ZSK, "is a ZSK"), (OTHER_KSK, "do not have this key")):
+    for key, text in ((ZSK, "is a ZSK"), (OTHER_KSK, "do not include this key")):
         problem = api.put(f"{PATH}/dnssec", json={"keys": [key.file]}).json()
         assert text in problem["detail"]
         assert f"the tag {KSK.tag}" in problem["hint"]
@@ -243,7 +243,7 @@ def test_a_refused_roll_over_makes_no_key(api: Api, monkeypatch: pytest.MonkeyPa
     move(api, KSK, ZSK)
     assert api.call("POST", f"{PATH}/dnssec/roll", json={}).is_success
     monkeypatch.delattr(Keyring, "new_key")
-    assert "wait for its end" in api.call("POST", f"{PATH}/dnssec/roll", json={}).json()["detail"]
+    assert "wait until it has finished" in api.call("POST", f"{PATH}/dnssec/roll", json={}).json()["detail"]
 
 
 def test_only_administrators_make_rsa_keys(api: Api, cluster: FakeCluster) -> None:

@@ -203,7 +203,9 @@ def test_an_administrator_allows_a_member_inside_another_zone() -> None:
     assert cluster.send(catalog_transfer(*members))
     assert [] == followed_members(cluster.state, catalog)
     problem = cluster.state.secondary_zones[catalog].problem
-    assert all(why in problem for why in ("it is inside corp.test", "a push target has it", "it contains"))
+    assert all(
+        why in problem for why in ("it is inside corp.test", "it is pushed to a push target", "it contains")
+    )
     primaries = cluster.state.secondary_zones[catalog].spec.primaries
     accept(cluster, secondary_zones.SECONDARY_ZONE.put(SecondaryZone(from_text(members[0]), primaries)))
     assert cluster.send(catalog_transfer(*members))

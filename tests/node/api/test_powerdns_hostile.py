@@ -146,7 +146,7 @@ def test_undo_restores_metadata(api: Api) -> None:
     assert undo(api, index).status_code == 200
     assert (metadata(api)["X-A"], metadata(api)["X-B"]) == (["one"], ["later"])
     api.put(f"{ZONE_PATH}/metadata/X-A", json={"metadata": ["three"]})
-    assert "metadata X-A: it was changed since" in undo(api, index).text
+    assert "metadata X-A: it has been changed since" in undo(api, index).text
 
 
 def test_undo_restores_settings(api: Api) -> None:

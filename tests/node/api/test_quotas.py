@@ -84,7 +84,7 @@ def test_write_rate(api: Api, method: str, path: str, options: dict[str, Any]) -
     assert all(response.is_success for response in responses[:9])
     status = 503 if "external-dns" in path else 429
     assert (status, "1") == (responses[-1].status_code, responses[-1].headers["Retry-After"])
-    assert "tenant has used its quota of 1 writes per second" in responses[-1].text
+    assert "tenant has exceeded its quota of 1 writes per second" in responses[-1].text
     assert all(response.is_success for response in send_many(api, "admin", method, path, options))
 
 

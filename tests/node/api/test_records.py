@@ -107,8 +107,8 @@ def test_undo_keeps_later_changes(api: Api) -> None:
     plan = undo_plan(api, moved)
     assert [
         ("www.customer0.test A", "60 192.0.2.81, 192.0.2.90 -> 60 192.0.2.80, 192.0.2.90"),
-        ("www.customer1.test A", "it was changed since"),
-        ("customer2.test", "it was deleted since"),
+        ("www.customer1.test A", "it has been changed since"),
+        ("customer2.test", "it has been deleted since"),
     ] == [(each["name"], each["text"]) for each in plan["changes"]]
     undo(api, moved)
     assert ["192.0.2.99"] == api.get("/v1/zones/-/rrsets/www.customer1.test/A").json()["rdatas"]
@@ -129,7 +129,7 @@ def test_undo_never_leaves_an_empty_rrset(api: Api) -> None:
     path = "/v1/zones/-/rrsets/new.example.org/A"
     added = [api.put(path, json={"rdatas": each}).json()["index"] for each in ([OLD], [OLD, NEW], [NEW])][1]
     (change,) = undo_plan(api, added)["changes"]
-    assert ("left", "it was changed since") == (change["change"], change["text"])
+    assert ("left", "it has been changed since") == (change["change"], change["text"])
 
 
 def test_undo_of_a_delegated_zone(api: Api) -> None:

@@ -348,7 +348,7 @@ def test_delete_service_without_addresses(api: Api) -> None:
     api.put(API, json={"healthcheck": "tcp://{}:80"})
     refused = api.call("DELETE", f"{API}?keep_records=true")
     assert (409, 200) == (refused.status_code, api.get(API).status_code)
-    assert "has no address in DNS that could stay" in refused.json()["detail"]
+    assert "has no published address to keep" in refused.json()["detail"]
 
 
 def test_replace_records_needs_scope() -> None:

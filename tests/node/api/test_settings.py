@@ -36,7 +36,7 @@ def test_only_way_to_log_in_stays(api: Api, cluster: FakeCluster) -> None:
     cluster.do(PutUser("alice", ("admin",), subject="https://id.test 1"))
     applied = apply_entry(cluster.state, cluster.state.index + 1, Entry(OIDC.delete("cluster"), 0))
     assert isinstance(applied.result, Refused)
-    assert "lock everybody out" in applied.result.detail
+    assert "lock everyone out" in applied.result.detail
 
 
 def test_also_notify(api: Api, cluster: FakeCluster) -> None:

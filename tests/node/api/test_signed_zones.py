@@ -77,7 +77,7 @@ def test_generated_records_cannot_be_written(signed: Api, type_: str) -> None:
         "NSEC3PARAM": "1 0 0 -",
     }
     refused = signed.put(f"{PATH}/rrsets/a/{type_}", json={"rdatas": [texts[type_]]})
-    assert (422, True) == (refused.status_code, "the cluster makes such records itself" in refused.text)
+    assert (422, True) == (refused.status_code, "the cluster creates these records itself" in refused.text)
 
 
 def test_a_second_dnskey_is_allowed(signed: Api) -> None:

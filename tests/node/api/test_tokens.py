@@ -98,7 +98,7 @@ def test_loopback_after_last_token(kept: Api) -> None:
     [
         ("ci", body("records:wirte"), "is not a scope"),
         ("ci", body("admin zone=example.org"), "nothing can follow"),
-        ("ci", body("records:write zone=example.org zone=example.net"), "one thing twice"),
+        ("ci", body("records:write zone=example.org zone=example.net"), "the same key twice"),
         ("ci", body("records:write type=NONSENSE"), "NONSENSE"),
         ("ci", body("records:write name=a..b"), "a..b"),
         ("ci", body(), "/scopes"),
@@ -106,7 +106,7 @@ def test_loopback_after_last_token(kept: Api) -> None:
         ("ci", body("  "), "is not a scope"),
         ("ci", body("x" * 400), "is not a scope"),
         ("ci", {"sha256": "AB", "scopes": ["read"]}, "/sha256"),
-        ("a b", body("read"), "cannot be the name"),
+        ("a b", body("read"), "is not a valid token name"),
         ("local", body("read"), "is a reserved name"),
         ("ci", body("read", secret=ADMIN), "another token has this secret"),
     ],

@@ -36,7 +36,7 @@ def test_later_changes_prevent_undo(run_commands: RunCommands, cluster: FakeClus
         "record set mail.example.org A 192.0.2.26",
         f"undo {index + 1} --yes",
     )
-    assert (7, True) == (refused.code, "! record mail.example.org A   it was changed since" in refused.err)
+    assert (7, True) == (refused.code, "! record mail.example.org A   it has been changed since" in refused.err)
 
 
 def test_verification_shows_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:

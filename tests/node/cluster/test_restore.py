@@ -273,7 +273,7 @@ class TestRestorer:
         )
         assert results[0] is None
         assert isinstance(results[1], CannotRestore)
-        assert "another backup" in str(results[1]) or "seeded already" in str(results[1])
+        assert "another backup" in str(results[1]) or "already been seeded" in str(results[1])
         assert contents(large()) == contents(log.state)
 
     def test_seeded_cluster_is_not_changed(self, backup: BackupFile) -> None:
@@ -282,7 +282,7 @@ class TestRestorer:
         asyncio.run(client.propose(Seed(MEMBERS)))
         (error,) = run(restorer(client, backup))
         assert isinstance(error, CannotRestore)
-        assert "seeded already" in str(error)
+        assert "already been seeded" in str(error)
         assert 1 == len(log.proposed)
 
     def test_cluster_with_writes_is_not_changed(self, backup: BackupFile) -> None:
@@ -291,7 +291,7 @@ class TestRestorer:
         asyncio.run(client.propose(PutZone(ZONE, SETTINGS)))
         (error,) = run(restorer(client, backup))
         assert isinstance(error, CannotRestore)
-        assert "written to already" in str(error)
+        assert "already has data" in str(error)
 
     def test_file_changed_during_restore(self, backup: BackupFile) -> None:
         data = bytearray(backup.path.read_bytes())

@@ -114,7 +114,7 @@ def test_too_much_work_is_refused_whole_and_early() -> None:
     applied = apply_limited(state, command)
     assert isinstance(applied.result, Refused)
     assert f"at least {applied.steps:,} steps, and the limit is {LIMITED_STEPS_MAX:,}" in applied.result.detail
-    assert f"administrator is {ADMIN_STEPS_MAX:,}" in applied.result.hint
+    assert f"administrators is {ADMIN_STEPS_MAX:,}" in applied.result.hint
     assert applied.steps < 1.1 * LIMITED_STEPS_MAX
     assert applied.state == replace(state, index=state.index + 1)
 

@@ -84,7 +84,7 @@ _WRITE = ChangeZone(ONE, (PutRRset(rrset("a.one.invalid.", "TXT", "a")),))
         (CATALOG.put(Catalog(TWO, ("two.invalid",))), "its own member"),
         (CATALOG.put(Catalog(WWW, ("*",))), "the service www"),
         (CATALOG.put(Catalog(TWO, ("*.org",))), "would be in the catalogs one.invalid and two.invalid"),
-        (CATALOG.put(Catalog(ZONE, ("*",))), "is a zone"),
+        (CATALOG.put(Catalog(ZONE, ("*",))), "is already a zone"),
         (CATALOG.put(Catalog(TWO, ("*.net",))), "match no zone"),
         (CATALOG.put(Catalog(ONE, ("*.net",))), "would delete 1 of 1"),
         (CATALOG.put(Catalog(ONE, ("*",), (), ("0.0.0.0:53",))), "IP address"),

@@ -59,7 +59,7 @@ def test_own_networks_come_first_then_maps_by_name() -> None:
     [
         ([CLASS.put(ClientClass("lab", ("10.0.0.0/8",)))], "both classes lab and office"),
         ([CLASS.put(ClientClass("lab", ("10.0.0.1/8",)))], "write 10.0.0.0/8"),
-        ([CLASS.put(ClientClass("a.b"))], "is not a name"),
+        ([CLASS.put(ClientClass("a.b"))], "is not a valid class name"),
         (
             [BatchCommand(tuple(CLASS.put(ClientClass(f"c{each}")) for each in range(248)))],
             "there are 250 classes",

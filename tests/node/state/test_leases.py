@@ -207,9 +207,9 @@ def test_directory_without_lease_never_expires(cluster: Cluster) -> None:
         (
             ChangeZone(ZONE, (), leases=(LeaseRequest(LeaseKey(ZONE, WWW, A), 30),)),
             "conflict",
-            "holds the service",
+            "because of the service",
         ),
-        (lease_subtree(30, WWW), "conflict", "holds the service www.example.org"),
+        (lease_subtree(30, WWW), "conflict", "because of the service www.example.org"),
         (ChangeZone(ZONE, (), leases=(LeaseRequest(KEY, 30),)), "not-found", "does not exist"),
         (put_with_lease(30, key=LeaseKey(ZONE, HOST, A, b"\1\2\3\4")), "not-found", "1.2.3.4 does not exist"),
     ],
@@ -227,7 +227,7 @@ def test_service_below_lease_is_refused(cluster: Cluster) -> None:
     fqdn = from_text("api.host.example.org")
     refused = cluster.do(PutService(service("192.0.2.9", fqdn=fqdn))).result
     assert isinstance(refused, Refused)
-    assert "lies under a lease on everything at and below host.example.org" in refused.detail
+    assert "would be deleted when the lease on everything at and below host.example.org" in refused.detail
 
 
 def test_number_of_leases_is_limited(cluster: Cluster) -> None:
@@ -238,7 +238,7 @@ def test_number_of_leases_is_limited(cluster: Cluster) -> None:
     assert LEASES_MAX == len(cluster.state.leases)
     refused = cluster.do(put_with_lease(30)).result
     assert isinstance(refused, Refused)
-    assert "which is the limit" in refused.detail
+    assert "has reached its limit" in refused.detail
     assert isinstance(cluster.do(lease_subtree(40, names[0])).result, Accepted)
 
 

@@ -128,12 +128,12 @@ def test_restore_needs_empty_cluster() -> None:
     written.do(PutZone(ZONE, SETTINGS))
     restoring.do(START)
     cases = (
-        (seeded_cluster, START, "seeded already"),
-        (written, START, "written to already"),
+        (seeded_cluster, START, "already been seeded"),
+        (written, START, "already has data"),
         (restoring, msgspec.structs.replace(START, checksum="0ther"), "another backup (prod at index 7)"),
         (restoring, RestorePieces("0ther", 0, ()), "is not being restored"),
         (restoring, RestorePieces("f11e", 1, ()), "piece 0 of the backup is missing"),
-        (seeded_cluster, RestorePieces("f11e", 0, ()), "seeded already"),
+        (seeded_cluster, RestorePieces("f11e", 0, ()), "already been seeded"),
         (Cluster(), msgspec.structs.replace(START, format=2), "has format 2, and this cluster has 1"),
         (Cluster(), msgspec.structs.replace(START, members=()), "needs nodes"),
         (Cluster(), msgspec.structs.replace(START, serial_step=0), "a step for the serials"),
@@ -161,8 +161,8 @@ FIRST = pieces(seeded().state)[:2]
         (b"\xff", "cannot be restored"),
         (encode("format", 1), "out of order"),
         (encode("unheard", []), "an unknown part 'unheard'"),
-        (FIRST[1], "is in it twice"),
-        (encode("rrsets", [(1, rrset("www", "A", "192.0.2.1"))] * 2), "is in it twice"),
+        (FIRST[1], "appears twice"),
+        (encode("rrsets", [(1, rrset("www", "A", "192.0.2.1"))] * 2), "appears twice"),
         (encode("rrsets", [(1, (b"\x03WWW\x00", 1, 5, [b"1234"]))]), "canonical"),
         (encode("rrsets", [(1, (b"\x03www\x03com\x00", 1, 5, [b"1234"]))]), "is not inside"),
         (encode("rrsets", [(1, (bytes(ZONE), 1, 5, [b"123"]))]), "has 4 bytes, not 3"),
@@ -266,7 +266,7 @@ def test_unknown_nodes_in_probe_from_are_removed() -> None:
     cluster = restore(before.state)
     assert all(each.probe_from == () for each in cluster.state.services[WWW].service.endpoints)
     texts = [each.text for each in cluster.state.events.values() if each.kind == "restore.completed"]
-    assert "ns1, no nodes of this cluster: left out" in texts[0]
+    assert "removed from probe_from (not in this cluster): ns1" in texts[0]
 
 
 def test_verdicts_are_restored() -> None:

@@ -38,7 +38,7 @@ def test_event_has_reason_for_withdrawal() -> None:
     cluster.do(DeleteService(WWW))
     event = newest(cluster, "service.records_changed")
     assert (
-        f"{TWO} out (no endpoint any more), {THREE} out (no endpoint any more); no addresses are in DNS"
+        f"{TWO} out (no longer an endpoint), {THREE} out (no longer an endpoint); no addresses are in DNS"
         == event.text
     )
 

@@ -243,14 +243,14 @@ def test_a_node_without_the_secret_cannot_apply() -> None:
 @pytest.mark.parametrize(
     ("command", "expected"),
     [
-        (SignZone(ZONE, KEY, TIME_S), "is signed already"),
+        (SignZone(ZONE, KEY, TIME_S), "is already signed"),
         (SignZone(from_text("example.net"), KEY, TIME_S), "there is no zone"),
         (RollKey(ZONE, KEY, TIME_S), "the same tag"),
         (RollKey(ZONE, KEYRING.new_key(from_text("example.net")), TIME_S), "was not made for this zone"),
         (RollKey(ZONE, msgspec.structs.replace(KEY, algorithm=3), TIME_S), "algorithm 3 is not supported"),
         (NoteDs(ZONE, TIME_S, (KEY.tag + 1,), 60), "has no key with the tag"),
         (KeepSignatures(ZONE, 2**32, 3), "`$.command.now_s`"),
-        (ChangeZone(ZONE, (PutRRset(rrset("x", "NSEC3PARAM", "1 0 0 -")),)), "such records"),
+        (ChangeZone(ZONE, (PutRRset(rrset("x", "NSEC3PARAM", "1 0 0 -")),)), "these records"),
         (ChangeZone(ZONE, (PutRRset(rrset("*", "NS", "ns1")),)), "a wildcard cannot delegate"),
     ],
 )
@@ -522,7 +522,7 @@ def test_a_zone_signed_elsewhere_moves_in_with_its_key() -> None:
     cluster.do(PutZone(ZONE, SETTINGS, (*(each for each in zone.iter_rrsets() if each.type != CDS), cds)))
     refused = cluster.do(SignZone(ZONE, NEW_KEY, TIME_S)).result
     assert isinstance(refused, Refused)
-    assert "do not have this key" in refused.detail
+    assert "do not include this key" in refused.detail
     assert isinstance(cluster.do(SignZone(ZONE, KEY, TIME_S)).result, Accepted)
     cluster.do(ChangeZone(ZONE, many(3)))
     assert findings(cluster.zone) == []

@@ -84,10 +84,16 @@ def test_order_of_parts(cluster: Cluster) -> None:
     state = cluster.state
     assert isinstance(cluster.do(part).result, Accepted)
     assert state.imports == cluster.state.imports
-    assert "part 2 does not follow" in refusal(cluster.do(stage(2, rrset("b", "A", "192.0.2.1"))).result)[1]
-    assert "no import j" in refusal(cluster.do(stage(1, rrset("b", "A", "192.0.2.1"), id_="j")).result)[1]
+    assert (
+        "part 2 of the import is out of order"
+        in refusal(cluster.do(stage(2, rrset("b", "A", "192.0.2.1"))).result)[1]
+    )
+    assert (
+        "import j is not in progress"
+        in refusal(cluster.do(stage(1, rrset("b", "A", "192.0.2.1"), id_="j")).result)[1]
+    )
     assert "1 of 2 parts" in refusal(cluster.do(CommitImport(ZONE, "i", 2)).result)[1]
-    assert "no import j" in refusal(cluster.do(CommitImport(ZONE, "j", 1)).result)[1]
+    assert "import j is not in progress" in refusal(cluster.do(CommitImport(ZONE, "j", 1)).result)[1]
     assert "precondition" == refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[0]
 
 

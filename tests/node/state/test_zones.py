@@ -83,7 +83,7 @@ TWO_CONFLICTS = (
         (put(rrset("www", "CNAME", "elsewhere")), "conflict", "belongs to the service"),
         (put(rrset("sub", "SOA", "ns1 host 1 2 3 4 5")), "invalid", "only allowed at the top"),
         (put(rrset("@", "DS", "1 13 2 " + "ab" * 32)), "invalid", "belongs in the parent zone"),
-        (put(rrset("a", "NSEC", "b A")), "invalid", "come with a signed zone"),
+        (put(rrset("a", "NSEC", "b A")), "invalid", "with a whole signed zone"),
         (
             put(*(make_rrset(WWW, type_, 5, [b"x"]) for type_ in range(300, 401))),
             "invalid",
@@ -93,7 +93,7 @@ TWO_CONFLICTS = (
         (ChangeZone(ZONE, (DeleteRRset(ZONE, NS),)), "conflict", "must keep its NS"),
         (ChangeZone(from_text("example.net"), ()), "not-found", "there is no zone example.net."),
         (DeleteZone(ZONE), "conflict", "the service www.example.org. is still in the zone"),
-        (PutZone(ZONE, SETTINGS, if_index=0), "precondition", "it exists already"),
+        (PutZone(ZONE, SETTINGS, if_index=0), "precondition", "the zone already exists"),
     ],
 )
 def test_refused_commands(cluster: Cluster, command: object, code: str, fragment: str) -> None:

@@ -192,7 +192,7 @@ def test_catalog_adds_and_deletes_only_its_own_members() -> None:
         CATALOG.put(Catalog(ONE, ("*",))),
     )
     assert (
-        "left out: mail.example.org (it is inside example.org), example.org (it exists already)"
+        "left out: mail.example.org (it is inside example.org), example.org (it already exists)"
         == pair.follow(ONE).problem
     )
     assert sorted([*many, SHOP]) == followed_members(pair.ours.state, ONE)

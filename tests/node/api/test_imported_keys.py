@@ -136,7 +136,7 @@ def test_a_large_import_is_split_by_the_cost_of_the_key(api: Api) -> None:
 def test_the_dashboard_changes_the_algorithm(api: Api) -> None:
     move(api, KSK, ZSK)
     page = api.get("/zones/example.org/dnssec").text
-    assert f"{ZSK.tag}</th><td>Zone-signing key</td><td>p384" in page
+    assert f"{ZSK.tag}</th><td>Zone-signing key</td><td>ECDSAP384SHA384" in page
     assert 'value="roll-algorithm"' in page
     commit(api, "/zones/example.org/dnssec", "roll example.org --algorithm", dnssec="roll-algorithm")
     assert api.get(f"{PATH}/dnssec").json()["text"].startswith("new algorithm, step 1 of 6")

@@ -24,7 +24,7 @@ from node.push.errors import PushError
 from node.state.model.command_types import Target
 from node.state.state import State
 from node.zone.name import BadName, Name, from_labels, iter_ancestors, iter_labels, to_text
-from node.zone.rrset import CNAME, DNAME, NS, TXT, RRset, lowercase_names, make_rrset, type_to_text
+from node.zone.rrset import CNAME, DNAME, NS, TXT, A, RRset, lowercase_names, make_rrset, type_to_text
 from node.zone.zone import Zone
 
 Own = Literal["addresses", "name"]
@@ -503,15 +503,33 @@ async def compare(client: PushClient, state: State, target: Target) -> tuple[tup
     """Return the replacements that a delivery would make or could not make, with their zones. Raises ``PushError``."""
     changes: list[tuple[Name, Replacement]] = []
     failed = {(zone, zone, 0): too_large_error(state.zones[zone]) for zone in too_large(state, target)}
-    for zone_plan in await plan_zones(state, target, 0):
+    zone_plans = await plan_zones(state, target, 0)
+    for zone_plan in zone_plans:
         with collect_zone_errors(failed, zone_plan.zone):
             changes += [
                 (zone_plan.zone, change) for change in await differences(client, zone_plan, target.ownership)
             ]
+    if not failed and not any(zone_plan.rrsets for zone_plan in zone_plans):
+        await _check_reachable(client, state, target)
     if failed and not changes:
         raise next(iter(failed.values()))
     changes += [(zone, Replacement(zone, 0, None, None, str(error))) for (zone, _, _), error in failed.items()]
     return tuple(changes)
+
+
+async def _check_reachable(client: PushClient, state: State, target: Target) -> None:
+    """Read from one zone, so that a dead server does not pass for one without differences. Raises ``PushError``."""
+    zones = target.zones or sorted(state.zones)
+    if not zones:
+        raise PushError("permanent", "no-zone", "there are no zones to compare; create one first")
+    zone = zones[0]
+    try:
+        if await client.serial(zone) is None:  # most APIs have no serial, and return None without a request
+            await client.read(zone, {(zone, A)})
+    except PushError as error:
+        # A target without a list of zones need not have this one. Its refusal shows that it is reachable.
+        if error.scope == "target" or target.zones:
+            raise
 
 
 async def plan_zones(

@@ -361,6 +361,16 @@ def test_diff() -> None:
     run_pushers(scenario, serial_every_s=3600, verify_every_s=3600)
 
 
+def test_diff_without_records_contacts_the_target() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        assert () == await nodes.pushers[THIRD].diff("far")
+        nodes.server.unreachable_for = {THIRD}
+        with pytest.raises(PushError, match="does not answer"):
+            await nodes.pushers[THIRD].diff("far")
+
+    run_pushers(scenario, Log(TARGET.put(target(zones=(ZONE,)))))
+
+
 def test_refresh() -> None:
     async def scenario(nodes: PusherNodes) -> None:
         await until(nodes.is_synced, "synced")

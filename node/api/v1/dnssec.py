@@ -94,6 +94,7 @@ def get_dnssec(context: ApiContext, request: Request) -> Response:
 class ZoneSigned(Written):
     """Result of signing a zone."""
 
+    is_signing: Annotated[bool, doc("the nodes are still signing; the zone's status shows the progress")]
     warnings: Annotated[
         list[str], doc("keys that are not imported, and times in the SOA that do not suit a signed zone")
     ]
@@ -119,11 +120,8 @@ def _signing_proposal(context: ApiContext, command: SignZone, key_warnings: list
         apex = state.zones[zone].nodes[zone].rrsets  # qdns zone check looks at all TTLs
         warnings = key_warnings + [finding.text for finding in iter_signing_findings(apex, zone)]
         warnings += replica_warnings(context.cluster.status())
-        if zone in state.signing and state.signing[zone].step == "signing":
-            warnings.append(
-                "the nodes are still signing the names of the zone; its status shows when they are done"
-            )
-        return write_response(state, accepted, ZoneSigned, warnings=warnings)
+        is_signing = zone in state.signing and state.signing[zone].step == "signing"
+        return write_response(state, accepted, ZoneSigned, is_signing=is_signing, warnings=warnings)
 
     return Proposal(command, answer)
 

@@ -30,12 +30,20 @@ class DnssecKey(Struct):
     dnskey: str
 
 
+class SigningProgress(Struct):
+    """How many names of a zone are signed."""
+
+    signed_names: int
+    total_names: int
+
+
 class SignedZone(Struct):
     """How the cluster signs a zone."""
 
     zone: str
     step: SigningStep
     text: Annotated[str, doc("what happens now and what to do")]
+    progress: Annotated[SigningProgress | None, doc("null unless the zone is being signed for the first time")]
     since_at: Timestamp
     next_at: Annotated[Timestamp, doc("earliest time of the next step")]
     nsec3: bool
@@ -56,6 +64,7 @@ def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> Signe
         zone=plain(zone),
         step=signing.step,
         text=_describe(state, state.zones[zone]),
+        progress=_signing_progress(signing, state.zones[zone]),
         since_at=format_time(signing.since_s * 1000),
         next_at=format_time(signing.next_s * 1000),
         nsec3=signing.nsec3,
@@ -86,12 +95,17 @@ def replica_warnings(status: RaftStatus) -> list[str]:
     ]
 
 
+def _signing_progress(signing: ZoneSigning, zone: Zone) -> SigningProgress | None:
+    done, total = len(zone.nsec_owners) + len(zone.nsec3_owners), len(zone.nodes) - len(zone.nsec3_owners)
+    # A zone that was signed elsewhere has its whole chain from the start, so the chain says nothing about progress.
+    return SigningProgress(done, total) if signing.step == "signing" and done < total else None
+
+
 def _describe(state: State, zone: Zone) -> str:
     """Return ``describe_step`` with what the zones add to it."""
     signing, above = state.signing[zone.name], zone_for_ds(state, zone.name)
-    done, total = len(zone.nsec_owners) + len(zone.nsec3_owners), len(zone.nodes) - len(zone.nsec3_owners)
-    if signing.step == "signing" and done < total:  # a zone that was signed elsewhere has its whole chain
-        return f"{describe_step(signing)}: {done:,} of {total:,} names are done"
+    if progress := _signing_progress(signing, zone):
+        return f"{describe_step(signing)}: {progress.signed_names:,} of {progress.total_names:,} names are done"
     is_waiting = signing.step == "signed" and signing.next_s and not signing.ds_tags
     if is_waiting and above is not None:
         return f"signed; the nodes add the DS to {plain(above.name)} after {_minute_after(signing.next_s)}"

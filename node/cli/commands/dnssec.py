@@ -38,7 +38,7 @@ COLUMNS = (
     ),
     Column("DS SEEN", "ds_seen"),
     Column(
-        "SIGNATURES END",
+        "SIGNATURES EXPIRE",
         lambda row: until(row["signatures_end_at"]) if row["signatures_end_at"] else "-",
         raw=lambda row: row["signatures_end_at"],
     ),
@@ -46,6 +46,7 @@ COLUMNS = (
 )
 
 POLL_S = 0.3
+STALL_S = 60
 
 
 def _path(zone: str) -> str:
@@ -59,7 +60,7 @@ def dnssec() -> None:
 
 @dnssec.command("sign", example="qdns dnssec sign example.org")
 @click.argument("zone", shell_complete=complete_zones)
-@click.option("--nsec3", is_flag=True, help="Deny names with NSEC3, which hides the list of names.")
+@click.option("--nsec3", is_flag=True, help="Use NSEC3, which makes the zone harder to enumerate.")
 @click.option("--algorithm", type=click.Choice(["p256", "ed25519"]), help="Algorithm of the key (p256).")
 @write_options
 def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -> None:
@@ -76,16 +77,30 @@ def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -
 
 def _report_signed(session: Session, zone: str, reply: Json, key_files: str = "") -> None:
     """Print the result. The nodes sign in the background; only a person at a terminal waits for that."""
-    row = reply
-    if row.get("step") == "signing" and sys.stderr.isatty():
-        with show_progress(f"Signing {zone} (Ctrl-C stops waiting)") as progress:
-            while row["step"] == "signing":
-                progress.detail = row["text"].rpartition(": ")[2]
-                time.sleep(POLL_S)
-                row = session.client.get(_path(zone))
-    verb = "is being signed" if row.get("step") == "signing" else "signed"
+    is_signing = reply.get("is_signing", False)
+    if is_signing and sys.stderr.isatty():
+        is_signing = not _wait_until_signed(session, zone)
+    verb = "is being signed" if is_signing else "signed"
     report(session.out, verb, f"zone {zone}", reply, note=key_files and f"with {key_files}")
     _warn(reply)
+
+
+def _wait_until_signed(session: Session, zone: str) -> bool:
+    """Show the progress, and return whether the zone is signed. Gives up after ``STALL_S`` without progress."""
+    deadline_s, most_signed = time.monotonic() + STALL_S, 0
+    with show_progress(f"Signing {zone} (Ctrl-C stops waiting)") as progress:
+        while time.monotonic() < deadline_s:
+            time.sleep(POLL_S)
+            row = session.client.get(_path(zone))
+            if row["step"] != "signing":
+                return True
+            counts = row["progress"]
+            if counts and counts["signed_names"] > most_signed:
+                deadline_s, most_signed = time.monotonic() + STALL_S, counts["signed_names"]
+                progress.detail = f"{most_signed:,} of {counts['total_names']:,} names"
+    hint = session.out.commands(f"qdns dnssec status {zone}")
+    write_stderr(f"warning: stopped waiting after {STALL_S} s without progress; check later with {hint}")
+    return False
 
 
 def _warn(*rows: Json) -> None:
@@ -121,14 +136,14 @@ def _show(row: Json, out: Printer) -> None:
                 ("key", f"{key['tag']}   {key['algorithm']}, {key['bits']} bits, {key['role'].upper()}")
                 for key in row["keys"]
             ),
-            *(("other key", f"{tag}   of another server") for tag in row["other_keys"]),
+            *(("other key", f"{tag}   from another server") for tag in row["other_keys"]),
             ("denial", "NSEC3" if row["nsec3"] else "NSEC"),
             ("next step", row["next_at"] and utc_minute(row["next_at"])),
-            *(("wanted DS", text) for text in row["ds"]),
+            *(("expected DS", text) for text in row["ds"]),
             ("DS seen", f"{seen}, at {row['ds_seen_at'][:16]}Z" if row["ds_seen_at"] else "not yet"),
             (
                 "signatures",
-                row["signatures_end_at"] and f"end {until(row['signatures_end_at'])} at the earliest",
+                row["signatures_end_at"] and f"expire {until(row['signatures_end_at'])} at the earliest",
             ),
         )
     )
@@ -145,11 +160,11 @@ def _confirmation(row: Json) -> str:
         return f"if the nodes cannot query the parent zone and it has no DS: qdns dnssec unsign {row['zone']} --force"
     if row["step"] == "replace-ds":
         command = f"qdns dnssec ds-seen {row['zone']} {row['keys'][-1]['tag']}"
-        return f"if the nodes cannot query the parent zone and it has the wanted DS: {command}"
+        return f"if the nodes cannot query the parent zone and it has the expected DS: {command}"
     return ""
 
 
-_UNSIGNED = "until then resolvers may have unsigned answers, which they would reject"
+_UNSIGNED = "until then, resolvers may have cached unsigned answers and would reject them"
 
 
 @dnssec.command("ds", example="qdns dnssec ds example.org")
@@ -184,9 +199,7 @@ def confirm_ds(session: Session, zone: str, tag: int) -> None:
     report(session.out, "confirmed", f"DS {tag} of {zone}", reply)
 
 
-_EMERGENCY = (
-    "resolvers refuse the zone until the parent zone has the new DS and they have forgotten the old one"
-)
+_EMERGENCY = "validation fails until the parent zone has the new DS and the old one has expired from caches"
 
 
 @dnssec.command("roll", example="qdns dnssec roll example.org")
@@ -225,10 +238,10 @@ def roll_key(session: Session, zone: str, emergency: bool, algorithm: str | None
 def unsign_zone(session: Session, zone: str, force: bool) -> None:
     """Stop signing a zone.
 
-    Remove the DS at the registrar. The signatures are removed when resolvers have forgotten it.
+    Remove the DS at the registrar. The signatures are removed once it has expired from caches.
     """
     if force:
-        write_stderr("warning: resolvers refuse the zone as long as the parent zone has a DS")
+        write_stderr("warning: validation fails as long as the parent zone has a DS")
     session.confirm("stop signing", zone)
     reply = session.client.write("DELETE", _path(zone) + ("?force=true" if force else ""))
     if force:
@@ -241,7 +254,7 @@ def unsign_zone(session: Session, zone: str, force: bool) -> None:
 @dnssec.command("import", example="qdns dnssec import example.org Kexample.org.+013+12345.private")
 @click.argument("zone", shell_complete=complete_zones)
 @click.argument("files", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path))
-@click.option("--nsec3", is_flag=True, help="Deny names with NSEC3, which hides the list of names.")
+@click.option("--nsec3", is_flag=True, help="Use NSEC3, which makes the zone harder to enumerate.")
 @write_options
 def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool) -> None:
     """Sign a zone with existing keys.
@@ -283,14 +296,17 @@ def _read_key(path: Path) -> str:
 @dnssec.command("export", example="qdns dnssec export example.org --out keys")
 @zone_argument
 @click.option(
-    "--out", type=click.Path(path_type=Path, file_okay=False), metavar="DIR", help="Directory for BIND's files."
+    "--out",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DIR",
+    help="Directory for the key files.",
 )
 @yes_option
 @client_options
 def export_keys(session: Session, zone: str, out: Path | None) -> None:
     """Export the private keys of a zone.
 
-    The format is that of BIND: K*.key and K*.private. Without --out the private keys are printed.
+    The files are in BIND's format: K*.key and K*.private. Without --out the private keys are printed.
     """
     if out is None:
         session.confirm("show the private keys of", zone)

@@ -57,7 +57,8 @@ def test_a_large_zone_shows_its_progress(api: Api, nsec3: bool) -> None:
         )
     )
     total = len(api.cluster.state.zones[ZONE].nodes)
-    assert "still signing" in api.put(PATH, json={"nsec3": nsec3}).json()["warnings"][-1]
+    assert api.put(PATH, json={"nsec3": nsec3}).json()["is_signing"]
+    assert {"signed_names": 1, "total_names": total} == api.get(PATH).json()["progress"]
     texts = [api.get(PATH).json()["text"]]
     for command in filter(None, signing_work(api.cluster.state, ZONE, NOW_MS // 1000)):
         api.cluster.do(command)

@@ -9,11 +9,17 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+import msgspec
 import pytest
 
+from node.api.v1.dnssec import ZoneSigned
+from node.api.v1.signed_zones import SigningProgress
 from node.cli.client import Client
 from node.util.progress import show_progress
 from tests.node.cli.conftest import Qdns, Serve
+
+SIGNING_REPLY = msgspec.to_builtins(ZoneSigned(7, 2, changed=True, is_signing=True, warnings=[]))
+SIGNING_ROW: dict[str, Any] = {"step": "signing", "progress": msgspec.to_builtins(SigningProgress(5, 9))}
 
 
 @contextmanager
@@ -52,14 +58,25 @@ def test_no_progress_without_terminal() -> None:
 
 
 def test_signing_is_awaited_on_terminal(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
-    signing = {"index": 7, "step": "signing", "text": "the nodes are signing the zone: 5 of 9 names are done"}
-    serve({"PUT /v1/zones/example.org/dnssec": signing})
+    serve({"PUT /v1/zones/example.org/dnssec": SIGNING_REPLY})
     assert qdns("dnssec", "sign", "example.org").out.startswith("Zone example.org is being signed\n")
     with stderr_on_terminal() as wait_for:
+        rows = [SIGNING_ROW]
 
-        def get(*_: Any) -> dict[str, str]:
-            wait_for("5 of 9 names are done")
+        def get(*_: Any) -> dict[str, Any]:
+            if rows:
+                return rows.pop()
+            wait_for("5 of 9 names")
             return {"step": "signed"}
 
         monkeypatch.setattr(Client, "get", get)
         assert qdns("dnssec", "sign", "example.org").out.startswith("Zone example.org signed\n")
+
+
+def test_stalled_signing_is_not_awaited(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
+    serve({"PUT /v1/zones/example.org/dnssec": SIGNING_REPLY})
+    monkeypatch.setattr("node.cli.commands.dnssec.STALL_S", 0.1)
+    monkeypatch.setattr(Client, "get", lambda *_: SIGNING_ROW)
+    with stderr_on_terminal() as wait_for:
+        assert qdns("dnssec", "sign", "example.org").out.startswith("Zone example.org is being signed\n")
+        wait_for("stopped waiting")

@@ -103,7 +103,7 @@ _HINTS = {
     "unauthorized": "use qdns login URL, --token-file FILE or QDNS_TOKEN_FILE=FILE",
     "no_leader": "DNS queries are still answered. Run: qdns status",
     "no_quorum": "DNS queries are still answered. Run: qdns status",
-    "outcome_unknown": "run the command again; repeating a set is safe",
+    "outcome_unknown": "run the command again; it is safe to repeat",
 }
 
 

@@ -49,7 +49,7 @@ def pop_check(url: str, values: dict[str, Any]) -> str | Json:
         field = keys_of(Check)[name]
         if not has_option(check.kind, field.attribute):
             flag = _FLAGS.get(name, field.flag)
-            raise usage(f"{flag} has no meaning in a check of kind {check.kind}", f"remove {flag}")
+            raise usage(f"{flag} does not apply to a check of type {check.kind}", f"remove {flag}")
     return {"url": write_check(check)} | given
 
 
@@ -65,7 +65,7 @@ def _read_headers(lines: tuple[str, ...]) -> dict[str, str]:
     for line in lines:
         name, colon, value = line.partition(":")
         if not colon or name in headers:
-            raise usage("each --header needs its own name and a value", "--header 'Accept: text/plain'")
+            raise usage("each --header needs a unique name and a value", "--header 'Accept: text/plain'")
         headers[name] = value.strip()
     return headers
 

@@ -127,7 +127,7 @@ class _Grouping:
         value = f"AS{text}" if self.by == "asn" and text.isdigit() else text.upper()
         if not re.fullmatch(_FORMS[self.by][0], value):
             raise ValueError(
-                f"{text[:40]} does not fit --by {self.by}, which has values such as {_FORMS[self.by][1]}"
+                f"{text[:40]} does not match --by {self.by}, which has values such as {_FORMS[self.by][1]}"
             )
         return value
 
@@ -139,7 +139,7 @@ class _Grouping:
                 self.classes.append(name)
             if len(self.classes) > CLASSES_MAX:
                 raise ValueError(
-                    f"there are more than {CLASSES_MAX} classes; join or choose values with --assign"
+                    f"there are more than {CLASSES_MAX} classes; combine or select values with --assign"
                 )
             self._numbers[values] = self.classes.index(name) + 1 if name else 0
         return self._numbers[values]
@@ -195,7 +195,7 @@ def _check_members(grouping: _Grouping) -> None:
         # With a continent, a warning is enough: maps of gdnsd still have former codes such as AS-AP.
         is_country = value in grouping.seen or value in iso3166.countries_by_alpha2
         if grouping.by == "country" and not continent and not is_country:
-            raise ValueError(f"{value} is not a country code; use those of ISO 3166-1, such as GB or DE")
+            raise ValueError(f"{value} is not a country code; use ISO 3166-1 codes, such as GB or DE")
 
 
 def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
@@ -204,7 +204,7 @@ def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
         with maxminddb.open_database(path) as database:
             kind = database.metadata().database_type
             if "anonymous" in kind.lower():
-                raise ValueError(f"it is of the kind {kind}; use a database of places or autonomous systems")
+                raise ValueError(f"its type is {kind}; use a location or ASN database")
             numbers: dict[int, int] = {}
             for width, first, end, record in _iter_networks(path.read_bytes(), database.metadata()):
                 if record not in numbers:
@@ -337,7 +337,9 @@ def _read_locations(blocks: Path, edition: str, by: str) -> dict[str, _Values]:
     """Return the value of each ``geoname_id`` of GeoLite2. The codes are the same in the files of all languages."""
     path = min(blocks.parent.glob(f"{glob.escape(edition)}-Locations-*.csv"), default=None)
     if path is None:
-        raise ValueError(f"its countries are in {edition}-Locations-en.csv; put that file beside it")
+        raise ValueError(
+            f"its countries are in {edition}-Locations-en.csv; put that file in the same directory"
+        )
     rows = (cells for _, cells in _iter_rows(path))
     columns = _Columns(next(rows, []), by)
     return {"": _Values(())} | {cells[0]: columns.read(cells) for cells in rows}
@@ -354,7 +356,7 @@ def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | 
             columns = _Columns(heading, grouping.by)
             if "geoname_id" in heading and not columns.positions:
                 if locations is None:
-                    raise ValueError("keep the names of GeoLite2's files, and load the one with Blocks-IPv4")
+                    raise ValueError("keep the original GeoLite2 file names, and load the Blocks-IPv4 file")
                 location_column = heading.index("geoname_id")
             elif is_database and not columns.positions and grouping.by == "region":
                 return []
@@ -367,7 +369,7 @@ def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | 
                 values = columns.read(cells) if columns.positions else _make_values(grouping.by, [value])
             number = grouping.number_of(values)
         except KeyError:
-            text = f"{value[:40]} is not in the file of locations; use the files of one download"
+            text = f"{value[:40]} is not in the locations file; use files from the same download"
             raise ValueError(f"line {line}: {text}") from None
         except ValueError as error:
             raise ValueError(f"line {line}: {str(error)[:200]}") from None
@@ -396,7 +398,7 @@ def _read_row(cells: list[str], by: str, column: int | None) -> tuple[int, int, 
     else:
         low, high = ipaddress.ip_address(cells[0]), ipaddress.ip_address(cells[1])
         if low.version != high.version or int(low) > int(high):
-            raise ValueError(f"{low} to {high} is not a range of addresses")
+            raise ValueError(f"{low} to {high} is not an address range")
         width, first, last, position = len(low.packed), int(low), int(high), 2 + offset
     if column is not None:
         position = column
@@ -406,7 +408,7 @@ def _read_row(cells: list[str], by: str, column: int | None) -> tuple[int, int, 
 def _read_numbers(first: int, last: int) -> tuple[int, int, int]:
     """Return the bytes of an address and a range of IP2Location, whose IPv6 files have IPv4 as ::ffff:0:0/96."""
     if not first <= last < 2**128:
-        raise ValueError(f"{first} to {last} is not a range of addresses")
+        raise ValueError(f"{first} to {last} is not an address range")
     if first >> 32 == last >> 32 and last >> 32 in (0, 0xFFFF):
         return 4, first % 2**32, last % 2**32
     return 16, first, last

@@ -32,9 +32,9 @@ _PROVIDER_SERVERS = (
     "the NS or SOA record names a provider's server: before you switch, import with the cluster's name servers, "
     "--ns NAME --ns NAME"
 )
-_SIGNING_STATE = "BIND's records of its signing state (TYPE65534) are left out"
-_BAD_SERVICE = "the name needs a service that the cluster cannot have"
-_SHADOWED = "a service that no import created answers for this name: delete it, or accept that it stays"
+_SIGNING_STATE = "BIND's signing state records (TYPE65534) are skipped"
+_BAD_SERVICE = "the name needs a kind of service that the cluster does not support"
+_SHADOWED = "a manually created service answers for this name: delete it, or accept that it stays"
 
 
 @dataclass(slots=True)
@@ -227,7 +227,7 @@ def _check_rrsets(
         losses.append(Loss(kind, place, f"{to_text(rrset.name)} {type_to_text(rrset.type)}"))
     if (apex, SOA) in rrsets and is_private_soa(rrsets[apex, SOA].rdatas[0]):
         place = _place_of(contents.places[apex, SOA], zone, lines)
-        losses.append(Loss(RESTRICTED, place, "the SOA record is that of a private zone"))
+        losses.append(Loss(RESTRICTED, place, "the SOA record belongs to a private zone"))
     return [*rrsets.values()], losses
 
 

@@ -14,7 +14,7 @@ ZONES_SHOWN_MAX = 20
 NAMES_SHOWN_MAX = 3
 _LOAD_MAPS = "until you load these maps, clients get the addresses of the wrong sites, or of all sites:"
 _RELOAD_MAPS = "the cluster has these maps; load them again if the locations have changed:"
-_DATABASES = "replace the .mmdb files with your own; a database of cities also serves for countries"
+_DATABASES = "replace the .mmdb files with your own; a city database also works for countries"
 
 
 def change_of(row: Json) -> str:

@@ -172,6 +172,6 @@ def changed_spec(kind: Kind[Any], row: Json, given: Json) -> Json:
             continue
         if not field.key.public and row[name] != field.default:
             # The response has a placeholder, which must not replace the secret.
-            raise usage(f"{name} is secret, so it cannot be kept", f"give {field.flag} again")
+            raise usage(f"{name} is a secret and must be entered again", f"give {field.flag} again")
         body[name] = row[name]
     return body

@@ -333,7 +333,7 @@ class LocalCluster:
                 if pid == old_pid:
                     continue
                 pids[member.name] = pid
-                change = _ending(old_pid) if pid is None else "runs again"
+                change = _ending(old_pid) if pid is None else "is running again"
                 report(f"{member.name} {change}")
             time.sleep(POLL_S)
 

@@ -172,7 +172,7 @@ SECTIONS: Mapping[str, CommandModules] = {
         "compare": (f"{_PACKAGE}.compare:compare", "Compare DNS answers with another server."),
         "plan": (f"{_PACKAGE}.plan:plan", "Compare a file with the cluster."),
         "apply": (f"{_PACKAGE}.plan:apply", "Change the cluster to match a file."),
-        "undo": (f"{_PACKAGE}.bulk:undo", "Undo changes by their log index."),
+        "undo": (f"{_PACKAGE}.bulk:undo", "Undo earlier changes."),
     },
     "Failover": {
         "service": (f"{_PACKAGE}.service:service", "Manage health-checked services."),
@@ -186,7 +186,7 @@ SECTIONS: Mapping[str, CommandModules] = {
     },
     "Access": {
         "login": (f"{_PACKAGE}.login:login", "Store the address, CA and token of a cluster."),
-        "logout": (f"{_PACKAGE}.login:logout", "Delete what qdns login has stored."),
+        "logout": (f"{_PACKAGE}.login:logout", "Delete the stored login."),
         "user": (f"{_PACKAGE}.user:user", "Manage users who log in with a password."),
         "users": (f"{_PACKAGE}.user:list_users", ""),
         "token": (f"{_PACKAGE}.token:token", "Manage API tokens."),
@@ -291,7 +291,7 @@ def _unconfirmed(session: Session) -> int:
     if not session.unconfirmed:
         return ExitCode.DONE
     facts = [f"  {name}: {reason}" for name, reason in sorted(session.unconfirmed.items())]
-    warning = "warning: the change is committed, but these nodes have not confirmed it"
+    warning = "warning: the change is saved, but these nodes have not confirmed it"
     _print_error("\n".join((warning, *facts, "hint: qdns status")), session)
     return ExitCode.UNCONFIRMED
 

@@ -63,7 +63,7 @@ def failover_line(reply: Json, fqdn: str, *, is_auto: bool) -> str:
 
 OVERRIDES = {"drain": "◌ drained", "up": "⚑ forced up", "down": "⚑ forced down"}
 SELECTIONS = {
-    "weighted": "one endpoint, drawn by weight",
+    "weighted": "one endpoint, chosen at random by weight",
     "sticky": "one endpoint, always the same for a client network",
 }
 PREFERENCES = {
@@ -127,7 +127,7 @@ def host_lines(service: Json) -> list[str]:
         lines.append(f"{host['name']}  {' '.join(host['addresses']) or 'no address'}")
         lines.append(f"  {host['text']}{since}")
         for lookup in host["lookups"]:
-            unlike = "  (unlike the majority)" if lookup["outvoted"] else ""
+            unlike = "  (differs from the majority)" if lookup["outvoted"] else ""
             lines.append(f"  {lookup['node']}  {lookup['text']}{unlike}")
     return lines
 
@@ -151,9 +151,9 @@ def settings(service: Json) -> list[str]:
     if definition["family"] != "both":
         lines.append(f"family  only {definition['family']} addresses of host names")
     if failback == "manual":
-        lines.append(f"failback  by qdns endpoint failback '{service['fqdn']}/*'")
+        lines.append(f"failback  manual: qdns endpoint failback '{service['fqdn']}/*'")
     elif failback != "auto":
-        lines.append(f"failback  after {failback} up")
+        lines.append(f"failback  after being up for {failback}")
     return lines
 
 

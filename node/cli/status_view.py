@@ -7,6 +7,7 @@ from typing import Any
 
 from node.cli.output import Column, Printer, age_column, or_dash, state_column
 from node.cli.times import age_s, grouped, span
+from node.util.text import pluralize
 
 Json = Mapping[str, Any]
 
@@ -68,10 +69,15 @@ def split_replicas(nodes: Sequence[Json]) -> tuple[list[Json], list[Json]]:
 
 
 def running_text(nodes: Sequence[Json]) -> str:
-    """Return ``3 of 3 nodes``, or ``3 of 3 nodes, 29 of 30 replicas``."""
+    """Return ``1 node``, ``3 of 3 nodes``, or ``3 of 3 nodes, 29 of 30 replicas``."""
     others, replicas = split_replicas(nodes)
-    text = f"{count_running(others)} of {len(others)} nodes"
-    return f"{text}, {count_running(replicas)} of {len(replicas)} replicas" if replicas else text
+    text = _running_share(others, "node")
+    return f"{text}, {_running_share(replicas, 'replica')}" if replicas else text
+
+
+def _running_share(nodes: Sequence[Json], noun: str) -> str:
+    running, total = count_running(nodes), pluralize(len(nodes), noun)
+    return total if running == len(nodes) == 1 else f"{running} of {total}"
 
 
 def _replica_summary(replicas: Sequence[Json]) -> str:
@@ -79,7 +85,7 @@ def _replica_summary(replicas: Sequence[Json]) -> str:
     counts = Counter(node["state"] for node in replicas)
     states = [text.replace(" ", f" {counts[state]} ") for state, text in NODE_STATES.items() if counts[state]]
     lag = max((node["lag_entries"] for node in replicas if node["lag_entries"] is not None), default=None)
-    return f"{len(replicas)} replicas: {'  '.join(states)}, largest lag {or_dash(lag)}"
+    return f"{pluralize(len(replicas), 'replica')}: {'  '.join(states)}, largest lag {or_dash(lag)}"
 
 
 def _number(title: str, key: str) -> Column:

@@ -10,7 +10,7 @@ import click
 
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, os_reason, usage
-from node.cli.output import Json, report
+from node.cli.output import Json, report, write_stderr
 from node.cli.session import Session
 from node.util.progress import show_progress
 from node.util.text import pluralize
@@ -58,13 +58,22 @@ def zone_files(folder: Path) -> list[Path]:
     return [path for path in paths if outline(read_text(path)).has_soa]
 
 
-def zone_of(path: Path, text: str, given: str | None) -> str:
-    """Return the zone of a file: the given one, the owner of its SOA, or from the file name. Raises ``Failure``."""
+def zone_of(path: Path, text: str, given: str | None, *, warns: bool = False) -> str:
+    """Return the zone of a file: the given one, the owner of its SOA, or from the file name. Raises ``Failure``.
+
+    With ``warns``, a name that comes from the file name is reported on standard error.
+    """
     from node.zone.zone_file_outline import outline
 
-    name = given or outline(text).zone or zone_of_file_name(path.name)
-    if name is None:
-        raise usage(f"{path} does not name its zone", "add --zone NAME")
+    name = given or outline(text).zone
+    if not name:
+        name = zone_of_file_name(path.name)
+        if name is None:
+            raise usage(f"{path} does not name its zone", "add --zone NAME")
+        if warns:
+            write_stderr(
+                f"warning: the zone name {name} is taken from the file name; use --zone to set another"
+            )
     return name.rstrip(".") or "."
 
 

@@ -25,7 +25,7 @@ from node.state.service_explanation import (
 from node.state.state import ServiceState, State, answering_service, is_loaded, is_served
 from node.util.addresses import read_plain
 from node.util.text import pluralize
-from node.zone.name import NAME_BYTES_MAX, Name, is_within, to_text
+from node.zone.name import NAME_BYTES_MAX, Name, is_within, plain, to_text
 from node.zone.name_tree import NameNode
 from node.zone.rrset import (
     AAAA,
@@ -89,7 +89,7 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
     if answer.choice is not None and len(answer.choice.answered) > 1:
         amount = f"one of {len(answer.choice.answered)} endpoints"
     head = Line(
-        0, f"{to_text(name)} {type_to_text(type_)} is answered with {_RCODES[answer.kind.rcode]}, {amount}"
+        0, f"{plain(name)} {type_to_text(type_)} is answered with {_RCODES[answer.kind.rcode]}, {amount}"
     )
     return Explanation(
         state.index,
@@ -111,8 +111,8 @@ def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Expla
         secondary = state.secondary_zones[zone]
         kind = Kind.BROKEN
         why = f"is an {secondary.status} secondary zone: {secondary.problem or 'its first transfer is running'}"
-    head = Line(0, f"{to_text(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records")
-    lines = head, Line(1, f"{to_text(zone)} {why}")
+    head = Line(0, f"{plain(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records")
+    lines = head, Line(1, f"{plain(zone)} {why}")
     return Explanation(
         state.index, to_text(name), type_to_text(type_), kind.value[0], kind.rcode, (), lines, ()
     )
@@ -132,7 +132,7 @@ def _class_lines(
             if view.numbers[own.class_name] == number and own.rrset.type in (type_, CNAME):
                 reason = unserved_reason(state, own)
                 is_replaced = owner == last and not reason
-                text = f"the class {own.class_name} has its own {to_text(owner)} {type_to_text(own.rrset.type)}"
+                text = f"the class {own.class_name} has its own {plain(owner)} {type_to_text(own.rrset.type)}"
                 yield Line(2, f"{text}, which is not answered: {reason}" if reason else text)
     service_state = state.services.get(last)
     rule = view.services.get((service_state.service.zone, last)) if service_state else None
@@ -183,7 +183,7 @@ def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:
         noted_names += [noted for noted in sorted(past.notes) if is_within(location, noted)]
     lines = list(explanation.lines)
     for noted in dict.fromkeys(noted_names):
-        lines += [Line(0, f"{to_text(noted)}: {text}") for text in past.notes[noted]]
+        lines += [Line(0, f"{plain(noted)}: {text}") for text in past.notes[noted]]
     return msgspec.structs.replace(explanation, lines=tuple(lines))
 
 
@@ -191,7 +191,7 @@ def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
     """Add a line for each step of the lookup; return the name or wildcard that answers at the end."""
     zone = zone_for(state.zones, name, type_)
     if zone is None:
-        lines.append(Line(1, f"no zone of this cluster holds {to_text(name)}; {_format_zone_names(state)}"))
+        lines.append(Line(1, f"{plain(name)} is not in any zone of this cluster; {_format_zone_names(state)}"))
         return name
     seen: set[Name] = set()
     last = name
@@ -202,12 +202,12 @@ def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
             return last
         if not is_followed(state.zones, zone, target, type_):
             text = (
-                f"{to_text(target)} is in another zone: the response ends here, and resolvers ask for that name"
+                f"{plain(target)} is in another zone: the response ends here, and resolvers ask for that name"
             )
             lines.append(Line(1, text))
             return last
         if target in seen:
-            lines.append(Line(1, f"{to_text(target)} appears twice: the aliases form a loop"))
+            lines.append(Line(1, f"{plain(target)} appears twice: the aliases form a loop"))
             return last
         name = target
     lines.append(Line(1, f"more than {STEPS_MAX} aliases are not followed"))
@@ -217,7 +217,7 @@ def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
 def _step(state: State, zone: Zone, name: Name, type_: int, lines: list[Line]) -> tuple[Name, Name | None]:
     """Add the lines of one name; return the owner of its records, and the target if it is an alias."""
     if enabled_rrset(zone.node(zone.name), SOA) is None:
-        lines.append(Line(1, f"the zone {to_text(zone.name)} has no SOA that could be shown"))
+        lines.append(Line(1, f"the zone {plain(zone.name)} has no enabled SOA record"))
         return name, None
     location = locate(zone, name, type_)
     lines.append(Line(1, _describe_location(state, zone, location, name)))
@@ -231,16 +231,16 @@ def _step(state: State, zone: Zone, name: Name, type_: int, lines: list[Line]) -
 
 
 def _format_zone_names(state: State) -> str:
-    names = [to_text(apex) for apex in sorted(state.zones)]
+    names = [plain(apex) for apex in sorted(state.zones)]
     if not names:
-        return "it has none"
+        return "the cluster has no zones"
     more = f" and {len(names) - _ZONES_SHOWN_MAX} more" if len(names) > _ZONES_SHOWN_MAX else ""
-    return f"ours: {', '.join(names[:_ZONES_SHOWN_MAX])}{more}"
+    return f"its zones: {', '.join(names[:_ZONES_SHOWN_MAX])}{more}"
 
 
 def _describe_location(state: State, zone: Zone, location: NameLocation, name: Name) -> str:
-    where = f"in the zone {to_text(zone.name)} (serial {zone.serial})"
-    owner, text = to_text(location.owner), to_text(name)
+    where = f"in the zone {plain(zone.name)} (serial {zone.serial})"
+    owner, text = plain(location.owner), plain(name)
     match location.status:
         case NameStatus.EXACT if not any(rrset.is_served for rrset in location.node.rrsets):
             why = "there are names below it or disabled records"
@@ -254,7 +254,7 @@ def _describe_location(state: State, zone: Zone, location: NameLocation, name: N
         case NameStatus.CUT:
             return f"{text} is delegated at {owner} {where}: the client is referred to its name servers"
         case NameStatus.DNAME:
-            return f"{text} lies below the DNAME {owner} {where}"
+            return f"{text} is below the DNAME {owner} {where}"
         case NameStatus.MISSING:
             return f"{text} does not exist {where}"
 
@@ -296,16 +296,16 @@ def _add_record_lines(location: NameLocation, type_: int, lines: list[Line]) -> 
         return None
     answer = next((rrset for rrset in shown if rrset.type == type_), None)
     if answer is not None:
-        lines.append(Line(2, f"{_count(answer)} of type {word}, ttl {answer.ttl}"))
+        lines.append(Line(2, f"{_count(answer)} of type {word}, TTL {answer.ttl} s"))
         lines.extend(_signature_lines(location.node, type_))
         return None
     alias = next((rrset for rrset in shown if rrset.type == CNAME), None)
     if alias is None:
         types = [type_to_text(rrset.type) for rrset in shown if rrset.type not in GENERATED_TYPES]
-        have = ", ".join(types) or "nothing"
-        lines.append(Line(2, f"nothing of type {word} is published there; there is {have}"))
+        others = f", only {', '.join(types)}" if types else ""
+        lines.append(Line(2, f"it has no {word} records{others}"))
         return None
-    lines.append(Line(2, f"it has a CNAME to {rdata_to_text(CNAME, alias.rdatas[0])}"))
+    lines.append(Line(2, f"it has a CNAME to {plain(Name(alias.rdatas[0]))}"))
     lines.extend(_signature_lines(location.node, CNAME))
     return Name(alias.rdatas[0].lower())
 
@@ -345,14 +345,14 @@ def _service_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
     service = service_state.service
     zone, name = service.zone, service.fqdn
     if alias_target(service) is not None:
-        yield Line(1, f"the addresses of {to_text(name)} follow an ALIAS record")
+        yield Line(1, f"the addresses of {plain(name)} follow an ALIAS record")
     elif service.answer == "cname":
-        yield Line(1, f"the CNAME of {to_text(name)} follows the health of a service")
+        yield Line(1, f"the CNAME of {plain(name)} follows the health of a service")
     else:
-        yield Line(1, f"the addresses of {to_text(name)} follow the health of a service")
+        yield Line(1, f"the addresses of {plain(name)} follow the health of a service")
     yield from fallback_lines(state, service_state)
     if zone not in state.zones or not is_within(name, zone):
-        yield Line(2, f"its zone {to_text(zone)} is not answered here, the service is only pushed")
+        yield Line(2, f"its zone {plain(zone)} is not answered here, the service is only pushed")
 
 
 assert {kind.rcode for kind in Kind} == set(_RCODES)

@@ -24,14 +24,14 @@ from node.state.state import (
     iter_events_after,
 )
 from node.util.text import pluralize
-from node.zone.name import ROOT, sort_key, to_text
+from node.zone.name import ROOT, plain, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 
 _LATEST_MS = 253_402_300_799_000
 """The end of the year 9999, the last time that has a text."""
 _NAMES_MAX = 100
 _SELECTIONS = {
-    "weighted": "one endpoint, drawn by weight",
+    "weighted": "one endpoint, chosen at random by weight",
     "sticky": "one endpoint, the same for all clients of a network",
 }
 _PREFERENCES = {
@@ -131,7 +131,7 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
         keys = {key for key, _ in service_state.endpoints if address in addresses_of(service_state, key)}
         for endpoint in explain_service(state, service_state) if keys else ():
             if endpoint.address in keys:
-                first = Line(0, f"{to_text(fqdn)}: {endpoint.lines[0].text}")
+                first = Line(0, f"{plain(fqdn)}: {endpoint.lines[0].text}")
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
     if not endpoints:
         lines.append(Line(0, "it is not an endpoint of any service"))
@@ -439,12 +439,12 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         yield Line(0, _ttl_text(service_state))
     yield Line(
         0,
-        f"resolvers may keep an old answer of {to_text(service_state.service.fqdn)} for {service_state.service.ttl} s (ttl)",
+        f"resolvers may cache an old answer for {plain(service_state.service.fqdn)} for up to {service_state.service.ttl} s (TTL)",
     )
 
 
 def _ttl_text(service_state: ServiceState) -> str:
     if service_state.ttl == service_state.service.ttl:
-        return f"the ttl is {service_state.ttl} s: no endpoint is undecided, down or changing"
-    text = f"the ttl is {service_state.ttl} s while an endpoint is undecided, down or changing"
+        return f"the TTL is {service_state.ttl} s: no endpoint is undecided, down or changing"
+    text = f"the TTL is {service_state.ttl} s while an endpoint is undecided, down or changing"
     return f"{text}, {service_state.service.ttl} s otherwise"

@@ -127,7 +127,7 @@ def without_signatures(
         warnings.append("warning: the file's signatures are left out: this cluster signs the zone")
         if SIGNING_STATE in at_apex:
             rrsets = tuple(rrset for rrset in rrsets if rrset is not at_apex[SIGNING_STATE])
-            warnings.append("warning: BIND's records of its signing state (TYPE65534) are left out")
+            warnings.append("warning: BIND's signing state records (TYPE65534) are left out")
     elif keys is not None or not signing.is_imported:
         return rrsets, []
     present = find_own_rrset(state, zone, apex, DNSKEY)

@@ -154,7 +154,7 @@ def create_backup(session: Session, file: Path, node: str | None, stale: bool) -
 def verify_backup(session: Session, file: Path) -> None:
     """Verify a backup and show its contents.
 
-    This needs no running node.
+    This works without a running node.
     """
     with open_backup(file) as reader, show_progress("Verifying the backup"):
         survey = reader.survey()
@@ -197,12 +197,12 @@ def show(out: Printer, name: str, header: "BackupHeader", survey: "SnapshotSumma
         _count(header.services, "service"),
         _count(header.targets, "push target"),
     )
-    out.line(f"{header.cluster}   index {grouped(header.index)}   {', '.join(counts)}   {size(size_bytes)}")
+    out.line(f"{header.cluster}   {', '.join(counts)}   {size(size_bytes)}")
     out.line(f"created {backup_time(header)} by {header.node}, version {header.version}")
-    out.line(f"verified: contents match the state digest {header.digest}")
+    out.line("verified: the backup is complete and undamaged")
     if survey.state.signing:
         count = _count(len(survey.state.signing), "signed zone")
-        out.line(f"keep the [encryption] secret with it: {count} cannot be restored without it")
+        out.line(f"also keep the [encryption] secret: {count} cannot be restored without it")
 
 
 def row(name: str, header: "BackupHeader", survey: "SnapshotSummary", size_bytes: int) -> dict[str, object]:
@@ -301,8 +301,8 @@ def _write(
     counts: "Counter[tuple[str, str]]",
 ) -> None:
     out = session.out
-    out.line(f"cluster  {running.cluster}   index {grouped(running.index)}   now, from {running.node}")
-    out.line(f"backup   {header.cluster}   index {grouped(header.index)}   {backup_time(header)}, {file}")
+    out.line(f"cluster  {running.cluster}   now, from {running.node}")
+    out.line(f"backup   {header.cluster}   {backup_time(header)}, {file}")
     for difference in shown:
         values = " -> ".join(_cut(text) for text in (difference.before, difference.after) if text)
         label = "" if difference.kind == "rrset" else f"{difference.kind} "  # the name of an RRset has its type

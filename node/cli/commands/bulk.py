@@ -9,7 +9,6 @@ from node.cli.main import Command
 from node.cli.options import LogIndex, Seconds, complete_zones
 from node.cli.output import Json
 from node.cli.session import Session
-from node.cli.times import grouped
 from node.cli.writes import CHANGES_SHOWN_MAX, change_line, show_changes, write_options
 from node.util.text import pluralize
 
@@ -36,7 +35,7 @@ def replace_records(
 ) -> int:
     """Replace a record in all zones.
 
-    Shows the changes and asks before it makes them. Up to 10,000 RRsets change at once: all of them, or none.
+    Shows the changes and asks for confirmation. Up to 10,000 RRsets change at once: all of them, or none.
     Services, leased records and zones that are signed elsewhere are listed, but not changed.
     """
     body: Json = {"type": type_, "data": old, "new_data": new, "zone": zone, "name": name}
@@ -76,10 +75,10 @@ def set_ttl(
 @click.argument("indexes", metavar="INDEX...", type=LogIndex(), nargs=-1, required=True)
 @write_options
 def undo(session: Session, indexes: tuple[int, ...]) -> int:
-    """Undo changes by their log index.
+    """Undo earlier changes.
 
     Undoes changes of records, zones, services and most other objects. Revoked tokens and replaced keys are never restored.
-    Later changes stay: what was changed again is listed with the reason, and not changed.
+    Objects that have changed again since are skipped, and listed with the reason.
     qdns event audit shows the indexes.
     """
     # The newest change is undone first, because an object that was changed again later is left alone.
@@ -92,7 +91,7 @@ def _undo(session: Session, index: int) -> int:
     plan = session.client.get(path)
     left = [change_line(change).strip() for change in plan["changes"] if change["change"] == "left"]
     if left and len(left) == len(plan["changes"]):
-        raise Failure(f"index {index} cannot be undone", ExitCode.CONFLICT, facts=left[:CHANGES_SHOWN_MAX])
+        raise Failure(f"change {index} cannot be undone", ExitCode.CONFLICT, facts=left[:CHANGES_SHOWN_MAX])
     return _make_changes(session, plan, path, {})
 
 
@@ -107,7 +106,7 @@ def _make_changes(session: Session, plan: Json, path: str, body: Json) -> int:
     count = len(plan["changes"]) - plan["counts"]["left"]
     if out.is_for_people:
         show_changes(out, plan["changes"])
-        out.line(f"{grouped(count)} to change, all at once" if count else "no changes")
+        out.line(f"{pluralize(count, 'change')} to apply" if count else "no changes")
     elif session.settings.dry_run or not count:
         out.document(plan)
     if session.settings.dry_run or not count:

@@ -37,7 +37,7 @@ COLUMNS = (
 )
 _ABOUT = """Manage catalog zones for secondaries.
 
-A catalog lists zones (RFC 9432). Secondaries that follow it add and delete these zones by themselves."""
+A catalog lists zones (RFC 9432). Secondaries that follow it add and delete these zones automatically."""
 
 
 def _show(row: Json, out: Printer) -> None:
@@ -47,7 +47,7 @@ def _show(row: Json, out: Printer) -> None:
         (
             ("zones", " ".join(row["zones"])),
             ("groups", " ".join(map("=".join, row["group"].items())) or None),
-            ("secondaries", " ".join(row["secondaries"]) or "only those of also_notify"),
+            ("secondaries", " ".join(row["secondaries"]) or "only the servers in also_notify"),
             ("members", first),
             *(("", member) for member in others),
         )
@@ -60,7 +60,7 @@ catalog = command_group(
     about=_ABOUT,
     example="catalog.invalid --secondary 203.0.113.53",
     notes={
-        "create": "Of several patterns that match a zone, the last one decides.",
+        "create": "If several patterns match a zone, the last one wins.",
         "set": "Each option replaces its whole list; '' clears it. Secondaries delete the zones that no longer match.",
         "delete": "Its members stay in the cluster. Secondaries delete them when they drop the catalog.",
     },
@@ -103,7 +103,7 @@ def move_zone(session: Session, zone: str, name: str) -> None:
 @click.argument("name")
 @click.option("--software", "server", type=click.Choice(list(DIRECTORIES)), required=True, help="Name server.")
 @click.option(
-    "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, as qdns tsig create prints it."
+    "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key file from qdns tsig create."
 )
 @click.option("--listen", metavar="ADDRESS", help="Address of the secondary (all, port 53).")
 @click.option("--primary", multiple=True, metavar="ADDRESS", help="Address of a node; repeatable (all nodes).")
@@ -163,7 +163,7 @@ def _render(server: str, values: Json) -> str:
 def _plain_name(name: str) -> str:
     """Return a name that needs no escapes in any of the formats. Raises ``Failure``."""
     if not re.fullmatch(r"[A-Za-z0-9_.-]+", name):
-        raise usage(f"{name} cannot be written into a configuration", "use letters, digits, dots and hyphens")
+        raise usage(f"{name} cannot be used in a configuration file", "use letters, digits, dots and hyphens")
     return name
 
 

@@ -70,7 +70,7 @@ def _write_class(row: Json, out: Printer) -> None:
 _class_options = combine_options(
     click.argument("name", shell_complete=complete_classes),
     click.argument("networks", nargs=-1, metavar="[NETWORK]..."),
-    click.option("--sites", metavar="SITE,...", help="Sites, the nearest first; '' for none."),
+    click.option("--sites", metavar="SITE,...", help="Sites, nearest first; '' for none."),
 )
 
 
@@ -103,7 +103,7 @@ def set_class(
     NETWORKs replace its own networks. Other settings are kept.
     """
     if networks and no_networks:
-        raise usage("--no-networks cannot be combined with a NETWORK", "leave out one of them")
+        raise usage("--no-networks cannot be combined with a NETWORK", "use only one of them")
     path = object_path(CLASS, name)
     before = session.client.find(path) or {"networks": [], "sites": []}
     body: Json = {
@@ -144,7 +144,7 @@ def delete_class(session: Session, name: str) -> None:
 )
 @write_options
 def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str, ...]) -> None:
-    """Load networks of classes from a file.
+    """Load class networks from a file.
 
     FILE is an MMDB database, a geofeed (RFC 8805), a CSV file of GeoLite2, IP2Location or IPinfo, or CSV with lines
     NETWORK,VALUE or FIRST,LAST,VALUE. It is compiled here: nodes do not need it. This replaces the map of the same name,

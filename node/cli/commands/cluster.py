@@ -140,7 +140,7 @@ def status(session: Session) -> None:
     rows = [_row(member) for member in nodes.members]
     columns = (
         Column("NODE", "name"),
-        Column("PROCESS", lambda row: "● runs" if row["pid"] else "✕ stopped"),
+        Column("PROCESS", lambda row: "● running" if row["pid"] else "✕ stopped"),
         Column("PID", "pid", right=True),
         Column("UPTIME", lambda row: "-" if row["uptime_s"] is None else span(row["uptime_s"])),
         Column("API", "api"),

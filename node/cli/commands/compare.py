@@ -162,7 +162,7 @@ class _Server:
 @click.argument("server")
 @click.argument("zones", metavar="[ZONE]...", nargs=-1)
 @click.option("--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key for zone transfers.")
-@click.option("--skip", "skipped", multiple=True, metavar="TYPE", help="Record type to leave out; repeatable.")
+@click.option("--skip", "skipped", multiple=True, metavar="TYPE", help="Record type to skip; repeatable.")
 @client_options
 def compare(
     session: Session, server: str, zones: tuple[str, ...], key: Path | None, skipped: tuple[str, ...]
@@ -178,7 +178,7 @@ def compare(
     """
     address = read_address(server)
     if address is None:
-        raise usage(f"{server} is not the address of a server", "qdns compare 192.0.2.53")
+        raise usage(f"{server} is not a server address", "qdns compare 192.0.2.53")
     zone_names = zones or tuple(
         row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"]
     )
@@ -226,7 +226,7 @@ def compare(
     rows.sort(key=lambda row: (dns.name.from_text(row["name"]), row["type"]))
     _show(session, rows, untransferred)
     if session.out.is_for_people:
-        counts = f"{pluralize(len(zone_names), 'zone')}, {grouped(question_count)} questions"
+        counts = f"{pluralize(len(zone_names), 'zone')}, {grouped(question_count)} queries"
         session.out.line(f"{counts}: {pluralize(len(rows), 'difference') if rows else 'no differences'}")
     return ExitCode.DIFFERENT if rows else ExitCode.DONE
 
@@ -419,5 +419,5 @@ def _show(session: Session, rows: list[Json], untransferred: list[str]) -> None:
     if untransferred:
         more = f" and {len(untransferred) - 1} more" if untransferred[1:] else ""
         session.out.line(
-            f"# not transferred, so names that only the other server has are unknown: {untransferred[0]}{more}"
+            f"# no zone transfer, so names that exist only on the other server were not found: {untransferred[0]}{more}"
         )

@@ -104,7 +104,7 @@ def show(session: Session, origin: bool, node: str | None) -> None:
     columns = (
         Column("KEY", "path"),
         Column("VALUE", lambda row: " ".join(row["value"].split("\n")), flexible=True),
-        Column("FROM", lambda row: f"{row['source']} {row['where']}".strip(), wide=not origin),
+        Column("SOURCE", lambda row: f"{row['source']} {row['where']}".strip(), wide=not origin),
     )
     session.out.rows(rows, columns, lambda row: str(row["path"]))
 
@@ -170,7 +170,7 @@ def import_(session: Session, file: Path, credentials: Path | None) -> None:
         write_stderr(f"set this environment variable on this machine: LOCAL_NODE={converted.local_node}")
     for name in converted.to_provide:
         write_stderr(
-            f"set the environment variable {name} on all machines; openssl rand -hex 32 makes a good value"
+            f"set the environment variable {name} on all machines; generate a value with openssl rand -hex 32"
         )
 
 

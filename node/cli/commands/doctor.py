@@ -82,12 +82,12 @@ def check_machine(config: "Config | None") -> Iterator[CheckResult]:
     """Check the limits of this machine."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard == resource.RLIM_INFINITY:
-        yield CheckResult("files", "ok", "a process may open any number of files")
+        yield CheckResult("files", "ok", "no limit on open files")
     elif hard >= DESCRIPTORS_MIN:
-        yield CheckResult("files", "ok", f"a process may open {hard} files")
+        yield CheckResult("files", "ok", f"the limit on open files is {hard}")
     else:
         yield CheckResult(
-            "files", "warning", f"a process may open {hard} files", "LimitNOFILE=65536, or ulimit -n"
+            "files", "warning", f"the limit on open files is {hard}", "LimitNOFILE=65536, or ulimit -n"
         )
     if config is None or config.node_source == "unknown":
         yield CheckResult(
@@ -103,7 +103,7 @@ def _check_workers(config: "Config") -> Iterator[CheckResult]:
 
     if config.dns.udp_workers != 0 and (reason := why_no_workers()):
         text = f"DNS answers are slow on this machine: {reason}"
-        yield CheckResult("workers", "warning", text, "to accept that, write udp_workers = 0 in [dns]")
+        yield CheckResult("workers", "warning", text, "to accept this, set udp_workers = 0 in [dns]")
 
 
 def _data_directory(config: "Config") -> CheckResult:
@@ -119,15 +119,15 @@ def _data_directory(config: "Config") -> CheckResult:
     free = shutil.disk_usage(folder).free
     text = f"{folder}: {free // (1024 * 1024):,} MiB free".replace(",", " ")
     if free < FREE_BYTES_MIN:
-        return CheckResult("data directory", "critical", text, "free disk space")
+        return CheckResult("data directory", "critical", text, "free up disk space")
     return CheckResult("data directory", "ok", text)
 
 
 def check_cluster(status: Json) -> Iterator[CheckResult]:
     """Report the problems that the cluster knows."""
     nodes = status["nodes"]
-    leader = status["leader"] or "nobody"
-    text = f"leader {leader}, {running_text(nodes)} are ready"
+    leader = status["leader"] or "none"
+    text = f"leader {leader}, {running_text(nodes)} running"
     if status["quorum"] and status["leader"]:
         yield CheckResult("quorum", "ok", text)
     else:
@@ -275,7 +275,7 @@ def _delegation(zone: str, session: Session) -> CheckResult:
     subject = f"delegation of {zone}"
     delegated = query_nameservers(zone, TIMEOUT_S)
     if delegated is None:
-        return CheckResult(subject, "skipped", "the resolver of this machine did not answer")
+        return CheckResult(subject, "skipped", "the local resolver did not answer")
     if not delegated:
         return CheckResult(subject, "warning", "not delegated", "delegate it at your registrar")
     missing = sorted({name.rstrip(".").lower() for name in own} - delegated)
@@ -283,7 +283,7 @@ def _delegation(zone: str, session: Session) -> CheckResult:
         return CheckResult(
             subject,
             "warning",
-            f"the delegation lacks {', '.join(missing)}",
+            f"the delegation is missing {', '.join(missing)}",
             "compare with the name servers at your registrar",
         )
     return CheckResult(subject, "ok", f"delegated to {', '.join(sorted(delegated))}")
@@ -304,8 +304,8 @@ _SIGNS = {"ok": "● ok", "warning": "! warning", "critical": "✕ critical", "s
 COLUMNS = (
     Column("SUBJECT", "subject"),
     Column("RESULT", lambda row: _SIGNS[row["verdict"]], raw=lambda row: row["verdict"]),
-    Column("WHAT", "text", flexible=True),
-    Column("NEXT", "hint"),
+    Column("DETAIL", "text", flexible=True),
+    Column("NEXT STEP", "hint"),
 )
 
 
@@ -350,7 +350,7 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
 def _summary(rows: list[dict[str, str]]) -> str:
     counts = {verdict: sum(row["verdict"] == verdict for row in rows) for verdict in _SIGNS}
     parts = [f"{counts['ok']} ok"]
-    for verdict, word in (("warning", "to check"), ("critical", "bad"), ("skipped", "skipped")):
-        if counts[verdict]:
-            parts.append(f"{counts[verdict]} {word}")
+    if counts["warning"]:
+        parts.append(pluralize(counts["warning"], "warning"))
+    parts += [f"{counts[verdict]} {verdict}" for verdict in ("critical", "skipped") if counts[verdict]]
     return ", ".join(parts)

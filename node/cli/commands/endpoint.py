@@ -111,7 +111,7 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
     service = session.client.find(f"/v1/services/{segment(fqdn)}")  # without one, the API explains the error
     if service and _find(service, address):
         hint = f"qdns endpoint set {place}"
-        raise Failure(f"{fqdn} has the endpoint {address} already", ExitCode.CONFLICT, hint=hint)
+        raise Failure(f"{fqdn} already has the endpoint {address}", ExitCode.CONFLICT, hint=hint)
     reply = session.client.write("PUT", _path(fqdn, address), given_keys(options) or None)
     report(session.out, "added", f"endpoint {fqdn}/{address}", reply)
 

@@ -69,7 +69,7 @@ RETRY_S = 1.0
 
 _KIND = click.option("--kind", metavar="PATTERN", help="Event kinds, such as verdict.*,push.failed (all).")
 _SERVICE = click.option(
-    "--service", metavar="FQDN", shell_complete=complete_services, help="Events of this service only."
+    "--service", metavar="FQDN", shell_complete=complete_services, help="Only events of this service."
 )
 
 
@@ -119,7 +119,7 @@ def follow_events(ctx: click.Context, _session: Session, kind: str | None, servi
 @click.argument("index", metavar="INDEX", type=LogIndex())
 @client_options
 def show_event(session: Session, index: int) -> None:
-    """Show one log entry and its effects.
+    """Show one change and its effects.
 
     Shows who changed what and why, and the DNS records before and after. INDEX is the number in qdns event list.
     """
@@ -160,7 +160,7 @@ def list_audit(
     Votes, pushes and other work of the nodes are not listed. qdns undo INDEX undoes a change.
     """
     if is_all and limit is not None:
-        raise usage("--all cannot be combined with --limit", "leave out one of them")
+        raise usage("--all cannot be combined with --limit", "use only one of them")
     limit = limit or AUDIT_LIMIT
     params = _params(**filters, since=_audit_time(since), until=_audit_time(until))
     entries: list[Json] = []
@@ -215,7 +215,7 @@ def _audit_columns() -> tuple[Column, ...]:
 
 
 @event.command("verify", example="qdns event verify")
-@click.option("--hash", "noted", metavar="HASH", help="A hash that you noted or exported earlier.")
+@click.option("--hash", "noted", metavar="HASH", help="A hash that you saved earlier.")
 @client_options
 def verify_audit(session: Session, noted: str | None) -> int:
     """Verify that the audit log was not changed.
@@ -236,10 +236,10 @@ def _describe_dropped(verified: Json) -> list[str]:
     """Return lines about what the audit log no longer has."""
     lines = []
     if verified["without_undo"]:
-        lines.append(f"Entries without their previous values, which undo needs: {verified['without_undo']}")
+        lines.append(f"Entries that can no longer be undone: {verified['without_undo']}")
     if verified["dropped"]:
         lines.append(f"Dropped entries: {verified['dropped']}")
-        lines.append(f"Entries that the hash covers, back to a dropped one: {verified['chained']}")
+        lines.append(f"Entries covered by the hash since the last dropped one: {verified['chained']}")
     for summary in verified["dropped_early"]:
         what = ", ".join((*summary["kinds"], *summary["zones"]))
         count = pluralize(summary["entries"], "entry", "entries")

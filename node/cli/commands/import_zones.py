@@ -25,7 +25,7 @@ from node.zone.name import BadName, from_text
 
 _FIREWALLS = "the voters now run the health checks: allow their addresses in the firewalls of the endpoints"
 _UNVERIFIED = "health checks accept any certificate, as the old ones did (verify = false)"
-_CONFLICT = "the zone conflicts with what the cluster has: resolve the conflict, or accept it"
+_CONFLICT = "the zone conflicts with existing data in the cluster: resolve the conflict, or accept it"
 _FULL_NAME = re.compile(r"(?<= )\S+\.(?=[ :,]|$)")
 _EXAMPLE = """\
 qdns import /etc/bind/named.conf --dry-run
@@ -38,18 +38,16 @@ qdns import 192.0.2.53 --zone example.org --key transfer.key"""
 @click.argument("source")
 @click.option("--zone", "zones", multiple=True, metavar="ZONE", help="Import only this zone; repeatable.")
 @click.option(
-    "--ns", "nameservers", multiple=True, metavar="NAME", help="New name server of all zones; repeatable."
+    "--ns", "nameservers", multiple=True, metavar="NAME", help="New name server for all zones; repeatable."
 )
-@click.option("--view", metavar="NAME", help="View of named.conf.")
+@click.option("--view", metavar="NAME", help="View to import from named.conf.")
 @click.option(
     "--root",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
     metavar="FOLDER",
     help="Folder to use as / in named.conf, or in which octoDNS runs.",
 )
-@click.option(
-    "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, or API key of PowerDNS."
-)
+@click.option("--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, or PowerDNS API key.")
 @click.option(
     "--health-checks",
     type=click.Path(path_type=Path),
@@ -268,7 +266,7 @@ def _commit(session: Session, preview: Preview, changed_count: int) -> list[Json
     missing: list[Json] = reply["missing_addresses"]
     if missing:
         lines = "".join(f"\n  {row['fqdn']}: {row['text']}" for row in missing)
-        session.warnings.append(f"these names lack addresses; compare them with the old server:{lines}")
+        session.warnings.append(f"these names have no addresses; compare them with the old server:{lines}")
     return missing
 
 

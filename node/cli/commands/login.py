@@ -44,7 +44,7 @@ _CA_HINT = "copy tls/ca.pem from a node, and use --ca FILE"
 @setting_option(
     "--ca", type=click.Path(path_type=Path), metavar="FILE", help="CA certificates for the API (QDNS_CA)."
 )
-@click.option("--fingerprint", metavar="SHA256", help="Fingerprint of the CA, to trust it without a question.")
+@click.option("--fingerprint", metavar="SHA256", help="Fingerprint of the CA, to trust it without a prompt.")
 @setting_option("--timeout", type=Duration(), metavar="TIME", help="Timeout for requests to a node (5s).")
 @NO_COLOR
 @VERBOSE
@@ -78,7 +78,7 @@ def login(session: Session, addresses: str, fingerprint: str | None) -> None:
 @VERBOSE
 @click.pass_obj
 def logout(session: Session) -> None:
-    """Delete what qdns login has stored.
+    """Delete the stored login.
 
     The token stays valid. To revoke it, use qdns token delete.
     """
@@ -137,7 +137,7 @@ def _choose_ca(session: Session, urls: tuple[str, ...], fingerprint: str | None)
         wanted = fingerprint.replace(":", "").upper()
         certificates = {key: pem for key, pem in certificates.items() if key.replace(":", "") == wanted}
         if not certificates:
-            raise Failure("the CA does not have this fingerprint", ExitCode.FORBIDDEN, hint=_CA_HINT)
+            raise Failure("the CA does not match this fingerprint", ExitCode.FORBIDDEN, hint=_CA_HINT)
     elif path is None:
         _confirm_ca(secure[0], list(certificates))
     return "".join(certificates.values()).encode()

@@ -28,9 +28,9 @@ COLUMNS = (
     Column("RECEIVER", "name"),
     Column("KIND", "kind"),
     Column("DESTINATION", "destination"),
-    Column("FROM", "source"),
+    Column("SOURCE", "source"),
     state_column(_STATES),
-    age_column("LAST", "last_at"),
+    age_column("LAST SENT", "last_at"),
     Column("DELIVERED", "delivered", right=True),
     Column("FAILURES", "failures", right=True),
     Column("ABANDONED", "abandoned", right=True, wide=True),
@@ -58,7 +58,7 @@ _secret_options = combine_options(
         "--url-file", type=SECRET_FILE, metavar="FILE", help="File with the URL (prompt); - is standard input."
     ),
     click.option(
-        "--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the secret that signs webhooks."
+        "--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the webhook signing secret."
     ),
     click.option(
         "--password-file", type=SECRET_FILE, metavar="FILE", help="File with the user's password (prompt)."

@@ -28,7 +28,7 @@ COLUMNS = (
     Column("SERVER", lambda row: row["server"] or row["url"]),
     Column("ZONES", "zones"),
     state_column(PUSH_STATES),
-    age_column("DONE", "done_at"),
+    age_column("LAST PUSH", "done_at"),
     Column("DETAIL", "detail", flexible=True),
     Column("APPLIED", "applied_index", right=True, wide=True),
     Column("DESIRED", "desired_index", right=True, wide=True),
@@ -36,8 +36,8 @@ COLUMNS = (
 
 ATTEMPT_COLUMNS = (
     Column("NODE", "node"),
-    Column("RESULT", lambda row: "▲ done" if row["ok"] else "▼ failed"),
-    Column("INDEX", "index", right=True),
+    Column("RESULT", lambda row: "▲ ok" if row["ok"] else "▼ failed"),
+    Column("INDEX", "index", right=True, wide=True),
     Column("WHEN", lambda row: ago(row.get("at"))),
     Column("DETAIL", "detail", flexible=True),
 )
@@ -50,7 +50,7 @@ FAILURE_COLUMNS = (
 
 
 def _describe_records(row: Json) -> str:
-    records = "all with apex NS" if row["apex_ns"] else row["records"]
+    records = "all, including apex NS" if row["apex_ns"] else row["records"]
     fence = ", fenced" if row["fence"] else ""
     return f"{records}, ownership {row['ownership']}{fence}, max withdrawal {row['max_withdrawal']}"
 
@@ -59,17 +59,14 @@ def _show(row: Json, out: Printer) -> None:
     state = str(PUSH_STATES.get(row["state"], row["state"]))
     if row["detail"]:
         state += f": {row['detail']}"
-    applied = "nothing"
-    if row["applied_index"]:
-        applied = f"index {row['applied_index']}, {ago(row['done_at'])}"
     out.heading("   ".join((row["name"], row["type"], row["server"] or row["url"] or "-")))
     out.fields(
         (
             ("state", state),
             ("records", _describe_records(row) if "records" in row else None),
             ("zones", " ".join(row["zones"]) or "-"),
-            ("applied", applied),
-            ("desired", f"index {row['desired_index']}" if row["desired_index"] else None),
+            ("last push", ago(row["done_at"]) if row["applied_index"] else "never"),
+            ("changes", "waiting to be pushed" if row["desired_index"] > row["applied_index"] else None),
         )
     )
     if row.get("failures"):
@@ -87,7 +84,7 @@ push = command_group(
     about="Manage push targets.\n\nA push target is another name server or DNS provider that receives the cluster's records.",
     example="knot-eu",
     verbs=("list", "show", "delete"),  # create and set read the token from a file or a prompt
-    notes={"show": "It includes the last attempts.", "delete": "Its records stay on the server."},
+    notes={"show": "Includes each node's last attempt.", "delete": "Its records stay on the server."},
     write=_show,
 )
 
@@ -160,7 +157,7 @@ def _desired(row: Json) -> str:
 DIFF_COLUMNS = (
     Column("NAME", "name"),
     Column("TYPE", "type"),
-    Column("PRESENT", lambda row: _records(row["before"]), flexible=True),
+    Column("CURRENT", lambda row: _records(row["before"]), flexible=True),
     Column("DESIRED", _desired, flexible=True),
 )
 
@@ -200,7 +197,7 @@ def _add_action(action: str, verb: str, about: str, example: str, opposite: str 
 _add_action(
     "refresh",
     "refreshed",
-    "Read a whole push target and repair it.",
+    "Check and repair all records of a target.",
     "qdns push refresh knot-eu",
 )
 _add_action(
@@ -220,6 +217,6 @@ _add_action(
 _add_action(
     "release",
     "released",
-    "Release a push that was held.\n\nA push is held if it would remove too many records. Check it first with qdns push diff.",
+    "Release a held push.\n\nA push is held if it would remove too many records. Check it first with qdns push diff.",
     "qdns push release knot-eu --reason 'the old site is gone'",
 )

@@ -28,7 +28,11 @@ def _read_address(_context: click.Context, _option: click.Parameter, text: str |
 
 
 _FROM = click.option(
-    "--from", "client", metavar="ADDRESS", callback=_read_address, help="Address of the client, for its class."
+    "--from",
+    "client",
+    metavar="ADDRESS",
+    callback=_read_address,
+    help="Client address, which selects the class.",
 )
 
 
@@ -197,11 +201,11 @@ def query(
 ) -> int:
     """Send a DNS query to the cluster's nodes.
 
-    --from sends EDNS Client Subnet. If that is off, the node's API gives the answer for this client.
+    --from sends EDNS Client Subnet. If that is off, the answer for this client comes from the node's API.
     """
     type_, node_name = _read_words(words)
     if asks_all and node_name is not None:
-        raise usage(f"--all cannot be combined with @{node_name}", "leave out one of them")
+        raise usage(f"--all cannot be combined with @{node_name}", "use only one of them")
     status = session.client.get("/v1/status", scope="all" if asks_all else None)
     nodes = status["nodes"] if asks_all else [ask_node(session, status, node_name or status["node"])]
     rows = [_query_node(session, node, name, type_, client, tcp=tcp) for node in nodes]

@@ -105,15 +105,18 @@ def show_quota(session: Session, zone: str | None, client: str | None) -> None:
 @quota.command("set", example=_SET)
 @zone_option
 @client_option
-@click.option("--records", type=_COUNT, metavar="N", help="Records of a zone, without those of DNSSEC.")
-@click.option("--bytes", type=Size(), metavar="SIZE", help="Size of a zone, with signatures and comments.")
-@click.option("--services", type=_COUNT, metavar="N", help="Services of a zone.")
-@click.option("--endpoints", type=_COUNT, metavar="N", help="Endpoints of all services of a zone.")
-@click.option("--aliases", type=_COUNT, metavar="N", help="ALIAS records of a zone.")
-@click.option("--leases", type=_COUNT, metavar="N", help="Leases of a zone.")
-@click.option("--class-records", type=_COUNT, metavar="N", help="Records of a zone for client classes.")
+@click.option("--records", type=_COUNT, metavar="N", help="Records in a zone, excluding DNSSEC records.")
+@click.option("--bytes", type=Size(), metavar="SIZE", help="Size of a zone, including signatures and comments.")
+@click.option("--services", type=_COUNT, metavar="N", help="Services in a zone.")
+@click.option("--endpoints", type=_COUNT, metavar="N", help="Endpoints in a zone, across all services.")
+@click.option("--aliases", type=_COUNT, metavar="N", help="ALIAS records in a zone.")
+@click.option("--leases", type=_COUNT, metavar="N", help="Leases in a zone.")
+@click.option("--class-records", type=_COUNT, metavar="N", help="Client class records in a zone.")
 @click.option(
-    "--writes-per-s", type=click.IntRange(min=1), metavar="N", help="Writes of a client to each node."
+    "--writes-per-s",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Writes per second from a client to each node.",
 )
 @click.option(
     "--generated-records", type=_COUNT, metavar="N", help="Records from $GENERATE in a client's import."
@@ -127,7 +130,7 @@ def set_quota(session: Session, zone: str | None, client: str | None, **given: i
     path, what = _subject(zone, client)
     limits = {limit: value for limit, value in given.items() if value is not None}
     if not limits:
-        raise usage("give at least one limit", _SET.splitlines()[0])
+        raise usage("specify at least one limit", _SET.splitlines()[0])
     present = session.client.get(path)
     for limit in limits.keys() - present["limits"].keys():
         raise usage(f"a {present['kind']} has no limit --{limit.replace('_', '-')}", "qdns quota set --help")
@@ -139,7 +142,7 @@ def set_quota(session: Session, zone: str | None, client: str | None, **given: i
 @client_option
 @write_options
 def delete_quota(session: Session, zone: str | None, client: str | None) -> None:
-    """Return a zone or client to the default quota."""
+    """Reset a zone or client to the default quota."""
     path, what = _subject(zone, client)
     report(session.out, "reset", what, session.client.write("PUT", path, {}))
 
@@ -150,4 +153,4 @@ def _subject(zone: str | None, client: str | None) -> tuple[str, str]:
         return f"/v1/quotas/zones/{segment(zone)}", f"quota of zone {zone}"
     if client and not zone:
         return f"/v1/quotas/clients/{segment(client)}", f"quota of client {client}"
-    raise usage("give either --zone or --client", "qdns quota list")
+    raise usage("use either --zone or --client", "qdns quota list")

@@ -111,7 +111,7 @@ def record() -> None:
 @click.argument("zone", required=False, shell_complete=complete_zones)
 @click.option("--name", metavar="PATTERN", help="Name pattern; * matches anything.")
 @click.option("--type", "type_", metavar="TYPE", help="Record type.")
-@click.option("--unused", type=Duration(), metavar="TIME", help="Only names not queried in this time.")
+@click.option("--unused", type=Duration(), metavar="TIME", help="Only names without queries in this period.")
 @_CLASS
 @client_options
 def list_records(
@@ -141,7 +141,7 @@ def list_records(
 
 
 def _list_unused(session: Session, zone: str, rrsets: list[Json], period_s: float) -> int:
-    """Print the records whose names were certainly not queried, and warn of those about which nobody knows."""
+    """Print the records whose names were certainly not queried, and warn about uncertain names."""
     names = list(dict.fromkeys(rrset["name"] for rrset in rrsets))
     unused_names, doubts = set(), Counter[str]()
     for row in iter_last_queried(session.client, zone, names):
@@ -149,7 +149,10 @@ def _list_unused(session: Session, zone: str, rrsets: list[Json], period_s: floa
             unused_names.add(_dotted(row["name"]))
         elif row["reason"] and (row["days_ago"] is None or row["days_ago"] * DAY_S > period_s):
             doubts[row["reason"]] += 1
-    write_rrsets(session.out, [rrset for rrset in rrsets if rrset["name"] in unused_names])
+    if unused_names or not session.out.is_for_people:
+        write_rrsets(session.out, [rrset for rrset in rrsets if rrset["name"] in unused_names])
+    else:
+        session.out.line("no records are known to be unused" if doubts else "no unused records")
     for reason, count in doubts.items():
         write_stderr(f"warning: cannot tell whether {pluralize(count, 'name')} had queries: {reason}")
     return ExitCode.DEGRADED if doubts else ExitCode.DONE
@@ -213,7 +216,7 @@ def set_record(session: Session, for_class: str | None, **options: Any) -> None:
 
     Disabled records beside enabled ones stay; `qdns record delete` deletes them.
     With --lease the records expire on all nodes after that time, unless they are set again before.
-    The type ALIAS gives a name the addresses of a host name, also at the top of a zone.
+    The type ALIAS gives a name the addresses of a host name, even at the zone apex.
     """
     if for_class is not None:
         options["class_name"] = for_class

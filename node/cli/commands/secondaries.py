@@ -85,12 +85,12 @@ def _await_refresh(session: Session, name: str, index: int) -> None:
         if not source.get("is_pending"):
             break
         if time.monotonic() > end_s:
-            write_stderr(f"the transfer continues: {hint}")
+            write_stderr(f"the transfer is still running: {hint}")
             return
         time.sleep(0.1)
     if source.get("failures"):
         raise Failure(
-            f"the transfer of {name} failed and will be repeated",
+            f"the transfer of {name} failed and will be retried",
             ExitCode.DEGRADED,
             facts=[source["problem"]],
             hint=hint,
@@ -118,7 +118,7 @@ def _follow_options() -> list[click.Option]:
 @click.option("--replace", is_flag=True, help="Replace an existing primary zone and its records.")
 @write_options
 def follow_zone(session: Session, name: str, replace: bool, **given: object) -> None:
-    """Be a secondary for another server's zone.
+    """Serve another server's zone as a secondary.
 
     Run it again to change the primaries; --tsig and --tls stay, unless you give ''. Exit code 10 if the transfer fails.
     """

@@ -177,7 +177,7 @@ def _simulated_options() -> list[click.Option]:
     return make_options(options(Service, Simulated), is_change=True)
 
 
-_WORDS = {"same": "the same", "gone": "avoided", "new": "additional"}
+_WORDS = {"same": "unchanged", "gone": "avoided", "new": "additional"}
 
 
 @click.command(
@@ -217,10 +217,10 @@ def columns() -> tuple[Column, ...]:
     """Return the columns of withdrawals."""
     return (
         Column("ENDPOINT", "endpoint"),
-        Column("IT", lambda row: _WORDS[row["change"]]),
-        Column("OUT", lambda row: _span(row["present"])),
-        Column("WOULD BE OUT", lambda row: _span(row["other"])),
-        Column("WHY", lambda row: (row["present"] or row["other"])["reason"]),
+        Column("WITHDRAWAL", lambda row: _WORDS[row["change"]]),
+        Column("ACTUAL", lambda row: _span(row["present"])),
+        Column("SIMULATED", lambda row: _span(row["other"])),
+        Column("REASON", lambda row: (row["present"] or row["other"])["reason"]),
     )
 
 
@@ -229,7 +229,7 @@ def _span(absence: Json | None) -> str:
         return "-"
     begun = clock(absence["out_at"])
     if not absence["back_at"]:
-        return f"{begun} still"
+        return f"since {begun}"
     seconds = (parse(absence["back_at"]) - parse(absence["out_at"])).total_seconds()
     return f"{begun} for {short_span(seconds)}"
 

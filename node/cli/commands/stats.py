@@ -50,7 +50,7 @@ def stats(
 ) -> int | None:
     """Show the most queried names and top clients.
 
-    Adds up the queries of all nodes. Counts by zone, rcode and node are exact; the others come from samples.
+    Covers the queries of all nodes. Counts by zone, rcode and node are exact; the others come from samples.
     """
     context = click.get_current_context()
     if context.invoked_subcommand is not None:

@@ -26,7 +26,7 @@ def _expiry(row: Json) -> str:
 COLUMNS = (
     Column("NAME", "name"),
     Column("SCOPES", lambda row: "; ".join(row["scopes"]), flexible=True),
-    Column("FROM", "source"),
+    Column("SOURCE", "source"),
     age_column("CREATED", "created_at"),
     Column("BY", "created_by"),
     Column("USED", "last_used_on", raw=lambda row: row.get("last_used_on")),
@@ -40,7 +40,7 @@ token = command_group(
     about="Manage API tokens.",
     example="ci",
     verbs=("list", "show", "delete"),  # create makes the secret and prints it
-    notes={"list": "Their secrets are not shown.", "delete": "Requests with it are refused from now on."},
+    notes={"list": "Their secrets are not shown.", "delete": "The token stops working immediately."},
 )
 list_tokens = token.commands["list"]
 _scope_option = partial(

@@ -32,8 +32,8 @@ def _rights(row: Json) -> str:
 COLUMNS = (
     Column("NAME", "name"),
     Column("ALGORITHM", "algorithm"),
-    Column("FROM", "source"),
-    Column("RIGHTS", _rights, flexible=True),
+    Column("SOURCE", "source"),
+    Column("PERMISSIONS", _rights, flexible=True),
     Column("PROBLEM", "problem", flexible=True),
 )
 

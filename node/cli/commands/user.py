@@ -62,7 +62,7 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...]) -> None:
     "scopes",
     multiple=True,
     metavar="SCOPE",
-    help="Permission that replaces the current ones; repeatable.",
+    help="New scope, replacing the current ones; repeatable.",
 )
 @click.option(
     "--password", "has_password", is_flag=True, help="Ask for a new password, which ends all sessions."

@@ -78,7 +78,7 @@ def import_zone(
         import_tree(session, etcd, zone)
         return
     if any(Path(name).is_dir() for name in what) or len(_files(what, zone)) > 1:
-        raise usage("name one zone file", "qdns import FOLDER")
+        raise usage("specify one zone file", "qdns import FOLDER")
     _import_all(session, what, zone)
 
 
@@ -100,7 +100,7 @@ def _import_all(session: Session, what: tuple[str, ...], zone: str | None) -> No
 
     def import_file(path: Path, given: str | None) -> None:
         text = read_text(path)
-        name = zone_of(path, text, given)
+        name = zone_of(path, text, given, warns=True)
         whole = _with_includes(session, path, text, name)
         import_text(session, name, path, whole)
 
@@ -132,7 +132,7 @@ def _files(what: tuple[str, ...], zone: str | None) -> list[tuple[Path, str | No
     for path in map(Path, what):
         paths += zone_files(path) if path.is_dir() else [path]
     if not paths or (zone is not None and len(paths) > 1):
-        raise usage("name one zone file, or several without --zone", "qdns zone import ZONE FILE")
+        raise usage("specify one zone file, or several without --zone", "qdns zone import ZONE FILE")
     return [(path, zone) for path in paths]
 
 
@@ -160,7 +160,7 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
 @click.command("export", cls=Command, example="qdns zone export example.org > example.org.zone")
 @click.argument("zone", shell_complete=complete_zones)
 @click.argument("file", type=click.Path(path_type=Path, allow_dash=True), default="-")
-@click.option("--flatten", is_flag=True, help="Write the current addresses of an ALIAS and of auto hints.")
+@click.option("--flatten", is_flag=True, help="Write ALIAS records and auto hints as their current addresses.")
 @client_options
 def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
     """Write a zone file.
@@ -200,7 +200,7 @@ def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> Non
     are checked without a node. Exit code 3: the file cannot be read; 10: there are errors.
     """
     if zone is not None and not any(Path(name).exists() for name in what):
-        raise usage("--zone names the zone of a file, but no such file is given", f"qdns zone check {zone}")
+        raise usage("--zone names the zone of a file, but no file was given", f"qdns zone check {zone}")
 
     def check(path: Path, given: str | None) -> None:
         name = str(path)
@@ -378,7 +378,7 @@ def _given_settings(options: Json) -> Json:
     "--template",
     metavar="ZONE",
     shell_complete=complete_zones,
-    help="Zone whose records and settings are copied.",
+    help="Zone to copy records and settings from.",
 )
 @_settings_options
 @write_options

@@ -16,8 +16,8 @@ _TAGS = "cf_tags="
 _PLACEHOLDER = "ME$WITH^YOUR@NAMESERVER."
 """Older exports have a name with this end in place of their name servers."""
 _TARGET_TYPES = ("CNAME", "DNAME", "MX", "NS", "PTR", "SRV")
-_EDITED = "the line is not as Cloudflare exports it, so its meaning is not certain"
-_UNTAGGED = "older exports of Cloudflare do not show proxied records: check that there are none"
+_EDITED = "the line is not in Cloudflare's export format, so its meaning is unclear"
+_UNTAGGED = "older Cloudflare exports do not show proxied records: check that there are none"
 
 
 def is_export(text: str) -> bool:

@@ -161,7 +161,7 @@ def _import_octodns() -> ModuleType:
     try:
         from node.cli.sources import octodns
     except ImportError as error:
-        message = f"files of octoDNS need the package octodns, version 1.22 or later ({error})"
+        message = f"octoDNS files need the package octodns, version 1.22 or later ({error})"
         raise usage(f"{message}: install quorumdns with the extra [octodns]") from None
     return octodns
 
@@ -181,9 +181,7 @@ def _find_octodns_configuration(folder: Path, options: SourceOptions) -> Path | 
         if is_candidate and _import_octodns().is_configuration(path, options):
             paths.append(path)
     if len(paths) > 1:
-        raise usage(
-            f"{folder} has several configurations of octoDNS", f"name one: {', '.join(map(str, paths))}"
-        )
+        raise usage(f"{folder} has several octoDNS configurations", f"name one: {', '.join(map(str, paths))}")
     return paths[0] if paths else None
 
 
@@ -230,7 +228,7 @@ def _read_entry(path: Path, options: SourceOptions, included: set[Path]) -> Foun
     elif path.resolve() in included:
         yield _skip_included(path)
     elif path.suffix in exports.YAML_SUFFIXES and not exports.is_octodns_zone(path):
-        yield Skipped(path.name, "it is not named as a zone of octoDNS", is_error=False)
+        yield Skipped(path.name, "its name is not that of an octoDNS zone file", is_error=False)
     else:
         yield from _read_file(path, options)
 

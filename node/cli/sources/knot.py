@@ -89,7 +89,7 @@ class _Server:
                 item = {}
                 items.append(item)
             if not items and section == "zone" and match["indent"]:
-                raise usage(f"{place}: a zone of Knot begins with '- domain:'", "run knotc conf-check")
+                raise usage(f"{place}: a Knot zone starts with '- domain:'", "run knotc conf-check")
             if match["dash"] or match["indent"]:
                 item.setdefault(key, _Setting(key, place)).values += values
             elif key == "include" and values:

@@ -90,7 +90,7 @@ def parse(text: str, file: Path | str) -> list[Statement]:
     line = 1
     for token in _TOKEN.finditer(text):
         if token["unclosed"] or (token["mark"] == "}" and len(enclosing) == 1):
-            raise usage(f"{file_line(file, line)}: {token[0]} has no counterpart", "run named-checkconf")
+            raise usage(f"{file_line(file, line)}: {token[0]} is unmatched", "run named-checkconf")
         if token["mark"] == ";":
             statement = None
         elif token["mark"] == "}":
@@ -106,7 +106,7 @@ def parse(text: str, file: Path | str) -> list[Statement]:
                 statement.words.append(token[token.lastgroup].replace('\\"', '"'))
         line += token[0].count("\n")
     if len(enclosing) > 1:
-        raise usage(f"{enclosing[-1].place}: {{ has no counterpart", "run named-checkconf")
+        raise usage(f"{enclosing[-1].place}: {{ is unmatched", "run named-checkconf")
     return enclosing[0].block
 
 
@@ -361,7 +361,7 @@ def _find_reason_to_skip(name: str, zone: Statement, settings: Settings) -> Skip
     if kind in _OTHER_TYPES:
         return Skipped(name, _OTHER_TYPES[kind], is_error=False)
     if _OWN_ZONES.fullmatch(name):
-        return Skipped(name, "BIND has it for the machine itself", is_error=False)
+        return Skipped(name, "it is one of BIND's local zones", is_error=False)
     if "template" in settings:
         return Skipped(name, "templates are not supported: transfer it from the running server")
     if kind not in ("primary", "master"):

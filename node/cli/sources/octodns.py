@@ -47,7 +47,7 @@ _AWS_DOMAINS = ("amazonaws.com.", "cloudfront.net.", "elasticbeanstalk.com.", "a
 """The plugin takes a target with one of these for a full name, and any other for a name in the zone."""
 _UNREADABLE = "octoDNS cannot read the record without a plugin, or not at all"
 _UNMANAGED = "octoDNS does not send the record to every provider, so the answers there are unknown"
-_PROCESSED = "processors of octoDNS are not run: import the output of octodns-dump"
+_PROCESSED = "octoDNS processors are not run: import the output of octodns-dump"
 _AUTOMATIC_TTL = "Cloudflare answers with its automatic TTL"
 _DEFAULT_TTL = "records without a TTL get 3600; if octoDNS has another default_ttl, import its configuration"
 _RENAMED = "YAML reads a name such as null or yes as a value, so octoDNS and the cluster have none or true"
@@ -180,7 +180,7 @@ def _new_zone(name: str) -> Any:
     try:
         return Zone(f"{name.removesuffix('.')}.", [])
     except Exception as error:  # octoDNS has no common class for its errors
-        raise usage(f"{name} is not the name of a zone: {error}") from None
+        raise usage(f"{name} is not a valid zone name: {error}") from None
 
 
 @dataclass(frozen=True, slots=True)

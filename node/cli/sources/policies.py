@@ -28,7 +28,7 @@ _MULTIVALUE_MAX = 8
 _FAMILIES = {"A": "ipv4", "AAAA": "ipv6"}
 
 TARGET_HEALTH = "only AWS knows the health for EvaluateTargetHealth: give the record set a health check instead"
-BAD_CHECK = "the health check has no equivalent: replace it by a check with HTTP, HTTPS or TCP"
+BAD_CHECK = "the health check has no equivalent: replace it with a check with HTTP, HTTPS or TCP"
 _LATENCY = "the cluster does not measure latency: clients would get the region on the nearest continent"
 _OTHER_SITES = (
     "if all sites for a client's location are down, it would get those of other locations: "

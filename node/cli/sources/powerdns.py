@@ -56,7 +56,7 @@ _SKIPPED_KINDS = {
     "CONSUMER": source.SECONDARY,
     "PRODUCER": source.CATALOG,
 }
-_LUA = "LUA records are not available: use a service or plain records"
+_LUA = "LUA records are not supported: use a service or plain records"
 _METADATA_NOTES = {
     "ALLOW-AXFR-FROM": "ALLOW-AXFR-FROM is not imported: set [dns] allow_transfer",
     "TSIG-ALLOW-AXFR": "TSIG-ALLOW-AXFR is not imported: set [dns] allow_transfer",
@@ -65,7 +65,7 @@ _METADATA_NOTES = {
     "TSIG-ALLOW-DNSUPDATE": "TSIG-ALLOW-DNSUPDATE is not imported: add a grant to a TSIG key",
 }
 _METADATA_LOSSES = {
-    "SOA-EDIT": "PowerDNS serves another serial than the database has: import from its API",
+    "SOA-EDIT": "PowerDNS serves a different serial than the one in the database: import from its API",
     "LUA-AXFR-SCRIPT": "a Lua script changes the zone's transfers",
 }
 
@@ -252,7 +252,7 @@ class _Database:
     def zones(self, options: SourceOptions) -> Found:
         """Yield the zones. Raises ``Failure`` if this is not a PowerDNS database."""
         if not self.domains:
-            raise usage("the database has no table domains with zones of PowerDNS")
+            raise usage("the database has no domains table with PowerDNS zones")
         for domain in self.domains:
             name, kind = source.plain_name(str(domain["name"])), str(domain.get("type")).upper()
             if not options.wants(name):

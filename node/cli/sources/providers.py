@@ -56,7 +56,7 @@ def add_record(
     """Add a record of a provider, or a loss if a zone file would give it another meaning."""
     # In a zone file, "a;b.example" would end at the semicolon, and "@" would be the origin.
     unquoted = without_strings(data)
-    problem = "its data has special characters of zone files"
+    problem = "its data contains characters that are special in zone files"
     if not any(mark in unquoted for mark in ";()") and "@" not in unquoted.split():
         try:
             name = dns.name.from_text(owner)

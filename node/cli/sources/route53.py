@@ -95,7 +95,7 @@ def read_listing(path: Path, text: str, checks: Mapping[str, CheckConfig]) -> So
         raise usage(f"{path} is not a Route 53 export: {error}", _HINT) from None
     apexes = [record_set.name for _, record_set, _ in entries if record_set.type == "SOA"]
     if len(apexes) != 1:
-        raise usage(f"{path} has {len(apexes)} SOA records, but a whole zone of Route 53 has one", _HINT)
+        raise usage(f"{path} has {len(apexes)} SOA records, but a complete Route 53 zone has one", _HINT)
     zone = providers.start_zone(plain_name(_decimal_escapes(apexes[0])), str(path))
     record_sets = [_convert(zone, record_set, fields, place, checks) for place, record_set, fields in entries]
     policies.add_record_sets(zone, record_sets)
@@ -109,7 +109,7 @@ def _iter_entries(path: Path, text: str) -> Iterator[tuple[str, bytes]]:
     if isinstance(listing, list):
         listing = _Listing(listing)
     if listing.is_truncated or listing.next_token or listing.next_record_name:
-        raise usage(f"{path} has only a part of the zone", "list it without --max-items and --no-paginate")
+        raise usage(f"{path} contains only part of the zone", "list it without --max-items and --no-paginate")
     line, previous = 1, -1
     for entry in map(bytes, listing.resource_record_sets):
         start = content.index(entry, previous + 1)

@@ -31,7 +31,7 @@ def read_health_checks(path: Path) -> dict[str, CheckConfig]:
     except OSError as error:
         raise usage(f"cannot read {path}: {os_reason(error)}") from None
     except (msgspec.DecodeError, RecursionError) as error:
-        raise usage(f"{path} does not have the health checks of Route 53: {error}", _HINT) from None
+        raise usage(f"{path} is not a list of Route 53 health checks: {error}", _HINT) from None
     return {check.id: check.health_check_config for check in listing.health_checks}
 
 

@@ -21,13 +21,13 @@ from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
 from node.zone.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.zone_file_entries import IncludeLimit, TooManyIncludes
 
-SIGNED = "signed there: move the key, too, before you switch"
+SIGNED = "signed on the old server: import its key before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
 SECONDARY = "secondary zone: import it from its primary, or: qdns zone follow"
 """The reason why a secondary zone is skipped."""
 CATALOG = "catalog zone: create one with qdns catalog create"
 """The reason why a catalog zone is skipped."""
-RESTRICTED = "only some clients may query the zone, but everybody may query the cluster"
+RESTRICTED = "only some clients may query the zone, but anyone can query the cluster"
 """The kind of loss if a private zone would become public."""
 UNREAD_SETTINGS = "settings may be in a file that cannot be read: copy it, too"
 """The kind of loss if an included file may restrict or change a zone."""

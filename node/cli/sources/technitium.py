@@ -26,10 +26,10 @@ _OTHER_KINDS = {
 }
 _ANAME = 65280
 _OWN_TYPES = {65281: "FWD", 65282: "APP", 65357: "ALIAS"}
-_RESTRICTED = "queries are restricted there, but everybody may query here"
-_EXPIRING = "records that expire there would be permanent here"
-_COMPUTED = "apps and forwarders of Technitium are not available"
-_TYPED_ALIAS = "the type ALIAS of Technitium is not translated: replace it by ANAME or plain records"
+_RESTRICTED = "the old server restricts queries, but anyone can query the cluster"
+_EXPIRING = "expiring records would become permanent"
+_COMPUTED = "Technitium apps and forwarders are not supported"
+_TYPED_ALIAS = "Technitium's ALIAS type is not converted: replace it with ANAME or plain records"
 _DENY, _ALLOW = 0, 1
 _TIME_BYTES = 8
 _CURVE_KEY_PARTS = {13: 3, 14: 3, 15: 1, 16: 1}
@@ -43,7 +43,7 @@ def read_technitium(path: Path, content: bytes) -> SourceZone | Skipped:
         return _ZoneReader(path, content).read()
     except (dns.exception.DNSException, ValueError):
         return Skipped(
-            path.stem, "it is damaged or not of Technitium 13 to 15; export the zone, or transfer it"
+            path.stem, "it is damaged or not from Technitium 13 to 15; export the zone, or transfer it"
         )
 
 
@@ -84,7 +84,7 @@ class _ZoneReader:
             self._add_loss(_RESTRICTED, "Query Access")
         if self._access() != _DENY:
             self._zone.notes.append(
-                "zone transfers are allowed there: see [dns] allow_transfer and [settings] also_notify"
+                "the old server allows zone transfers: see [dns] allow_transfer and [settings] also_notify"
             )
         for _ in range(self._number()):  # TSIG keys for transfers
             self._text()
@@ -96,7 +96,7 @@ class _ZoneReader:
         for _ in range(self._number()):  # receivers of NOTIFY
             self._skip_address()
         if self._access() != _DENY:
-            self._zone.notes.append("dynamic updates are allowed there: add a TSIG key with a grant")
+            self._zone.notes.append("the old server allows dynamic updates: add a TSIG key with a grant")
         for _ in range(self._number(4)):  # TSIG keys for updates, with names and types
             self._text()
             for _ in range(self._number()):

@@ -120,7 +120,7 @@ def _skip_line(line: _Line) -> Skipped:
         return Skipped(line.place, line.loss)
     if any(record.type == SOA for record in line.records):
         return Skipped(line.place, "tinydns ignores a zone without NS records")
-    return Skipped(line.place, "its name is in no zone of the file", is_error=False)
+    return Skipped(line.place, "its name is not in any zone of the file", is_error=False)
 
 
 def _served_records(zone: SourceZoneBuilder, apex: Name, records: list[StoredRecord]) -> list[StoredRecord]:
@@ -158,7 +158,7 @@ def _iter_lines(path: Path, texts: list[str], locations: Locations) -> Iterator[
         try:
             _read_line(line, serial, now_s)
             if text != line.text and line.records and _differs_with_return(line.text, serial):
-                line.loss = "tinydns takes the carriage return at the end of the line for data: remove it"
+                line.loss = "tinydns treats the carriage return at the end of the line as data: remove it"
         except BadName as error:
             line.loss = f"the line has an invalid name: {error}"
         if line.records:
@@ -210,7 +210,7 @@ def _read_line(line: _Line, serial: int, now_s: int) -> None:
     if not is_past:
         line.loss = "the record begins or ends at a time in the future"
     elif is_end:
-        line.note = "records whose time has ended are ignored, as in tinydns"
+        line.note = "expired records are ignored, as in tinydns"
 
 
 def _split(text: str) -> list[str]:

@@ -407,9 +407,10 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
         if old is None and present is not None:
             has_service = apex in with_services
             if has_service or _has_later_records(builder, state.zones[apex], index, pairs):
-                builder.keep(
-                    "zone", plain(apex), "it has services" if has_service else "its records changed since"
-                )
+                reason = f"its records changed since; to delete it anyway: qdns zone delete {plain(apex)}"
+                if has_service:
+                    reason = "it has services; delete them first, then undo again"
+                builder.keep("zone", plain(apex), reason)
                 continue
         if new is None and changes.missing:
             continue  # the records of the deleted zone were not kept, and an empty zone would deny them

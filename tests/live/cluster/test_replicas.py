@@ -211,7 +211,7 @@ def test_status_of_replicas(cluster: LocalCluster) -> None:
         wait_state(cluster, by, OTHER_REPLICA, "connected")
         # A replica shares its problems every few seconds, so the first report may still say that it is starting.
         wait_until(partial(is_healthy, cluster, by), f"{by} reports no problems", PATIENCE_S)
-        assert "1 of 1 nodes, 2 of 2 replicas running" in cluster.qdns("status", by=by, code=ANY_HEALTH)
+        assert "1 node, 2 of 2 replicas running" in cluster.qdns("status", by=by, code=ANY_HEALTH)
     for path in ("/", "/nodes", "/zones", "/v1/nodes"):
         assert get(cluster, VOTER, path).ok
     for by in (VOTER, REPLICA):

@@ -112,7 +112,7 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
         wait_until(lambda: is_open(server.api), "the API listens")
         assert "2 zones imported" in shell(script)
         compare = titled(PAGE, "compare with PowerDNS").replace("192.0.2.53", f"127.0.0.1:{server.port}")
-        assert "2 zones, 14 questions: no differences" in shell(compare)
+        assert "2 zones, 14 queries: no differences" in shell(compare)
         assert "2 zones: 2 unchanged" in shell("qdns import pdns/db --yes")
         script = titled(PAGE, "import from a dump of PowerDNS").replace(
             "/var/lib/powerdns/pdns.sqlite3", "pdns/db"
@@ -217,10 +217,10 @@ def test_bind(tmp_path: Path, shell: Shell) -> None:
         assert "5 zones imported" in output
         compare = titled(PAGE, "compare with BIND").replace("192.0.2.53", f"127.0.0.1:{bind.port}")
         assert titled(PAGE, "compare") == titled(PAGE, "compare with BIND")
-        assert "not transferred" in shell(compare)
+        assert "no zone transfer" in shell(compare)
         assert "35 records" in shell(f"qdns import 127.0.0.1:{bind.port} --key old/etc/bind/key --yes")
         compare = f"{compare.strip()} --key old/etc/bind/key"
-        assert "5 zones, 35 questions: no differences" in shell(compare)
+        assert "5 zones, 35 queries: no differences" in shell(compare)
         shell(
             "qdns record set www.customer1.example A 192.0.2.81 && qdns record remove '*.customer2.example' CNAME"
         )

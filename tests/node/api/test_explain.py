@@ -68,7 +68,7 @@ def test_address(api: Api) -> None:
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
     gone = api.get("/v1/explain?name=192.0.2.10").json()
     assert ("192.0.2.10", "address", []) == (gone["name"], gone["kind"], gone["records"])
-    assert "www.example.org.: 192.0.2.10 is not published" in gone["endpoints"][0]["lines"][0]["text"]
+    assert "www.example.org: 192.0.2.10 is not published" in gone["endpoints"][0]["lines"][0]["text"]
     here = api.get("/v1/explain?name=2001:DB8:0::12").json()
     assert ["www.example.org. AAAA 2001:db8::12"] == here["records"]
     assert "of any service" in api.get("/v1/explain?name=192.0.2.99").json()["lines"][1]["text"]

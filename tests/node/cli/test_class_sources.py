@@ -68,7 +68,7 @@ def test_regions_without_networks(tmp_path: Path) -> None:
 
 
 def test_unfit_mmdb(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="of the kind GeoIP2-Anonymous-IP"):
+    with pytest.raises(ValueError, match="its type is GeoIP2-Anonymous-IP"):
         classes(mmdb(tmp_path, {"country_code": "DE"}, "GeoIP2-Anonymous-IP"), "country")
     path = mmdb(tmp_path, {"country_code": "DE"})
     with pytest.raises(ValueError, match="no region codes"):
@@ -108,8 +108,8 @@ def test_csv(tmp_path: Path, text: str, words: str, expected: str) -> None:
         ("", "eu=EU-DE", "no continents for EU-DE"),
         ("", "eu=FR", "none of its networks"),
         ("192.0.2.0/24,FR", "", "192.0.2.0 on are in two classes"),
-        ("192.0.2.9,192.0.2.1,FR", "", "line 6: .* not a range"),
-        ("10.0.0.0/8,France", "", "line 6: France does not fit"),
+        ("192.0.2.9,192.0.2.1,FR", "", "line 6: .* not an address range"),
+        ("10.0.0.0/8,France", "", "line 6: France does not match"),
     ],
 )
 def test_bad_input(tmp_path: Path, line: str, groups: str, message: str) -> None:
@@ -169,7 +169,7 @@ def test_csv_of_geolite2(tmp_path: Path) -> None:
     locations = "geoname_id,locale_code,continent_code,continent_name,country_iso_code,country_name\n"
     locations += '1,en,EU,Europe,DE,Germany\n2,en,NA,"North America",US,"United States"\n'
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(locations)
-    with pytest.raises(ValueError, match=r"IPv4\.csv, line 3: 3 is not in the file of locations"):
+    with pytest.raises(ValueError, match=r"IPv4\.csv, line 3: 3 is not in the locations file"):
         classes(blocks, "country")
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(f"{locations}3,en,EU,Europe,,\n")
     assert ("de - us", "eu eu na") == (classes(blocks, "country"), classes(blocks, "continent"))
@@ -180,5 +180,5 @@ def test_csv_of_geolite2(tmp_path: Path) -> None:
         "1,EU,GB,ENG,LND\n2,NA,US,CA,\n3,NA,US,,\n"
     )
     assert "a - b" == classes(blocks, "region", "a=GB-LND", "b=NA-US-CA")
-    with pytest.raises(ValueError, match="keep the names"):
+    with pytest.raises(ValueError, match="keep the original"):
         classes(blocks.rename(tmp_path / "blocks.csv"), "country")

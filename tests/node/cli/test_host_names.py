@@ -50,13 +50,13 @@ def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: Fak
         f"service show {NAME} --json",
     )
     assert f"{LB}  192.0.2.7 2001:db8::7\n  found by a majority of the nodes\n" in shown.out
-    assert "ns1  203.0.113.66  (unlike the majority)" in shown.out
+    assert "ns1  203.0.113.66  (differs from the majority)" in shown.out
     assert "check  none" in shown.out
     assert "(kept)" not in shown.out
     assert "A AAAA" in next(line for line in listed.out.splitlines() if NAME in line)
     assert "ns1 finds 203.0.113.66" in explained.out
     assert "the service has no health check" in explained.out
-    assert f"{NAME}.: {LB} is published" in by_address.out
+    assert f"{NAME}: {LB} is published" in by_address.out
     assert LB in found.out
     assert [True, False, False] == [row["outvoted"] for row in json.loads(as_json.out)["hosts"][0]["lookups"]]
     api = Api(cluster)
@@ -137,7 +137,7 @@ def test_cname_answer(run_commands: RunCommands) -> None:
         f"explain {NAME} -v",
     )
     assert "CNAME" in shown.out.splitlines()[0]
-    assert f"the CNAME of {NAME}. follows the health of a service" in explained.out
+    assert f"the CNAME of {NAME} follows the health of a service" in explained.out
     assert "b.cdn.example is not published" in explained.out
 
 

@@ -71,7 +71,7 @@ def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
     for line in (
         "example.com  new           5  ",
         "! skipped: cannot be included: no such file or directory: old/etc/gone.conf",
-        "- skipped: BIND has it for the machine itself: 127.in-addr.arpa",
+        "- skipped: it is one of BIND's local zones: 127.in-addr.arpa",
         "- skipped: only resolvers need it: .",
         "- skipped: secondary zone: import it from its primary, or: qdns zone follow: example.edu",
         "is binary: transfer the zone, or convert it with named-compilezone -f raw: example.info",
@@ -294,7 +294,7 @@ def test_signing_state_of_bind_is_left_out(run_commands: RunCommands, cluster: F
     records = "".join(f"{owner} 0 TYPE65534 \\# 5 0d12340001\n" for owner in ("@", "private"))
     Path("example.com.zone").write_text(ZONE + records)
     (done,) = run_commands("import example.com.zone --yes")
-    assert (0, True) == (done.code, "(TYPE65534) are left out: example.com" in done.out)
+    assert (0, True) == (done.code, "(TYPE65534) are skipped: example.com" in done.out)
     rrsets = cluster.state.zones[from_text("example.com")].iter_rrsets()
     assert [from_text("private.example.com")] == [rrset.name for rrset in rrsets if rrset.type == 65534]
 

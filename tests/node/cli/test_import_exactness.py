@@ -278,8 +278,8 @@ def test_older_export_of_cloudflare(source: str) -> None:
     ("line", "kind"),
     [
         ("a.example.org. 1 IN A 192.0.2.1 ; shop cf_tags=team:web,cf-proxied:true", providers.PROXIED),
-        ("a.example.org. 1 IN MX 10 mx.example.net", "not certain"),
-        ("a 1 A 192.0.2.1", "not certain"),
+        ("a.example.org. 1 IN MX 10 mx.example.net", "is unclear"),
+        ("a 1 A 192.0.2.1", "is unclear"),
     ],
 )
 def test_cloudflare_losses(line: str, kind: str) -> None:

@@ -116,7 +116,7 @@ CASES = {
     "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], []),
     "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["line 9: example.org. CNAME hosting.example."]),
     "example.org.yaml": (OCTODNS, ["@ 3600 IN MX 10 mail", '@ 60 IN CAA 0 issue "ca.example.net"', 'www 3600 IN TXT "v=spf1; -all"', 'www 3600 IN TXT "say \\"hi\\""'], ["line 6: bad.example.org. A"]),
-    "data": (TINYDNS, ["@ 259200 IN NS ns1", "www 60 IN A 192.0.2.1", "@ 300 IN MX 0 a.mx", "a.mx 300 IN A 192.0.2.2", '@ 60 IN TXT "v=x: y"', '@ 60 IN CAA 0 issue "ca.example"', "ftp 86400 IN CNAME www"], ["data, line 8: its name is in no zone"]),
+    "data": (TINYDNS, ["@ 259200 IN NS ns1", "www 60 IN A 192.0.2.1", "@ 300 IN MX 0 a.mx", "a.mx 300 IN A 192.0.2.2", '@ 60 IN TXT "v=x: y"', '@ 60 IN CAA 0 issue "ca.example"', "ftp 86400 IN CNAME www"], ["data, line 8: its name is not in any zone"]),
     "knot.conf": (KNOT, ["ns1 60 IN A 192.0.2.53"], ["knotc zone-flush", "example.net: secondary zone"]),
     "zone-read": ("[example.org.] example.org. 60 SOA ns1 host 7 1 1 1 1\n[example.org.] a.example.org. 60 A 192.0.2.1\n", ["a 60 IN A 192.0.2.1"], []),
 }  # fmt: skip
@@ -213,7 +213,7 @@ def test_octodns_comments_and_missing_fields() -> None:
 def test_one_page_of_route53_is_refused() -> None:
     Path("zone.json").write_text(json.dumps(ROUTE53 | {"IsTruncated": True}))
     preview, told = read("zone.json")
-    assert ({}, True) == (preview.files, "only a part" in told)
+    assert ({}, True) == (preview.files, "only part" in told)
 
 
 def test_archive() -> None:
@@ -222,7 +222,7 @@ def test_archive() -> None:
         archive.writestr("zones/example.net.zone", b"DZ\4\0")
     preview, told = read("backup.zip")
     assert ["example.org"] == [*preview.files]
-    assert "example.net: it is damaged or not of Technitium 13 to 15" in told
+    assert "example.net: it is damaged or not from Technitium 13 to 15" in told
 
 
 TECHNITIUM = Path(__file__).parent / "data" / "technitium-15.2.zip"
@@ -247,8 +247,8 @@ def test_technitium_backup() -> None:
         "off.example: it is disabled",
         "forwarder zone",
         "APP",
-        "queries are restricted",
-        "expire",
+        "restricts queries",
+        "expiring",
     ):
         assert note in told
 

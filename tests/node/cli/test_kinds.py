@@ -78,5 +78,5 @@ def test_set_replaces_only_the_given_keys(run_commands: Any, cluster: Any) -> No
 
 def test_set_does_not_overwrite_a_secret_with_its_placeholder() -> None:
     assert not fields.keys_of(Target)["token"].key.public
-    with pytest.raises(Failure, match="token is secret"):
+    with pytest.raises(Failure, match="token is a secret"):
         changed_spec(TARGET, {"token": fields.HIDDEN}, {"fence": True})

@@ -47,16 +47,18 @@ def test_only_certainly_unused_names_are_listed(qdns: Qdns, serve: Serve) -> Non
         {"name": "odd.example.org", "days_ago": None, "unused_s": 0, "reason": "a DNAME record concerns it"},
     ]
     rrsets = [{"name": f"{row['name']}.", "type": "A", "rdatas": ["192.0.2.1"]} for row in rows]
-    serve(
-        {
-            "GET /v1/zones/example.org/rrsets": {"body": {"items": rrsets, "next": None}},
-            "GET /v1/class-rrsets": {"body": {"items": [], "next": None}},
-            "GET /v1/stats/last-queried": {"body": {"items": rows}},
-        }
-    )
+    replies = {
+        "GET /v1/zones/example.org/rrsets": {"body": {"items": rrsets, "next": None}},
+        "GET /v1/class-rrsets": {"body": {"items": [], "next": None}},
+        "GET /v1/stats/last-queried": {"body": {"items": rows}},
+    }
+    serve(replies)
     result = qdns("record", "list", "example.org", "--unused", "30d", "-o", "name")
     assert (10, "idle.example.org. A\n") == (result.code, result.out)
     assert "cannot tell whether 1 name had queries: a DNAME record concerns it" in result.err
+    rows[0]["unused_s"] = rows[0]["days_ago"] = 0
+    serve(replies)
+    assert "no records are known to be unused\n" == qdns("record", "list", "example.org", "--unused", "30d").out
 
 
 def test_last_query_is_shown_before_a_deletion(

@@ -70,13 +70,37 @@ def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: Fak
         f"undo {index + 1} --yes",
         "record replace A 192.0.2.25 192.0.2.26 --yes",
     )
-    change = "  ~ record mail.example.org A   300 192.0.2.25 -> 300 192.0.2.26\n1 to change, all at once\n"
+    change = "  ~ record mail.example.org A   300 192.0.2.25 -> 300 192.0.2.26\n1 change to apply\n"
     assert (12, change) == (dry_run.code, dry_run.out)
     assert (2, True) == (unasked.code, "nothing was changed: confirmation needs a terminal" in unasked.err)
     assert (0, True) == (lowered.code, "undo: qdns --api http://127.0.0.1" in lowered.out)
     assert (0, True) == (moved.code, f" undo {index + 2}\n" in moved.out)
     assert "30 192.0.2.26 -> 300 192.0.2.26" in restored.out
     assert (0, "no changes\n") == (again.code, again.out)
+
+
+def test_zone_name_from_file_name_is_reported(run_commands: RunCommands) -> None:
+    Path("example.org.zone").write_text(TEXT)
+    guessed, given = run_commands(
+        "zone import example.org.zone --yes", "zone import example.org example.org.zone --yes"
+    )
+    assert "the zone name example.org is taken from the file name" in guessed.err
+    assert (0, 0, "") == (guessed.code, given.code, given.err)
+
+
+def test_undo_of_zone_with_services_names_the_next_step(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    run_commands("zone create new.example --ns ns1.example.net")
+    undo = f"undo {cluster.state.index} --yes"
+    _, refused, _, undone = run_commands(
+        "service create www.new.example 192.0.2.1 --check none",
+        undo,
+        "service delete www.new.example --yes",
+        undo,
+    )
+    assert (7, True) == (refused.code, "it has services; delete them first, then undo again" in refused.err)
+    assert (0, False) == (undone.code, from_text("new.example") in cluster.state.zones), undone
 
 
 def test_create_from_template(run_commands: RunCommands, cluster: FakeCluster) -> None:

@@ -99,15 +99,15 @@ class Cluster(TimedState):
 def test_reason_for_name() -> None:
     cluster = Cluster()
     for name, type_, expected in (
-        ("www.example.net", A, "no zone of this cluster holds www.example.net.; ours: example.org."),
-        ("nothing.example.org", A, "nothing.example.org. does not exist in the zone example.org."),
-        ("x.wild.example.org", A, "the wildcard *.wild.example.org. matches it"),
-        ("alias.example.org", A, "it has a CNAME to www.example.org."),
+        ("www.example.net", A, "www.example.net is not in any zone of this cluster; its zones: example.org"),
+        ("nothing.example.org", A, "nothing.example.org does not exist in the zone example.org ("),
+        ("x.wild.example.org", A, "the wildcard *.wild.example.org matches it"),
+        ("alias.example.org", A, "it has a CNAME to www.example.org\n"),
         ("loop.example.org", A, "the aliases form a loop"),
         ("deep.example.org", A, "has no records of its own"),
         ("off.example.org", TXT, "1 record of type TXT disabled"),
         ("short.example.org", TXT, "is leased for 90 s"),
-        ("a.deep.example.org", A, "nothing of type A is published there; there is TXT"),
+        ("a.deep.example.org", A, "it has no A records, only TXT"),
     ):
         assert expected in cluster.text(name, type_)
 
@@ -118,7 +118,7 @@ def test_explanation_ends_at_a_cname_to_another_zone() -> None:
     cluster.do(ChangeZone(other, (put_rrset("shop.example.net", CNAME, "www.example.org."),)))
     result = explain(cluster.state, from_text("shop.example.net"), A)
     assert (("shop.example.net. CNAME www.example.org.",), ()) == (result.records, result.endpoints)
-    assert result.lines[-1].text.startswith("www.example.org. is in another zone: the response ends here")
+    assert result.lines[-1].text.startswith("www.example.org is in another zone: the response ends here")
 
 
 def test_reason_for_withdrawn_endpoint() -> None:
@@ -255,7 +255,7 @@ def test_explain_at_earlier_index() -> None:
     cluster.do(ClearOverrides((EndpointKey(WWW, ONE),)))
     cluster.do(DeleteService(WWW))
     cluster.do(DeleteZone(ZONE))
-    assert "no zone of this cluster holds" in cluster.text("www.example.org")
+    assert "is not in any zone" in cluster.text("www.example.org")
     text = "\n".join(
         line.text for each in explain_at(cluster.state, WWW, A, down).endpoints for line in each.lines
     )
@@ -265,6 +265,6 @@ def test_explain_at_earlier_index() -> None:
     assert (False, "drained") == (endpoint.published, endpoint.reason)
     assert "UTC by alice: work" in endpoint.lines[1].text
     zone_lines = [line.text for line in explain_at(cluster.state, WWW, A, down).lines]
-    assert any("example.org.: the zone was deleted at index" in each for each in zone_lines), zone_lines
+    assert any("example.org: the zone was deleted at index" in each for each in zone_lines), zone_lines
     with pytest.raises(HistoryUnavailable):
         explain_at(cluster.state, WWW, A, cluster.state.index + 1)

@@ -37,9 +37,7 @@ def read_gdnsd(path: Path, options: SourceOptions) -> Found:
         ttls = TtlOptions.read(configuration.get("options", {}))
         forced_states = list(_iter_forced_states(configuration.get("options", {}), options.root))
     except BadConfiguration as error:
-        raise usage(
-            str(error), "for a copy of gdnsd's files, name the folder that stands for /: --root"
-        ) from None
+        raise usage(str(error), "for a copy of gdnsd's files, specify the folder to use as /: --root") from None
     plugins = Plugins(configuration, files)
     for zone_path in sorted((path.parent / "zones").iterdir()):
         # A file name cannot have the slash of a classless reverse zone (RFC 2317).

@@ -13,7 +13,7 @@ from node.health.service import canonical_endpoint, is_host_name
 from node.zone import name as names
 
 _BAD_RESOURCE = "gdnsd would not load this resource"
-_UNKNOWN_PLUGIN = "the cluster has nothing like this plugin: the record is left out"
+_UNKNOWN_PLUGIN = "the cluster has no equivalent of this plugin: the record is left out"
 _MIXED_ANSWERS = "a name has either addresses or a CNAME: the kind of the first datacenter is kept"
 _MIXED_CHECKS = "a service has one check for all its addresses: the first one is used"
 _MIXED_SELECTIONS = "a service answers either with all addresses or by weight: all are answered"

@@ -136,7 +136,7 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     """Return the command to sign a zone with the keys of the body, and warnings. Slow for RSA; raises ``Problem``."""
     state = context.state()
     if zone in state.signing:
-        raise Problem("conflict", f"{plain(zone)} is signed already", f"qdns dnssec status {plain(zone)}")
+        raise Problem("conflict", f"{plain(zone)} is already signed", f"qdns dnssec status {plain(zone)}")
     present = named_zone(state, plain(zone))
     with _usable_keyring(context) as keyring:
         ksk, zsk, warnings = choose_keys(keyring, present, body.keys)

@@ -284,7 +284,7 @@ def find_names(context: ApiContext, request: Request) -> set[str]:
     state = context.state()
     names = {context.node, request.identity.name, *context.cluster.status().replica_names}
     names.update(member.name for member in state.members)
-    names.update(learner.name for learner in state.learners)
+    names.update(learner.member.name for learner in state.learners)
     names.update(token.name for token in context.file.tokens)
     names.update(state.users, state.tokens, state.receivers, state.sealed_receivers)
     names.update(state.targets, state.tsig_keys, state.classes, state.class_maps)

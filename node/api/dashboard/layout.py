@@ -272,7 +272,7 @@ def as_sentence(text: str, names: Container[str] = ()) -> str:
 
 
 def _starts_with_name(text: str, names: Container[str]) -> bool:
-    first_word = text.partition(" ")[0].removesuffix(",")
+    first_word = text.partition(" ")[0].rstrip(",;")
     return first_word in names or not (first_word.isalpha() and first_word.islower())
 
 

@@ -105,6 +105,7 @@ def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
         ("there is no token backup", "There is no token backup."),
         ("ops timed out", "ops timed out."),
         ("signing is paused", "Signing is paused."),
+        ("signed; add the DS", "Signed; add the DS."),
         ("try again", "Try again."),
     ],
 )

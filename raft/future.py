@@ -87,9 +87,9 @@ class RequestLimit:
         """Count a request until it has an outcome, or return why it is refused."""
         with self._lock:
             if self._requests >= self._requests_max:
-                return NotCommitted("busy", f"{self._requests} requests are waiting already")
+                return NotCommitted("busy", f"{self._requests} requests are already waiting")
             if self._bytes + size > self._bytes_max and self._requests:
-                return NotCommitted("busy", f"{self._bytes} bytes are in flight already")
+                return NotCommitted("busy", f"{self._bytes} bytes of changes are already waiting")
             self._requests += 1
             self._bytes += size
         future.add_done_callback(lambda _: self._leave(size))
@@ -176,7 +176,7 @@ class PendingEntries:
             elif expected_term == 0:
                 future.set_result(Committed(index, None))
             else:
-                future.set_result(NotCommitted("no-leader", "another leader's entry replaced this one"))
+                future.set_result(NotCommitted("no-leader", "a new leader discarded the change"))
 
     def snapshot_installed(self, index: int) -> None:
         """Resolve the requests whose entries a snapshot replaced."""
@@ -185,11 +185,11 @@ class PendingEntries:
                 if expected_term == 0:
                     future.set_result(Committed(passed, None))
                 else:
-                    future.set_result(Unknown("a snapshot replaced the entry"))
+                    future.set_result(Unknown("this node loaded a snapshot before the change was confirmed"))
 
     def truncate_from(self, index: int) -> None:
         """Entries from this index on were removed here. Another node may still hold and commit them."""
-        self._end(index, Unknown("the leader changed while the entry was in flight"))
+        self._end(index, Unknown("the leader changed before the change was confirmed"))
 
     def fail_all(self, detail: str) -> None:
         """Resolve all writes as ``Unknown``."""

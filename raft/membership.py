@@ -102,7 +102,9 @@ def apply_change(membership: Membership, change: Change) -> Membership:
     """Return the new membership, or the same object if nothing changes. Raises ``RefusedChange``."""
     member = membership.member(change.name)
     if len(change.note) > NOTE_BYTES_MAX:
-        text = f"the note has {len(change.note)} bytes, {NOTE_BYTES_MAX} are allowed; give a shorter reason"
+        text = (
+            f"the note has {len(change.note)} bytes, but the limit is {NOTE_BYTES_MAX}; give a shorter reason"
+        )
         raise RefusedChange(text)
     if change.kind == "add":
         return _added(membership, member, change)

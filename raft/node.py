@@ -71,9 +71,7 @@ class RaftNode:
         future = RaftFuture()
         if len(command) > self._settings.proposal_bytes_max:
             limit = self._settings.proposal_bytes_max
-            future.set_result(
-                NotCommitted("too-large", f"{len(command)} bytes are more than the {limit} allowed")
-            )
+            future.set_result(NotCommitted("too-large", f"{len(command)} bytes exceed the limit of {limit}"))
         else:
             self._submit(
                 future, len(command), lambda driver: driver.dispatcher.propose(command, future, timeout_s)

@@ -186,7 +186,7 @@ class StateRepair:
     def _continue(self, attempt: _Attempt) -> None:
         engine, source = self._core.engine, attempt.source
         if engine.role == LEADER:
-            self._fail("this node had to lead, because no other one could")
+            self._fail("this node had to become the leader, because no other node could")
         elif attempt.snapshot is not None and attempt.snapshot[0].last_index <= engine.commit_index:
             # The own log has the end of the snapshot now, so installing it removes no entry.
             self._install(source, *attempt.snapshot)

@@ -136,7 +136,7 @@ class FileCredentials:
             raise _unusable(f"the certificate {files.certificate}", error) from error
         if named != own:
             raise RaftError(
-                f"The certificate {files.certificate} is of the {named.role} {named.node!r} of cluster "
+                f"The certificate {files.certificate} belongs to the {named.role} {named.node!r} of cluster "
                 f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: give this node its own.",
                 exit_code=EXIT_WRONG_SETUP,
             )
@@ -248,8 +248,8 @@ def _no_password() -> bytes:
 
 def _bad_revoked(path: Path, what: str) -> RaftError:
     return RaftError(
-        f"The list of revoked certificates {path} {what}: write one a line, as openssl x509 -noout -fingerprint -sha256 "
-        "prints it behind the equals sign.",
+        f"The list of revoked certificates {path} {what}: write one fingerprint per line, as openssl x509 -noout -fingerprint -sha256 "
+        "prints it after the equals sign.",
         exit_code=EXIT_WRONG_SETUP,
     )
 

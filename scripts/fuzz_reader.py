@@ -82,7 +82,7 @@ def fuzz_readers(
     """Give packets to the compiled reader and to ``respond``; return how often they differed."""
     native = load_library(library)
     if native is None:
-        raise SystemExit(f"{library} is no compiled reader of this version")
+        raise SystemExit(f"{library} is not a compiled reader of this version")
     names = (
         "www",
         "WwW",

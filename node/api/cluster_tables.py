@@ -46,13 +46,11 @@ _SECRET_KEYS: Mapping[type[Any], tuple[str, ...]] = {
 }
 """Keys that hold a reference in cluster.toml, and the secret itself here."""
 _PLACEHOLDER = "credential:value"
-_KEYRING_HINT = (
-    'openssl rand -hex 32 makes a secret; then on all nodes: [encryption] secret = "file:secrets/encryption"'
-)
+_KEYRING_HINT = 'generate a secret with openssl rand -hex 32, then set on all nodes: [encryption] secret = "file:secrets/encryption"'
 _SECRET_FAULTS = {
     "tsig": ("/secret", "the secret is not base64"),
     "webhook": ("/url", "this is not an http or https URL"),
-    "chat": ("/url", "no supported service has such a URL; see docs/monitoring.md"),
+    "chat": ("/url", "this URL does not belong to a supported service; see docs/monitoring.md"),
 }
 _FOLLOWED_KINDS: tuple[Kind[Any], ...] = (*SEALED_KINDS.values(), TARGET, SETTINGS, OIDC, OIDC_SECRET)
 TESTED_SERVERS_MAX = 64
@@ -239,10 +237,10 @@ class ClusterTables:
             raise invalid_body([(f"/{key}", "cannot be changed")])
         if "password" in present and "password" not in changes and changed_keys & {"server", "tls", "user"}:
             raise invalid_body(
-                [("/password", "give the password again for another server, user or encryption")]
+                [("/password", "enter the password again when you change the server, user or encryption")]
             )
         if sealed.kind == "receiver" and "secret" in present and "secret" not in changes and "url" in changes:
-            raise invalid_body([("/secret", "give the signing secret again with a URL")])
+            raise invalid_body([("/secret", "enter the signing secret again when you set the URL")])
         # A secret always counts as a change, or a dry run would tell whether a guess is right.
         has_secret = any(
             changes.get(key) is not None

@@ -102,7 +102,7 @@ def unresolved_warnings(state: State, identity: Identity, index: int) -> list[st
             break
         if event.index == index and event.kind == "endpoint.unresolved":
             service = event.data["service"].removesuffix(".")
-            warnings.append(f"{service} points at {event.data['endpoint']}: {event.text}")
+            warnings.append(f"{service} points to {event.data['endpoint']}: {event.text}")
     return warnings[::-1]
 
 
@@ -199,8 +199,8 @@ def _find_refusal(
     service = change.service
     for name, result in results.items():
         if result.loop:
-            detail = f"{plain(service.fqdn)} cannot point at {name}: {result.loop}"
-            return Problem("conflict", detail, "point at a name that has addresses of its own")
+            detail = f"{plain(service.fqdn)} cannot point to {name}: {result.loop}"
+            return Problem("conflict", detail, "point to a name that has its own addresses")
     if (
         failures
         and not isinstance(change.step, PutEndpoint)

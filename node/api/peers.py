@@ -214,9 +214,9 @@ def _read_row(response: requests.Response) -> Mapping[str, Any]:
             "it refuses the token of this node; the [cluster] secret must be the same in the files of all nodes"
         )
     if response.status_code != 200:
-        raise ValueError(f"it answers {response.status_code} {response.reason}")
+        raise ValueError(f"it returned {response.status_code} {response.reason}")
     row = json.loads(response.content)
     is_row = isinstance(row, dict) and isinstance(row.get("name"), str)
     if not is_row:
-        raise ValueError("its answer is not a status row")
+        raise ValueError("its response is not a node status")
     return dict(row)

@@ -84,7 +84,9 @@ async def _ask_host(zone: Name, addresses: Sequence[str], egress: EgressPolicy |
             reason = "timed out"
         except (BadResponse, BadRdata, OSError) as error:
             reason = str(error) or type(error).__name__
-    raise DsUnknown(f"the name server {', '.join(addresses)} does not say if {plain(zone)} has a DS: {reason}")
+    raise DsUnknown(
+        f"the name server {', '.join(addresses)} did not say whether {plain(zone)} has a DS: {reason}"
+    )
 
 
 async def _ask(zone: Name, address: str) -> ParentDs:

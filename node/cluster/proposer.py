@@ -91,7 +91,9 @@ class RetryPolicy:
             return Committed(result.index, result)
         # "stale" says nothing about earlier tries. If none can be in the log, a new try with a later ``since`` is safe.
         if self.unknown is not None:
-            return Unknown("the result of an earlier try was forgotten after too many other writes")
+            return Unknown(
+                "the result of an earlier attempt is no longer kept, because of too many other writes"
+            )
         behind = NotCommitted("busy", "this node is too far behind the others to write")
         return behind if self._has_no_time(elapsed_s) else None
 

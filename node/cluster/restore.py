@@ -77,7 +77,7 @@ def read_backup(path: Path, cluster: str, of: str | None, keyring: Keyring = NO_
     except CannotSign as error:
         raise CannotRestore(
             f"the backup {path} has signed zones, and this node cannot sign: {error}. "
-            "Use the [encryption] secret of the time of the backup."
+            "Use the [encryption] secret that was set when the backup was made."
         ) from None
     except BadBackup as error:
         raise CannotRestore(f"the backup {path} is not valid: {error}. Use another one.") from None
@@ -206,7 +206,9 @@ class Restorer:
             first = state.restoring.next
             pieces = await asyncio.to_thread(self._parts.take, first)
             if not pieces:
-                raise CannotRestore(f"the backup {backup.path} holds fewer parts than the log has taken of it.")
+                raise CannotRestore(
+                    f"the backup {backup.path} has fewer parts than have already been restored."
+                )
             return RestorePieces(backup.checksum, first, pieces)
         step = serial_step(backup.header.taken_at_ms, self._now_ms())
         return StartRestore(backup.checksum, self._members, backup.header.state_format, step, backup.source)

@@ -213,8 +213,8 @@ def _check_secret(draft: Draft) -> None:
                     (*path, key),
                     f"the Raft address {address} is not on loopback, so [cluster] tls or secret is required",
                     code="secret-required",
-                    suggestion="qdns init makes certificates; or add to [cluster]: "
-                    'secret = "file:/etc/quorumdns/raft-secret" (openssl rand -hex 32 makes a good one)',
+                    suggestion="qdns init creates certificates; or add to [cluster]: "
+                    'secret = "file:/etc/quorumdns/raft-secret" (generate one with openssl rand -hex 32)',
                 )
                 return
 

@@ -48,7 +48,7 @@ _NODE_ORIGINS: dict[NodeSource, tuple[OriginKind, str]] = {
     "file": ("file", "local_node"),
     "only": ("default", "the only node"),
     "address": ("default", "by its address"),
-    "unknown": ("default", "this machine is no node"),
+    "unknown": ("default", "this machine is not a node"),
 }
 
 

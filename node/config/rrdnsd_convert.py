@@ -18,7 +18,7 @@ _COMMENTS = {
     "nodes": "rrdnsd's port is the API's here; the nodes talk to each other on the port 1000 above.",
     "dns": "This cluster pushes and answers no DNS itself; to change that, add [[zones]] and listen here.",
     "health": "One bad probe decides, as in rrdnsd. Steadier: leave this table out (fall 3, rise 2, fail_open 50%).",
-    "push": "Whatever changes is also written there.",
+    "push": "Every change is also pushed to this target.",
 }
 
 

@@ -152,7 +152,7 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]]) -> 
     paths = [(*path, "prefer") for service, path in services if service.prefer == "nearest"]
     paths += [path for path, _ in draft.tables("classes")]
     if paths and (has_secondaries or draft.root.push or draft.root.catalogs):
-        message = "secondaries and push targets give everybody the answers for clients without a class"
+        message = "secondaries and push targets give everyone the answers for clients without a class"
         draft.warning(
             paths[0], message, code="one-answer", suggestion="delegate names with classes to the nodes only"
         )
@@ -165,9 +165,9 @@ def check_signing(draft: Draft) -> None:
         if is_signed and not draft.root.encryption.secret and draft.is_whole("encryption"):
             draft.error(
                 (*path, "dnssec"),
-                "signing needs a secret that all nodes have",
+                "signing needs a secret shared by all nodes",
                 code="missing-key",
-                suggestion='openssl rand -hex 32 makes one; add: [encryption] secret = "file:secrets/encryption"',
+                suggestion='generate one with openssl rand -hex 32, then add: [encryption] secret = "file:secrets/encryption"',
             )
 
 
@@ -259,7 +259,7 @@ def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, envir
     # Other secrets are chosen by providers and mail servers, so their length is not checked.
     if len(value) < bytes_min and path[0] in ("api", "cluster", "encryption", "tsig"):
         message = f"the secret has {len(value)} bytes; {bytes_min} or more are required"
-        suggestion = f"openssl rand {example} makes a good one"
+        suggestion = f"generate one with openssl rand {example}"
         report = draft.error if path[0] == "encryption" else draft.warning
         report(path, message, code="short-secret", suggestion=suggestion)
 
@@ -273,7 +273,7 @@ def _check_cluster_secret(draft: Draft, value: bytes) -> None:
             ("cluster", "secret"),
             f"the secret {weakness}; {secret.SECRET_BYTES_MIN} random bytes are required",
             code="weak-secret",
-            suggestion=f"{secret.SECRET_COMMAND} makes a good one; give it to every node",
+            suggestion=f"generate one with {secret.SECRET_COMMAND} and give it to every node",
         )
 
 

@@ -356,7 +356,7 @@ class DnsTable(Table):
     nsid: Annotated[Label, Key("server identifier for clients that request it (RFC 5001)")] = "{node}"
     version: Annotated[Label, Key("response to `version.bind CH TXT`; empty: refused")] = ""
     client_subnet: Annotated[
-        bool, Key("EDNS Client Subnet (RFC 7871) decides about the [class of a client](classes.md)")
+        bool, Key("EDNS Client Subnet (RFC 7871) determines the [class of a client](classes.md)")
     ] = False
     cookies: Annotated[bool, Key("DNS cookies (RFC 7873, RFC 9018)")] = True
     cookie_secret: Annotated[
@@ -461,7 +461,7 @@ class ZoneTable(Table):
     file: Annotated[FilePath | None, Key("zone file; replaces `records`")] = None
     dnssec: Annotated[
         IsSigned | ZoneDnssecTable,
-        Key("sign the zone, also if the cluster is not empty; see [DNSSEC](dnssec.md)"),
+        Key("sign the zone, even if the cluster is not empty; see [DNSSEC](dnssec.md)"),
     ] = default_text(False)
 
     def problems(self) -> Iterator[tuple[str, str]]:
@@ -715,7 +715,7 @@ class StatsdTable(Table):
 
 
 class LogTable(Table):
-    """[log]: the log of the program."""
+    """[log]: logging."""
 
     level: Annotated[LogLevel, Key("lowest level to log")] = "info"
     format: Annotated[
@@ -755,7 +755,7 @@ class Root(Table):
     api: Annotated[ApiTable, Key("the HTTP API")] = default_text({})
     notify: Annotated[list[NotifyTable], Key("receivers of notifications")] = field(default_factory=list)
     statsd: Annotated[StatsdTable | None, Key("a StatsD server")] = None
-    log: Annotated[LogTable, Key("the log of the program")] = default_text({})
+    log: Annotated[LogTable, Key("logging")] = default_text({})
 
     @classmethod
     def completed(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:

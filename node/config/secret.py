@@ -133,5 +133,5 @@ def parse_secret(text: str) -> Secret:
         )
     kind, rest = match[1], match[2]
     if "\x00" in rest or (kind != "file" and not _NAME.fullmatch(rest)):
-        raise ValueError(f"{rest!r} is not a valid name of a secret")
+        raise ValueError(f"{rest!r} is not a valid secret name")
     return Secret(text)

@@ -259,7 +259,7 @@ def check_seed(
         biggest = max(zones, key=lambda zone: len(msgspec.msgpack.encode(zone.command)), default=None)
         draft.error(
             biggest.path if biggest else ("services",),
-            f"zones and services are {size // 1024} KiB together, {ENTRY_BYTES_MAX // 1024} KiB can be seeded at once",
+            f"zones and services are {size // 1024} KiB in total; the limit for this file is {ENTRY_BYTES_MAX // 1024} KiB",
             code="too-large",
-            suggestion="leave big zones' records out of the file and import them: qdns zone import",
+            suggestion="remove the records of large zones from the file and import them: qdns zone import",
         )

@@ -235,7 +235,7 @@ def _format_zone_names(state: State) -> str:
     if not names:
         return "it has none"
     more = f" and {len(names) - _ZONES_SHOWN_MAX} more" if len(names) > _ZONES_SHOWN_MAX else ""
-    return f"ours: {', '.join(names[:_ZONES_SHOWN_MAX])}{more}"
+    return f"the zones are: {', '.join(names[:_ZONES_SHOWN_MAX])}{more}"
 
 
 def _describe_location(state: State, zone: Zone, location: NameLocation, name: Name) -> str:

@@ -451,7 +451,7 @@ def read_check(text: str, kind: str = "tcp") -> Check:
     scheme = (match["scheme"] or kind).lower()
     if scheme not in SCHEMES:
         schemes = ", ".join(SCHEMES)
-        raise BadCheck(f'"{scheme}" is not a scheme of a check', suggestion=f"one of: {schemes}")
+        raise BadCheck(f'"{scheme}" is not a supported check scheme', suggestion=f"one of: {schemes}")
     rest = match["rest"] or ""
     if rest not in ("", *_PUBLIC_PATHS):
         text = f"{text[: match.start('rest')]}/..."  # errors are logged, and the rest may be a secret
@@ -529,14 +529,14 @@ def _push_check(text: str, lease: str, port: str | None, rest: str) -> Check:
     digits = lease[:-1]
     if port is not None or rest not in ("", "/") or not unit_s or not digits.isascii() or not digits.isdigit():
         raise BadCheck(
-            f'"{text}" does not say for how long a heartbeat counts', suggestion='write it like "push://60s"'
+            f'"{text}" does not say how long a heartbeat is valid', suggestion='write it like "push://60s"'
         )
     return Check("push", 0, lease_s=int(digits[:6]) * unit_s)
 
 
 def _require_placeholder(text: str, host: str, rest: str) -> None:
     if host == "[{}]":
-        raise BadCheck(f'"{text}": write {{}} without brackets, IPv6 addresses get them by themselves')
+        raise BadCheck(f'"{text}": write {{}} without brackets, they are added for IPv6 addresses')
     if "{}" not in host:
         suggestion = text.replace(host, "{}", 1) if host else EXAMPLES
         shown = host or "nothing"
@@ -724,14 +724,14 @@ def _check_problem(check: Check) -> str | None:
     elif not 1 <= check.port <= 65_535:
         return "the check's port must be between 1 and 65535"
     if any(low > high or not 100 <= low <= 599 or high > 599 for low, high in check.expect_status):
-        return "expect_status holds codes from 100 to 599, each range from low to high"
+        return "expect_status must have codes from 100 to 599, each range from low to high"
     texts = (check.path, check.method, check.host, *itertools.chain.from_iterable(check.headers))
     if sum(map(len, texts)) > REQUEST_HEAD_CHARACTERS_MAX:
         return f"the check's path and headers can have at most {REQUEST_HEAD_CHARACTERS_MAX // 1024} KiB"
     if re.search(r"[\r\n\x00]", "".join(texts)):
         return "the check's path, method, host and headers cannot contain line breaks"
     if not check.path.startswith("/") or "#" in check.path:
-        return "the check's path begins with / and has no #"
+        return "the check's path must begin with / and cannot contain #"
     if check.host and not _HOST.fullmatch(check.host):
         return f'"{check.host}" is not a host; write it like "www.example.org" or "www.example.org:8080"'
     for token in (check.method, *(name for name, _ in check.headers)):
@@ -756,13 +756,13 @@ def _kind_problem(check: Check) -> str | None:
     if check.credentials and not _COMMAND.fullmatch(check.credentials):
         return "credentials is the name of a table [checks.credentials.NAME], not the secret itself"
     if any(not 0 <= rcode <= 15 for rcode in check.expect_rcodes):
-        return "an rcode is between 0 and 15"
+        return "an rcode must be between 0 and 15"
     return None
 
 
 def _parts_problem(check: Check) -> str | None:
     if not 1 <= len(check.parts) <= PARTS_MAX:
-        return f"a composite check has 1 to {PARTS_MAX} parts"
+        return f"a composite check must have 1 to {PARTS_MAX} parts"
     if any(part.check.kind == "composite" for part in check.parts):
         return "a composite check cannot be part of another"
     if any(part.check.kind == "none" for part in check.parts):
@@ -770,7 +770,7 @@ def _parts_problem(check: Check) -> str | None:
     if any(part.check.kind == "push" for part in check.parts):
         return "heartbeats cannot be part of a composite check"
     if any(part.must_pass and part.observe_only for part in check.parts):
-        return "a part that must pass cannot be there for observation only"
+        return "a part that must pass cannot be for observation only"
     counted = sum(not part.observe_only for part in check.parts)
     if not 0 <= check.min_passing <= counted or not counted:
         return f"the composite check needs {check.min_passing} of {counted} parts that count"

@@ -581,7 +581,7 @@ class Service(ServiceDefaults, frozen=True):
             if self.check.kind == "push" and (endpoint.probe_from or endpoint.probe_address):
                 yield (
                     "",
-                    f"endpoint {endpoint.address} reports by itself: it has no probe_from and no probe_address",
+                    f"endpoint {endpoint.address} sends heartbeats: remove probe_from and probe_address",
                 )
 
     def _host_name_problems(self) -> Iterator[str]:
@@ -653,7 +653,7 @@ def service_problem(service: Service) -> str | None:
     if len({endpoint.address for endpoint in service.endpoints}) != len(service.endpoints):
         return "an address is listed twice"
     if len(host_names(service)) > HOST_NAMES_MAX:
-        return f"a service has at most {HOST_NAMES_MAX} host names; group them in services of their own"
+        return f"a service can have at most {HOST_NAMES_MAX} host names; group them in services of their own"
     return find_problem(service)
 
 

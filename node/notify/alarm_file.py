@@ -33,7 +33,7 @@ class AlarmFile:
             pass
         except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
             self.content = None
-            effect = "receivers may not get the end of a problem from before the restart"
+            effect = "receivers may not be told when a problem from before the restart is resolved"
             logger.warning("alarms.not_loaded", file=str(path), detail=f"{error}; {effect}")
 
     def save(self, content: object) -> None:
@@ -53,7 +53,7 @@ class AlarmFile:
             await asyncio.to_thread(replace_file, path, data)
         except OSError as error:
             if not self._has_failed:
-                effect = "if all nodes restart, receivers may not get the end of a problem"
+                effect = "if all nodes restart, receivers may not be told when a problem is resolved"
                 logger.warning("alarms.not_saved", file=str(path), detail=f"{error.strerror}; {effect}")
             self._has_failed = True
         else:

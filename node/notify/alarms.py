@@ -365,7 +365,9 @@ class Alarms:
         delivery.failures += 1
         delivery.next_round = self._round + int(back_off_s(delivery.failures, self._settings()) / ROUND_S)
         logger.warning("notification.send_failed", receiver=name, detail=str(error), failures=delivery.failures)
-        faults.begin(Fault("receiver_failing", "warning", f"notifications to {name} fail: {error}", name), name)
+        faults.begin(
+            Fault("receiver_failing", "warning", f"notifications to {name} are failing: {error}", name), name
+        )
 
 
 def _urgency(alarm: Alarm) -> tuple[bool, int]:
@@ -395,7 +397,7 @@ def _describe(alarm: Alarm) -> str:
     if alarm.code == "node_unreachable":
         return f"{alarm.subject} is back" if alarm.has_ended else f"{alarm.subject} is down: {alarm.text}"
     if alarm.code == "no_quorum" and alarm.has_ended:
-        return "the quorum is back; writes and failover work"
+        return "the quorum is back; writes and failover work again"
     return f"resolved: {alarm.text}" if alarm.has_ended else alarm.text
 
 

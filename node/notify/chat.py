@@ -52,7 +52,7 @@ async def send_chat(channel: Chat, notification: Notification) -> str:
         async with asyncio.timeout(TIMEOUT_S + 3):
             return await loop.run_in_executor(_threads, _send, channel.url, notification)
     except TimeoutError:
-        raise NotificationError("the service does not answer in time") from None
+        raise NotificationError("the service did not respond in time") from None
 
 
 def _send(url: str, notification: Notification) -> str:
@@ -60,7 +60,7 @@ def _send(url: str, notification: Notification) -> str:
     asset = library.AppriseAsset(app_id="quorumdns", app_desc="quorumdns", image_url_mask="", image_url_logo="")
     receiver = library.Apprise(asset=asset)
     if not receiver.add(_with_incident(url, notification)):
-        raise NotificationError("no supported service has such a URL", is_permanent=True)
+        raise NotificationError("this URL does not belong to a supported service", is_permanent=True)
     result = receiver.notify(
         body=f"{notification.text}\nCluster: {notification.cluster}",
         title=notification.title,
@@ -70,7 +70,7 @@ def _send(url: str, notification: Notification) -> str:
     )
     if result:
         return str(receiver[0].service_name)
-    reason = "the service does not answer in time"
+    reason = "the service did not respond in time"
     for attempt in result.results:
         for entry in attempt.logs():
             reason = entry.message  # the last entry says why Apprise gave up

@@ -37,7 +37,7 @@ async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str
                 timeout=None,
             )
     except TimeoutError:
-        raise NotificationError("the mail server does not answer in time") from None
+        raise NotificationError("the mail server did not respond in time") from None
     except aiosmtplib.SMTPRecipientsRefused as error:
         raise _refusal(refusal.recipient for refusal in error.recipients) from None
     except aiosmtplib.SMTPResponseException as error:
@@ -54,7 +54,7 @@ async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str
 
 def _refusal(recipients: Iterable[str]) -> NotificationError:
     return NotificationError(
-        f"the mail server refuses {one_line(', '.join(recipients), _REPLY_CHARACTERS_MAX)}"
+        f"the mail server rejected {one_line(', '.join(recipients), _REPLY_CHARACTERS_MAX)}"
     )
 
 

@@ -30,11 +30,11 @@ async def run_script(channel: Script, notification: Notification) -> str:
                 output = await read_output(process)
             code = await process.wait()
     except TimeoutError:
-        raise NotificationError(f"{program} did not end within {DEADLINE_S:g} s") from None
+        raise NotificationError(f"{program} did not finish within {DEADLINE_S:g} s") from None
     except OSError as error:
         raise NotificationError(f"{program} cannot be run: {error.strerror or error}") from None
     if code:
-        ended = f"was killed by signal {-code}" if code < 0 else f"ended with {code}"
+        ended = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
         reply = one_line(output, _REPLY_CHARACTERS_MAX)
         raise NotificationError(f"{program} {ended}" + (f": {reply}" if reply else ""))
     return "exit 0"

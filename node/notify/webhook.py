@@ -23,7 +23,7 @@ DEADLINE_S = 12.0
 _REPLY_BYTES_MAX = 2_000
 _REPLY_CHARACTERS_MAX = 100
 _PERMANENT_STATUSES = (400, 413, 415, 422)
-_TOO_SLOW = "the receiver does not answer in time"
+_TOO_SLOW = "the receiver did not respond in time"
 _threads = ThreadPoolExecutor(4, thread_name_prefix="notify-http")
 
 

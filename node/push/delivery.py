@@ -526,5 +526,5 @@ async def plan_zones(
 
 def too_large_error(zone: Zone) -> PushError:
     """Return the error for a zone with more RRsets than can be pushed."""
-    text = f"the zone has {zone.rrset_count} RRsets, {RRSETS_MAX} can be pushed; use a zone transfer instead"
+    text = f"the zone has {zone.rrset_count} RRsets, but at most {RRSETS_MAX} can be pushed; use a zone transfer instead"
     return PushError("permanent", "too-many", text, scope="zone")

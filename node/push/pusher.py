@@ -331,7 +331,7 @@ class Pusher:
                 raise PushError("cut-off", "cut-off", text)
             seen, name = self._seen, schedule.target.name
             if seen.deliveries.get(name, Delivery()).is_stopped:
-                raise PushError("cut-off", "stopped", f"{name} was paused or held meanwhile")
+                raise PushError("cut-off", "stopped", f"{name} was paused or held in the meantime")
             if self._withdrawals.find(seen, schedule.target, _now()) is not None:
                 raise PushError(
                     "cut-off", "mass-withdrawal", "most of a zone's service records were withdrawn at once"

@@ -110,7 +110,7 @@ class Rfc2136:
         """Return the SOA serial. Raises ``PushError``, also if the server does not have the zone."""
         soa = find_rrset((await self._query(zone, zone, SOA)).answer, zone, SOA)
         if soa is None:
-            text = f"{self._server} does not hold {to_text(zone)}"
+            text = f"{self._server} does not serve {to_text(zone)}"
             raise PushError("permanent", "no-zone", text, scope="zone")
         return int.from_bytes(soa.rdatas[0][-20:-16], "big")
 
@@ -226,7 +226,7 @@ class Rfc2136:
                 raise explain_refusal(error, self._server) from None
             raise
         if rcode in CONFLICTS:
-            text = f"{self._server} no longer has what was read ({dns.rcode.to_text(rcode)})"
+            text = f"{self._server} has changed the records in the meantime ({dns.rcode.to_text(rcode)})"
             raise PushError("conflict", "conflict", text)
 
     async def _is_updatable(self, zone: Name) -> bool:
@@ -261,7 +261,7 @@ class Rfc2136:
             raise explain_rcode(rcode, self._server, zone, "the query")
         if not response.flags & dns.flags.AA and delegation_above(response, zone, name) is None:
             text = f"{self._server} does not answer {to_text(name)} with authority"
-            raise PushError("permanent", "lame", f"{text}; does it hold {to_text(zone)}?", scope="zone")
+            raise PushError("permanent", "lame", f"{text}; does it serve {to_text(zone)}?", scope="zone")
         return response
 
     async def _exchange(self, zone: Name, message: dns.message.Message) -> dns.message.Message:
@@ -301,7 +301,7 @@ class Rfc2136:
         except dns.exception.FormError:
             response = dns.message.from_wire(answer)
         if not message.is_response(response):
-            raise PushError("retryable", "garbage", f"{self._server} answered another question")
+            raise PushError("retryable", "garbage", f"{self._server} answered a different question")
         return response
 
     async def _address(self) -> ServerAddress:

@@ -17,12 +17,12 @@ _RCODES: dict[int, tuple[Kind, str, str]] = {
     dns.rcode.NOTAUTH: (
         "permanent",
         "not-auth",
-        "does not hold {zone}, or does not accept {what} with this key",
+        "does not serve {zone}, or does not accept {what} with this key",
     ),
     dns.rcode.NOTZONE: ("permanent", "not-zone", "says that a name is outside of {zone}"),
-    dns.rcode.NOTIMP: ("permanent", "not-implemented", "does not know how to do {what}"),
+    dns.rcode.NOTIMP: ("permanent", "not-implemented", "does not support {what}"),
     dns.rcode.FORMERR: ("permanent", "form-error", "could not read {what} for {zone}"),
-    dns.rcode.SERVFAIL: ("retryable", "server-failure", "failed to do {what} for {zone}; see its log"),
+    dns.rcode.SERVFAIL: ("retryable", "server-failure", "failed to process {what} for {zone}; see its log"),
 }
 REFUSALS = frozenset({"rcode", "bad-key", *(code for _, code, _ in _RCODES.values())})
 """Codes that may mean that single records of an update were refused. Knot DNS answers BADKEY if the key may not change
@@ -58,7 +58,7 @@ def explain_rcode(rcode: int, server: str, zone: Name, what: str) -> PushError:
 def explain_refusal(error: PushError, server: str) -> PushError:
     """Return the error for refused records in a zone that the key may update."""
     is_policy = error.code in ("refused", "not-auth", "bad-key")
-    advice = "may the key change this name and type there?" if is_policy else "see its log"
+    advice = "is the key allowed to change this name and type?" if is_policy else "see its log"
     text = f"{server} does not accept this change ({error.code}); {advice}"
     return PushError(error.kind, error.code, text, scope="records")
 

@@ -65,7 +65,7 @@ class Faults:
 
     def note_replaced_worker(self, worker: str) -> None:
         """Report that a worker, such as "UDP worker 0", has hung or ended."""
-        text = f"{worker} hung or ended and was replaced; queries may have been lost; see the log"
+        text = f"{worker} hung or exited and was replaced; queries may have been lost; see the log"
         self.begin(Fault("worker_replaced", "warning", text), worker, for_s=WORKER_REPLACED_S)
 
     def present(self) -> list[Fault]:

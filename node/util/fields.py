@@ -332,7 +332,7 @@ def _read_short_form(spec: type[Spec], text: str, path: Path, faults: Faults) ->
 def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Faults) -> Any:
     """Read a table. A key that is null counts as missing, and an invalid optional key gets its default."""
     if len(table) > validation.KEYS_MAX:
-        faults.append(Fault(path, f"has {len(table)} keys, {validation.KEYS_MAX} are allowed"))
+        faults.append(Fault(path, f"has {len(table)} keys; the limit is {validation.KEYS_MAX}"))
         return INVALID
     keys, count_before = keys_of(spec), len(faults)
     values = {}

@@ -209,7 +209,7 @@ def _integer(value: int, path: Path, faults: Faults) -> Any:
 def _choice(choices: tuple[Any, ...], value: Any, path: Path, faults: Faults) -> Any:
     if value in choices:
         return value
-    faults.append(Fault(path, f"{json.dumps(value)} is not possible here", given=value, choices=choices))
+    faults.append(Fault(path, f"{json.dumps(value)} is not allowed here", given=value, choices=choices))
     return INVALID
 
 
@@ -318,7 +318,7 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
     """Read an object. Only a ``Model`` without ``forbid_unknown_fields`` ignores unknown keys."""
     fields, required, defaults = _fields(model)
     if len(value) > KEYS_MAX:
-        faults.append(Fault(path, f"has {len(value)} keys, {KEYS_MAX} are allowed"))
+        faults.append(Fault(path, f"has {len(value)} keys; the limit is {KEYS_MAX}"))
         return INVALID
     count_before = len(faults)
     values = dict(defaults)

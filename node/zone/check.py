@@ -200,7 +200,7 @@ class _ZoneCheck:
         else:
             yield from _soa_findings(soa)
         if servers is None:
-            yield Finding("error", self.origin, NS, "there is none, so no resolver finds this zone")
+            yield Finding("error", self.origin, NS, "there is none, so resolvers cannot find this zone")
         elif len(servers.rdatas) == 1:
             yield Finding("warning", self.origin, NS, "there is only one name server (RFC 1034 section 4.1)")
         for rrset in (soa, servers):
@@ -313,7 +313,7 @@ class _ZoneCheck:
                 yield Finding(level, rrset.name, rrset.type, f"{text} has no address")
         elif rrset.type in (CNAME, ALIAS):
             if self._is_loop(rrset.name):
-                yield Finding("error", rrset.name, rrset.type, f"leads by {text} back to itself")
+                yield Finding("error", rrset.name, rrset.type, f"leads back to itself through {text}")
             elif types is None and self._cut_above(target) is None:
                 yield Finding("warning", rrset.name, rrset.type, f"{text} does not exist")
 

@@ -76,7 +76,7 @@ def public_key_problem(algorithm: int, public: bytes) -> str | None:
     if algorithm not in BY_NUMBER:
         return algorithm_problem(algorithm)
     if algorithm not in RSA_ALGORITHMS:
-        return None if len(public) == BY_NUMBER[algorithm].public_bytes else "the key has a wrong length"
+        return None if len(public) == BY_NUMBER[algorithm].public_bytes else "the key has the wrong length"
     if not public or not 1 <= public[0] <= _EXPONENT_BYTES_MAX:
         return f"the exponent of an RSA key can have at most {8 * _EXPONENT_BYTES_MAX} bits"
     bits = key_bits(algorithm, public)
@@ -182,7 +182,7 @@ def decode_private(algorithm: int, secret: bytes, public: bytes = b"") -> Privat
     if abs(2 * p.bit_length() - numbers.n.bit_length()) > 128 or p < 2 or numbers.n % p:
         raise ValueError("the prime does not match the modulus")
     if numbers.e < 3 or numbers.n % 2 == 0:
-        raise ValueError("this is no RSA key")
+        raise ValueError("this is not an RSA key")
     q = numbers.n // p
     d = pow(numbers.e, -1, lcm(p - 1, q - 1))
     private = rsa.RSAPrivateNumbers(p, q, d, d % (p - 1), d % (q - 1), pow(q, -1, p), numbers)

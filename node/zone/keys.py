@@ -137,7 +137,7 @@ def key_problem(key: ZoneKey) -> str | None:
     if key.flags not in (KSK_FLAGS, ZSK_FLAGS):
         return f"the key has the flags {key.flags}; a KSK has {KSK_FLAGS}, and a ZSK {ZSK_FLAGS}"
     if len(key.encrypted) != _ID_BYTES + secret_bytes(key.algorithm, key.public) + _AUTHENTICATOR_BYTES:
-        return "the key has a wrong length"
+        return "the key has the wrong length"
     return None
 
 

@@ -47,12 +47,12 @@ def from_labels(labels: list[bytes]) -> Name:
         if not label:
             raise BadName("a name cannot contain an empty label (two dots in a row?)")
         if len(label) > LABEL_BYTES_MAX:
-            raise BadName(f"label {_label_text(label[:20])}... has {len(label)} bytes, 63 are allowed")
+            raise BadName(f"label {_label_text(label[:20])}... has {len(label)} bytes; the limit is 63")
         parts.append(len(label))
         parts += label.lower()
     parts.append(0)
     if len(parts) > NAME_BYTES_MAX:
-        raise BadName(f"the name has {len(parts)} bytes, 255 are allowed")
+        raise BadName(f"the name has {len(parts)} bytes; the limit is 255")
     return Name(bytes(parts))
 
 
@@ -233,7 +233,9 @@ def _unescape(text: str, position: int) -> tuple[int, int]:
     digits = text[position : position + 3]
     if digits[:1].isdigit():
         if len(digits) < 3 or not digits.isascii() or not digits.isdigit() or int(digits) > 255:
-            raise BadName(f"{text!r}: after a backslash come three digits up to 255, or one character")
+            raise BadName(
+                f"{text!r}: a backslash must be followed by one character, or by three digits up to 255"
+            )
         return int(digits), position + 3
     if not digits:
         raise BadName(f"{text!r} ends with a backslash")

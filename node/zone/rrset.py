@@ -408,7 +408,7 @@ def hashing_problem(parameters: bytes) -> str | None:
 def rdata_problem(type_: int, rdata: bytes, *, is_stored: bool = False) -> str | None:
     """Return why the bytes are not valid data of the type, or None. See ``rrset_problem`` for ``is_stored``."""
     if len(rdata) > RDATA_BYTES_MAX:
-        return f"a record has {len(rdata)} bytes, {RDATA_BYTES_MAX} are allowed"
+        return f"a record has {len(rdata)} bytes; the limit is {RDATA_BYTES_MAX}"
     if type_ == NSEC3PARAM and not is_stored and (problem := hashing_problem(rdata)):
         return problem
     length = _FIXED_SIZES.get(type_)

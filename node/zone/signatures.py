@@ -166,13 +166,15 @@ class SignatureCheck:
         ended = [end for end in self._ends if end[0] < self._now_s]
         if ended:
             end_s, name, type_ = min(ended)
-            text = f"its signature ended on {_date(end_s)}"
+            text = f"its signature expired on {_date(end_s)}"
             more = f", and those of {len(ended) - 1} other RRsets" if len(ended) > 1 else ""
             yield Finding("error", name, type_, f"{text}{more}; sign the zone again")
         ending = [end for end in self._ends if self._now_s <= end[0] < self._now_s + SOON_S]
         if ending:
             end_s, name, type_ = min(ending)
-            yield Finding("warning", name, type_, f"its signature ends on {_date(end_s)}; sign the zone again")
+            yield Finding(
+                "warning", name, type_, f"its signature expires on {_date(end_s)}; sign the zone again"
+            )
 
     # --- denial of existence ----------------------------------------------------------------------
 

@@ -439,7 +439,9 @@ class _ZoneFileParser:
             if token.is_eol_or_eof() and owner is None and head == 0:
                 return
             if not token.is_identifier():
-                raise _BadEntry(f"{_shorten_entry(entry)}: a record has a name, perhaps a ttl, a type and data")
+                raise _BadEntry(
+                    f"{_shorten_entry(entry)}: a record needs a name, an optional ttl, a type and data"
+                )
             head += 1
             if ttl is None and token.value[0].isdigit():
                 ttl = self._limited(dns.ttl.from_text(token.value))
@@ -492,7 +494,7 @@ class _ZoneFileParser:
         is_doubled = owner == self.zone[:-1] + self.zone and owner != self.zone
         if type_ == SOA and is_doubled and self.origin == dnspython_name(self.zone):
             self._add_warning(
-                ProblemKind.SOA_NAME, "its name has no final dot: it is taken for the zone's own", owner, type_
+                ProblemKind.SOA_NAME, "its name has no final dot: it is read as the zone's name", owner, type_
             )
             owner = self.zone
         if owner is not None:
@@ -613,7 +615,7 @@ class _ZoneFileParser:
     def _read_included(self, words: list[str], depth: int) -> None:
         """Parse the file of a $INCLUDE, then restore owner and origin (RFC 1035 section 5.1)."""
         if len(words) not in (1, 2):
-            raise _BadEntry("$INCLUDE needs a file, and perhaps an origin")
+            raise _BadEntry("$INCLUDE needs a file, and optionally an origin")
         if self.include is None:
             raise _BadEntry("$INCLUDE is not allowed here")
         if depth >= INCLUDE_DEPTH_MAX:

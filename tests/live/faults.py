@@ -166,7 +166,7 @@ def slow_disks(cluster: LoadedCluster) -> None:
     with _no_election(cluster, leader):
         cluster.delay_syncs(500)
         cluster.wait_writes(8, *cluster.nodes.numbers)
-        wait_until(lambda: "ms for a write" in problem_text(cluster, leader, "disk_slow"), "the status warns")
+        wait_until(lambda: "ms per write" in problem_text(cluster, leader, "disk_slow"), "the status warns")
         cluster.delay_syncs(0)
         wait_until(lambda: not problem_text(cluster, leader, "disk_slow"), "the warning ends")
 

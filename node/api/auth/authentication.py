@@ -103,7 +103,7 @@ def _identify_token(context: ApiContext, request: Request, secret: str) -> Ident
         is_own_status = request.route.pattern == "/v1/status" and is_local_scope
         if not is_own_status and request.route.pattern not in _NODE_PATHS:
             raise Problem(
-                "forbidden", "the token of the nodes reads only a node's status and statistics", _HINT
+                "forbidden", "the cluster's internal token can only read a node's status and statistics", _HINT
             )
         return Identity("node", ("read",))
     identity = find_identity(context, secret)
@@ -140,7 +140,7 @@ def require_same_site(request: Request) -> None:
     is_foreign = origin is not None and _host_of(origin) != request.headers.get("host", "").lower()
     # "same-site" is refused, too: it covers other subdomains and ports, which may belong to somebody else.
     if is_foreign or request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
-        raise Problem("forbidden", "requests from pages of other sites are refused")
+        raise Problem("forbidden", "cross-site requests are not allowed")
 
 
 def _host_of(origin: str) -> str | None:
@@ -155,7 +155,7 @@ def require_leader_for_local_write(context: ApiContext, request: Request) -> Non
     if request.identity != LOCAL_READER or not request.is_write or context.cluster.status().has_quorum:
         return
     if context.dns.freshness.outdated_reason() or context.dns.freshness.is_expired():
-        raise Problem("no_quorum", "not changed: this node has had no contact with a leader since its start")
+        raise Problem("no_quorum", "not changed: this node has had no contact with a leader since it started")
 
 
 def require_scope(identity: Identity, scope: str) -> None:

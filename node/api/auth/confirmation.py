@@ -144,7 +144,7 @@ def _check_secret(context: ApiContext, request: Request, method: Method, secret:
     attempts.add(request.network, now_s)
     logger.warning("login.failed", client=request.client, path=request.path)
     noun = "token" if method == "token" else "password"
-    raise Unconfirmed(method, error=f"this is not the {noun} with which you logged in")
+    raise Unconfirmed(method, error=f"this is not the {noun} you logged in with")
 
 
 def confirmation_cookie(context: ApiContext, user: UserState, *, is_https: bool) -> str:

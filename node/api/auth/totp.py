@@ -22,7 +22,7 @@ from raft.proposal import Committed
 
 STEP_MS = 30_000
 TIMEOUT_S = 4.0
-_USED = "this code has been used already; wait for the next one"
+_USED = "this code has already been used; wait for the next one"
 logger = structlog.get_logger()
 
 

@@ -151,7 +151,7 @@ def read_form(request: Request) -> Form:
     fields = {**request.query, **dict(pairs)}  # the body has priority
     refresh = _flag(fields, "refresh") or False
     if refresh and fields.get("value"):
-        raise EtcdProblem(VALUE_ON_REFRESH, "a refresh leaves the value alone")
+        raise EtcdProblem(VALUE_ON_REFRESH, "a refresh cannot change the value")
     if refresh and not fields.get("ttl"):
         raise EtcdProblem(TTL_REQUIRED, "ttl is missing")
     return Form(
@@ -220,7 +220,7 @@ def read_key(raw: str) -> Key:
     """Read a key from the raw path behind ``/v2/keys/``. Raises ``EtcdProblem``."""
     steps = [_step(raw, step) for step in raw.split("/") if step]
     if steps[:1] != [ROOT_STEP]:
-        raise EtcdProblem(NOT_FOUND, f"/{raw}: there is nothing but /{ROOT_STEP} here")
+        raise EtcdProblem(NOT_FOUND, f"/{raw}: only keys below /{ROOT_STEP} are supported")
     labels: list[bytes] = []
     for position, step in enumerate(steps[1:], 1):
         type_ = _read_type(step)
@@ -231,7 +231,7 @@ def read_key(raw: str) -> Key:
             raise EtcdProblem(INVALID_FIELD, f"/{raw}: this API has no ALIAS records; use /v1 or qdns record")
         behind = steps[position + 1 :]
         if len(behind) > 1:
-            raise EtcdProblem(INVALID_FIELD, f"/{raw}: behind the type {step} comes one step at most")
+            raise EtcdProblem(INVALID_FIELD, f"/{raw}: at most one path segment can follow the type {step}")
         return Key(_name(raw, labels), type_, behind[0] if behind else None)
     return Key(_name(raw, labels))
 
@@ -279,7 +279,7 @@ def _read_label(raw: str, step: str) -> bytes:
         raise EtcdProblem(INVALID_FIELD, f"/{raw}: {error}") from None
     if len(labels) != 1 or (step.endswith(".") and not step.endswith("\\.")):
         raise EtcdProblem(
-            INVALID_FIELD, f"/{raw}: {step} is not one label; write each label as a step of its own"
+            INVALID_FIELD, f"/{raw}: {step} is not one label; write each label as a separate path segment"
         )
     return labels[0]
 

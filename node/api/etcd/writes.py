@@ -64,11 +64,11 @@ class KeyWrite:
         """Write one record."""
         rdatas = keys.read_value(self.type, self.form.value or "")
         if len(rdatas) != 1:
-            raise EtcdProblem(keys.INVALID_FIELD, f"{self.key}: one record a key")
+            raise EtcdProblem(keys.INVALID_FIELD, f"{self.key}: a key can hold only one record")
         by_key, before = self._members()
         others = [rdata for member, rdata in by_key.items() if member != self.key.member]
         if comparable_rdatas(self.type, rdatas) <= comparable_rdatas(self.type, others):
-            raise EtcdProblem(keys.INVALID_FIELD, f"{self.key}: the RRset has this record already")
+            raise EtcdProblem(keys.INVALID_FIELD, f"{self.key}: this record already exists")
         base = self.present or make_rrset(self.key.name, self.type, self.ttl, rdatas)
         change = PutRRset(keys.with_members(base, by_key | {self.key.member or "": rdatas[0]}))
         leases = self.leases(rdatas[0])
@@ -200,7 +200,7 @@ class KeyWrite:
                 rdatas = tuple(keys.read_value(self.type, form.prev_value))
             except EtcdProblem:
                 # A text that is no valid record cannot equal the present one.
-                raise EtcdProblem(keys.COMPARE_FAILED, f"[{form.prev_value} != the present value]") from None
+                raise EtcdProblem(keys.COMPARE_FAILED, f"[{form.prev_value} != the current value]") from None
             conditions.append(Prerequisite("rrset-equals", name, self.type, rdatas))
         command = msgspec.structs.replace(command, prerequisites=tuple(conditions), if_index=form.prev_index)
         return Proposal(command, answer, self._refusal)
@@ -260,7 +260,7 @@ def _refresh_records(context: ApiContext, key: Key, form: Form) -> Proposal:
     """Renew the lease of an RRset with several records."""
     write = KeyWrite(context, key, form)
     if key.member is not None or write.present is None:
-        text = f"{key}: a directory of records exists from its first record on; write {key}/1"
+        text = f"{key}: a directory of records is created by its first record; write {key}/1"
         raise EtcdProblem(keys.NOT_FOUND if form.prev_exist or form.refresh else keys.INVALID_FIELD, text)
     if not reads.is_directory(write.present) or not (form.prev_exist or form.refresh):
         raise EtcdProblem(keys.NOT_FILE, str(key))
@@ -334,11 +334,11 @@ def _delete_directory(context: ApiContext, key: Key, form: Form, *, is_empty: bo
 def _require_record(key: Key) -> None:
     """Refuse a key that cannot hold a record. Raises ``EtcdProblem``."""
     if key.type is None:
-        detail = f"{key}: the last step must be a record type in upper case, such as {key}/A"
+        detail = f"{key}: the last path segment must be a record type in upper case, such as {key}/A"
         raise EtcdProblem(keys.INVALID_FIELD, detail)
     if key.member is not None and not keys.is_key(key.member):
         raise EtcdProblem(
-            keys.INVALID_FIELD, f"{key}: {key.member!r} cannot be a key; letters, digits, _ . : - can"
+            keys.INVALID_FIELD, f"{key}: {key.member!r} cannot be a key; use only letters, digits and _ . : -"
         )
     order_problem = keys.srv_order_problem(key)
     if order_problem:

@@ -31,7 +31,7 @@ def read_name(text: str, origin: Name | None = None) -> Name:
     try:
         return from_text(text, origin) if text == "@" else from_text(text)
     except BadName as error:
-        raise Problem("invalid", f"{text!r} is not a name: {error}") from None
+        raise Problem("invalid", f"{text!r} is not a valid name: {error}") from None
 
 
 def read_host(text: str, zone: Name) -> Name:
@@ -76,7 +76,7 @@ def read_contact(text: str, zone: Name) -> Name:
     try:
         return from_labels([local.encode(), *iter_labels(from_text(domain))])
     except BadName as error:
-        raise Problem("invalid", f"{text!r} is not a mailbox: {error}") from None
+        raise Problem("invalid", f"{text!r} is not a valid mailbox: {error}") from None
 
 
 def closest_zone(state: State, name: Name) -> Zone | None:
@@ -158,5 +158,5 @@ def _subdomain(label: bytes, apex: Name) -> Name:
     try:
         return from_labels([label, *iter_labels(apex)])
     except BadName:
-        detail = f"the name of the zone is too long for {label.decode()} in front of it"
+        detail = f"the zone name is too long to put {label.decode()} in front of it"
         raise Problem("invalid", detail, "choose a shorter name") from None

@@ -96,7 +96,7 @@ def outcome_problem(outcome: NotCommitted | Unknown) -> Problem:
         return Problem(
             "outcome_unknown",
             f"outcome unknown: {outcome.detail}",
-            "send it again with the same Idempotency-Key, or check whether it was committed",
+            "send it again with the same Idempotency-Key, or check whether the change was made",
         )
     code = "conflict" if outcome.reason == "refused" else outcome.reason.replace("-", "_")
     detail = f"not changed: {outcome.detail}" if outcome.detail else f"not changed: {outcome.reason}"

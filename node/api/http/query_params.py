@@ -109,7 +109,7 @@ def check_parameters(request: Request) -> None:
             if "limit" in schemas:  # only lists have it
                 raise Problem("bad_request", f"unknown parameter {name[:40]}; use one of: {', '.join(schemas)}")
         elif text not in schema.get("enum", (text,)):
-            raise Problem("bad_request", f"{name}={text[:40]} is none of {', '.join(schema['enum'])}")
+            raise Problem("bad_request", f"{name}={text[:40]} is not one of {', '.join(schema['enum'])}")
         elif schema.get("type") == "integer":
             read_count(request, name, 0, schema["minimum"], schema.get("maximum", INDEX_MAX))
 
@@ -160,7 +160,7 @@ def read_name_pattern(request: Request) -> str:
     """Read ``name`` in lower case, empty without it. Raises ``Problem``."""
     text = request.query.get("name", "").lower()
     if len(text) > PATTERN_CHARACTERS_MAX:
-        detail = f"name has {len(text)} characters, at most {PATTERN_CHARACTERS_MAX} are possible"
+        detail = f"name has {len(text)} characters; the limit is {PATTERN_CHARACTERS_MAX}"
         raise Problem("bad_request", detail, "use a shorter pattern")
     return text
 

@@ -39,7 +39,7 @@ def name_parameter(items: str) -> Parameter:
 LIMIT = Parameter("limit", {"type": "integer", "minimum": 1, "maximum": LIMIT_MAX}, "maximum number of items")
 _LIST_PARAMETERS = (
     LIMIT,
-    Parameter("after", {"type": "string"}, "next of the previous page"),
+    Parameter("after", {"type": "string"}, "the value of next from the previous page"),
     Parameter(
         "fields",
         {"type": "string", "examples": ["name,type"]},
@@ -175,7 +175,7 @@ def _key(text: str) -> str:
     if not 0 < len(key) <= KEY_CHARACTERS_MAX:
         raise Problem(
             "bad_request",
-            f"Idempotency-Key is not one string of 1 to {KEY_CHARACTERS_MAX} ASCII characters",
+            f"Idempotency-Key must be one string of 1 to {KEY_CHARACTERS_MAX} ASCII characters",
             'Idempotency-Key: "8e03978e-40d5-43dd-bc93-6894a57f9324"',
         )
     return key

@@ -92,13 +92,13 @@ class WorkerPool:
         if self._closed:
             raise _stopping_problem()
         if self._job_counts.total() >= self._jobs_max:
-            detail = f"{self._jobs_max} requests {self._what} are being answered already, which is the limit"
+            detail = f"{self._jobs_max} requests {self._what} are already running, which is the limit"
             raise Problem("busy", detail, "try again, or ask another node")
         if self._job_counts[client] >= self._jobs_per_client_max:
-            detail = (
-                f"{self._jobs_per_client_max} requests {self._what} are being answered for {client} already, "
+            detail = f"{self._jobs_per_client_max} requests {self._what} are already running for {client}, "
+            raise Problem(
+                "busy", f"{detail}which is the limit for one address", "wait until they have finished"
             )
-            raise Problem("busy", f"{detail}which is the limit for one address", "wait for their answers first")
 
     async def _run_job(self, job: _Job) -> Any:
         async with self._free:
@@ -130,9 +130,9 @@ class WorkerPool:
 def make_worker_pools() -> dict[str, WorkerPool]:
     """Return a pool for each kind of ``Compute``, so that none waits for another."""
     return {
-        "rows": WorkerPool("that look at many rows", threads=2, jobs_max=ROW_JOBS_MAX, jobs_per_client_max=16),
-        "past": WorkerPool("about the past", threads=1, jobs_max=PAST_JOBS_MAX, jobs_per_client_max=8),
-        "bodies": WorkerPool("with a long body", threads=2, jobs_max=256, jobs_per_client_max=128),
+        "rows": WorkerPool("that read a lot of data", threads=2, jobs_max=ROW_JOBS_MAX, jobs_per_client_max=16),
+        "past": WorkerPool("for history", threads=1, jobs_max=PAST_JOBS_MAX, jobs_per_client_max=8),
+        "bodies": WorkerPool("with a large body", threads=2, jobs_max=256, jobs_per_client_max=128),
         "metrics": WorkerPool("for metrics", threads=1, jobs_max=16, jobs_per_client_max=8),
         "oidc": WorkerPool("to log in", threads=4, jobs_max=16, jobs_per_client_max=4),
         "passwords": WorkerPool("to log in", threads=1, jobs_max=16, jobs_per_client_max=4),

@@ -140,7 +140,7 @@ def _doubt_time(problem: StatusProblem, node: str, now_ms: int) -> StatusProblem
     """Name the time by which signatures were judged. After a power cut, the clock is more often wrong than they are."""
     if problem.code not in ("signatures_end", "signatures_ahead"):
         return problem
-    doubt = f"check the clock of {node} first: it says {format_time(now_ms)}, and no majority confirms that"
+    doubt = f"check the clock of {node} first: it shows {format_time(now_ms)}, which no majority of the nodes confirms"
     return replace(problem, text=f"{problem.text}; {doubt}")
 
 

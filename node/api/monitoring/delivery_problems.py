@@ -26,7 +26,7 @@ def find_transfer_problems(state: State, nodes: list[NodeStatus]) -> Iterator[St
     for code, what, names in (
         ("zone_expired", "expired", expired),
         ("refresh_failed", "not refreshed", failing),
-        ("members_left_out", "followed in part", incomplete),
+        ("members_left_out", "only partly followed", incomplete),
     ):
         if names:
             first = min(names)
@@ -50,7 +50,7 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusPr
         text = f"push target {name}: {row['detail']}"
         yield problem_row("push_partial", "warning", text, *show, since_at=row["done_at"])
     elif row["state"] == "failing":
-        text = f"push target {name} fails: {row['detail']}"
+        text = f"push target {name} is failing: {row['detail']}"
         yield problem_row("push_failing", "warning", text, *show, since_at=since_at)
     elif row["state"] == "behind" and (now_ms - since_ms > PUSH_DELAY_MS_MAX or is_in_future(since_ms, now_ms)):
         text = f"push target {name} is behind: it has not received the latest changes"
@@ -63,5 +63,5 @@ def find_receiver_problems(context: ApiContext) -> Iterator[StatusProblem]:
         progress = receiver.progress
         if progress is not None and progress.failures:
             tries = pluralize(progress.failures, "failed attempt")
-            text = f"notifications to {receiver.name} fail: {tries}, the last from {progress.node}: {progress.detail}"
+            text = f"notifications to {receiver.name} are failing: {tries}, the last from {progress.node}: {progress.detail}"
             yield problem_row("receiver_failing", "warning", text, "qdns notify test", receiver.name)

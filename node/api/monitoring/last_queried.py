@@ -167,7 +167,7 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
             elif unseen_uses and any(plain(source) in unseen_uses for source in sources):
                 doubts[name] = "an ALIAS, a service or a record for a class points at it"
             elif redirected and any(redirected.intersection(iter_ancestors(source)) for source in sources):
-                doubts[name] = "a DNAME record concerns it"
+                doubts[name] = "a DNAME record affects it"
         return bits, doubts
 
     bits, doubts = await asyncio.to_thread(find_bits)

@@ -19,7 +19,7 @@ class LastQueried(Struct):
     unused_s: Annotated[int, doc("time for which it was certainly not queried")]
     text: Annotated[str, doc("such as: today, 3 days ago, not in 30 days, unknown")]
     reason: Annotated[
-        str, doc("why nothing is known of the time before unused_s; empty if it was queried then")
+        str, doc("why nothing is known about the time before unused_s; empty if it was queried then")
     ]
     sentence: Annotated[str, doc("the same as a sentence")]
 

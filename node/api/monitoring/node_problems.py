@@ -48,12 +48,12 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
     if is_cut_off and row.quorum is False and not row.stalled_s:
         yield problem_row("node_isolated", "warning", f"{name} is not connected to the other nodes", *show)
     if (row.lag_entries or 0) > LAG_ENTRIES_MAX:
-        yield problem_row("node_lags", "warning", f"{name} is {row.lag_entries} entries behind", *show)
+        yield problem_row("node_lags", "warning", f"{name} is {row.lag_entries} changes behind", *show)
     if row.member_role == "replica" and (row.stale_s or 0) > STALE_S_MAX:
         text = f"{name} has had no contact with a leader for {row.stale_s:.0f} s; its DNS data may be outdated"
         yield problem_row("replica_stale", "warning", text, *show)
     if (row.disk_write_ms or 0) > DISK_WRITE_MS_MAX:
-        text = f"the disk of {name} needs {row.disk_write_ms} ms for a write; changes and failover may be slow"
+        text = f"the disk of {name} takes {row.disk_write_ms} ms per write; changes and failover may be slow"
         yield problem_row("disk_slow", "warning", text, *show)
     if row.unreadable:
         more = f" ({len(row.unreadable) - 1} more)" if len(row.unreadable) > 1 else ""
@@ -66,7 +66,7 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
 def _answering_problems(row: NodeStatus) -> Iterator[StatusProblem]:
     name, show = row.name, ("qdns node show", row.name)
     if row.state == "outdated":
-        text = f"{name} has not caught up since its start: {row.error}"
+        text = f"{name} has not caught up since it started: {row.error}"
         yield problem_row("node_outdated", "warning", text, *show)
     if row.state == "expired":
         yield problem_row("data_expired", "critical", f"{name} answers SERVFAIL: {row.error}", *show)
@@ -95,7 +95,7 @@ def _probe_problems(name: str, probes: ProberStatus) -> Iterator[StatusProblem]:
         text += f", by up to {probes.delay_ms} ms, because {why}: its health votes are delayed"
         yield problem_row("probes_late", "warning", text, "qdns node show", name)
     if probes.isolated:
-        text = f"{name} reaches no endpoint and does not vote; check its network"
+        text = f"{name} cannot reach any endpoint and does not vote; check its network"
         yield problem_row("probes_isolated", "warning", text, "qdns node show", name)
     if probes.stale:
         why = f": {probes.why_stale}" if probes.why_stale else ""
@@ -125,7 +125,7 @@ def find_clock_problems(status: RaftStatus) -> Iterator[StatusProblem]:
         )
         text = (
             f"no majority agrees on the time: {differences}; signatures are not renewed, and drains, holds and "
-            "maintenance do not start or end by time; synchronize the clocks with NTP"
+            "maintenance do not start or end on schedule; synchronize the clocks with NTP"
         )
         yield problem_row("clocks_disagree", "warning", text, "qdns doctor")
         return

@@ -11,12 +11,12 @@ from node.util.faults import FaultSeverity
 class StatusProblem(Struct):
     """Something that needs attention, or a note on overrides and maintenance."""
 
-    code: Annotated[str, doc("one word for programs")]
+    code: Annotated[str, doc("machine-readable code")]
     subject: Annotated[str, doc("the node, zone, service, push target or receiver, if any")]
     severity: FaultSeverity
     text: str
     since_at: Timestamp
-    next: Annotated[list[str], doc("the command to continue")]
+    next: Annotated[list[str], doc("the command to run next")]
 
 
 def problem_row(

@@ -25,10 +25,10 @@ def find_digest_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     for row in nodes:
         if row.state_digest and row.applied_index is not None:
             by_index[row.applied_index][row.state_digest].append(row.name)
-    for index, digests in by_index.items():
+    for digests in by_index.values():
         if len(digests) > 1:
             sides = " and ".join(", ".join(names) for names in digests.values())
-            text = f"the states of {sides} differ at index {index}; a node that differs from the majority repairs itself"
+            text = f"the data of {sides} differs; a node that differs from the majority repairs itself"
             yield problem_row("digest_mismatch", "critical", text, "qdns status -o wide")
 
 
@@ -38,10 +38,10 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
     differing: dict[str, int] = {}
     for report in reports.values():
         differing |= report.differing
-    for name, index in sorted(differing.items()):
+    for name in sorted(differing):
         if name in reports and name not in reports[name].differing and _is_just_repaired(reports[name]):
             continue  # the others learn of the repair with the next comparison
-        text = f"the data of {name} differs from that of the majority at log index {index}, so its answers may be wrong"
+        text = f"the data of {name} differs from that of the majority, so its answers may be wrong"
         yield problem_row(
             "state_diverged", "critical", text + _repair_text(reports.get(name)), "qdns node show", name
         )
@@ -63,7 +63,7 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
             severity: Literal["warning", "note"] = "warning" if _is_just_repaired(report) else "note"
             yield replace(problem_row("state_repaired", severity, text, "qdns bugreport"), subject=name)
     for index, names in skipped_by.items():
-        text = f"{', '.join(names)} skipped the change at log index {index} because of an internal error; please report this bug"
+        text = f"{', '.join(names)} skipped a change (log index {index}) because of an internal error; please report this bug"
         yield problem_row("entry_skipped", "warning", text, "qdns bugreport")
 
 
@@ -79,7 +79,7 @@ def _repair_text(report: Consistency | None) -> str:
         return "; it is repairing itself"
     if not report.next_repair_s:
         return "; it repairs itself as soon as it reaches a node of the majority"
-    why = report.repair_error or "the fault came back"
+    why = report.repair_error or "the data differed again"
     return f"; its last repair did not help ({why}), the next is in {report.next_repair_s} s"
 
 
@@ -114,11 +114,11 @@ def find_replication_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
 
 def find_quorum_problems(replica: RaftStatus, own: NodeStatus) -> Iterator[StatusProblem]:
     """Report that this node has halted, or has no quorum or no leader; ``own`` is its status row."""
-    answers = f"DNS queries are answered from log index {own.applied_index}, writes are refused"
+    answers = "DNS queries are still answered, writes are refused"
     if own.state in ("starting", "expired"):
         answers = "DNS queries get SERVFAIL, writes are refused"
     if replica.halt is not None:  # it hears no leader, so it cannot tell whether there is a quorum
-        text = "this node has halted; what it shows of zones and services is outdated"
+        text = "this node has halted; the zones and services it shows are outdated"
         yield problem_row("data_outdated", "critical", text, "qdns node show", replica.node)
     elif not replica.has_quorum and not replica.stalled_s:
         reached, count = replica.reached_voters, len(replica.voters)

@@ -152,7 +152,7 @@ def _endpoint_notes(fqdn: str, endpoint: EndpointRow) -> Iterator[StatusProblem]
     override, hold, is_down = endpoint.override, endpoint.hold, endpoint.verdict == "down"
     if override is not None:
         code, words, command = _OVERRIDES[override.kind]
-        against = "; verdict by votes: down" if override.kind == "up" and is_down else ""
+        against = "; its health check is failing" if override.kind == "up" and is_down else ""
         text = f"{place} {words}{_author_text(override)}{against}"
         yield problem_row(code, "note", text, command.format(command_place), since_at=override.since_at)
     elif hold is not None and not is_down:

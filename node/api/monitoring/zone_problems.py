@@ -129,9 +129,11 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
         limit_s = SECONDARY_SIGNATURE_S if is_secondary else SIGNATURE_DAYS * DAY_S
         if left_s >= limit_s:
             continue
-        when = f"{'end' if left_s > 0 else 'ended'} at {datetime.fromtimestamp(end_s, UTC):%Y-%m-%dT%H:%M:%SZ}"
+        when = f"{'expire' if left_s > 0 else 'expired'} at {datetime.fromtimestamp(end_s, UTC):%Y-%m-%dT%H:%M:%SZ}"
         advice = (
-            "its primary must sign it again" if is_secondary else "import it with new ones, or move its key"
+            "its primary must sign it again"
+            if is_secondary
+            else "import it with new signatures, or import its key"
         )
         text = f"signatures of {plain(zone)} {when} and this cluster does not renew them; {advice}"
         is_close = left_s < (limit_s // 4 if is_secondary else 3 * DAY_S)

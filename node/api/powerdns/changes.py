@@ -61,7 +61,7 @@ def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identi
         change_type = rrset_change.changetype.upper()
         if change_type not in _CHANGE_TYPES:
             raise Problem(
-                "invalid", f"{where}/changetype '{change_type[:20]}' is none of {', '.join(_CHANGE_TYPES)}"
+                "invalid", f"{where}/changetype '{change_type[:20]}' is not one of {', '.join(_CHANGE_TYPES)}"
             )
         if (name, type_, change_type) in seen:
             raise Problem("invalid", f"Duplicate RRset {_title(rrset_change)} with changetype: {change_type}")
@@ -255,7 +255,7 @@ def _service_command(
     name, service = next(iter(services.items()))
     if changes or len(services) > 1:
         text = f"{to_text(name)} A/AAAA belongs to the service {plain(name)}"
-        raise Problem("invalid", f"{text}: change its endpoints in a request of their own")
+        raise Problem("invalid", f"{text}: change its endpoints in a separate request")
     try:
         require_scope(identity, "services:write")
     except Problem as problem:

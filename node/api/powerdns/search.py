@@ -26,12 +26,12 @@ def search(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: find zones, records and comments."""
     pattern, kind = request.query.get("q", "").lower(), request.query.get("object_type", "all")
     if not pattern:
-        raise Problem("invalid", "q is missing: what to look for, with * and ?")
+        raise Problem("invalid", "q is missing: give a search pattern, with the wildcards * and ?")
     if len(pattern) > PATTERN_CHARACTERS_MAX:
-        detail = f"q has {len(pattern)} characters, at most {PATTERN_CHARACTERS_MAX} are possible"
+        detail = f"q has {len(pattern)} characters; the limit is {PATTERN_CHARACTERS_MAX}"
         raise Problem("invalid", detail, "use a shorter pattern")
     if kind not in _KINDS:
-        raise Problem("invalid", f"object_type={kind[:20]} is none of {', '.join(_KINDS)}")
+        raise Problem("invalid", f"object_type={kind[:20]} is not one of {', '.join(_KINDS)}")
     limit = read_count(request, "max", 100, 1, 1_000)
     state = context.state()
     count = sum(map(row_count, state.zones.values()))

@@ -72,7 +72,7 @@ def put_tsigkey(context: ApiContext, request: Request) -> Proposal | Response:
     key = TsigKey(present.name, _algorithm(body) or present.algorithm, present.grant, present.transfer)
     if not body.key:
         if key != present:
-            raise Problem("invalid", "another algorithm needs the secret again", "send it in key")
+            raise Problem("invalid", "the secret is required to change the algorithm", "send it in key")
         return json_response(_row(present))
     require_not_in_file(context, "tsig", key.name)
     return _propose_key(context, key, body.key, TSIG_KEY.index_of(context.state(), key.name))

@@ -160,7 +160,7 @@ class AuditVerification(Struct):
     "/v1/audit/verify",
     "read",
     returns=AuditVerification,
-    query=(Parameter("hash", {"type": "string"}, "hash of an entry that was noted earlier"),),
+    query=(Parameter("hash", {"type": "string"}, "hash of an entry that you recorded earlier"),),
 )
 def verify_audit(context: ApiContext, request: Request) -> Compute:
     """Verify the hashes of the audit log."""
@@ -171,7 +171,7 @@ def verify_audit(context: ApiContext, request: Request) -> Compute:
 def verify_hashes(log: AuditLog, noted: str) -> AuditVerification:
     """Verify the chain of hashes, and a hash that was noted earlier unless it is empty. Raises ``Problem``."""
     changed = first_changed(log, raise_if_cancelled)
-    problem = "" if changed is None else f"entry {changed} was changed after it was made"
+    problem = "" if changed is None else f"entry {changed} was modified after it was written"
     newest = log.next - 1
     if not problem and newest != len(log.entries) + log.dropped:
         problem = f"{newest} entries were made and {log.dropped} dropped, but the log has {len(log.entries)}"

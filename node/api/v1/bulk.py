@@ -212,8 +212,8 @@ class PlanChange(Struct):
     kind: Annotated[str, doc("zone, record, service, endpoint, target, class and so on")]
     name: str
     before: Annotated[dict[str, Any] | None, doc("in the cluster")]
-    after: Annotated[dict[str, Any] | None, doc("as wanted")]
-    text: Annotated[str, doc("for people")]
+    after: Annotated[dict[str, Any] | None, doc("as requested")]
+    text: Annotated[str, doc("human-readable description")]
 
 
 class PlanCounts(Struct):
@@ -354,7 +354,7 @@ def _plan(plan_request: wire.PlanRequest, state: State) -> Plan:
     try:
         return make_plan(state, plan_request.desired, prune=plan_request.prune, pause=raise_if_cancelled)
     except TooManyDifferences as error:
-        hint = "import large zones on their own: qdns zone import"
+        hint = "import large zones separately: qdns zone import"
         raise Problem("too_large", str(error), hint) from None
 
 

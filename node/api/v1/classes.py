@@ -56,7 +56,7 @@ class ClassMapBody(Body):
             "their first addresses ascending from zero, and a byte with the class of each, 0 for none"
         ),
     ]
-    source: Annotated[str, Meta(description="for people")] = ""
+    source: Annotated[str, Meta(description="human-readable description")] = ""
 
 
 class ClassMapRow(Struct):

@@ -138,7 +138,7 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     """Return the command to sign a zone with the keys of the body, and warnings. Slow for RSA; raises ``Problem``."""
     state = context.state()
     if zone in state.signing:
-        raise Problem("conflict", f"{plain(zone)} is signed already", f"qdns dnssec status {plain(zone)}")
+        raise Problem("conflict", f"{plain(zone)} is already signed", f"qdns dnssec status {plain(zone)}")
     present = named_zone(state, plain(zone))
     with _usable_keyring(context) as keyring:
         ksk, zsk, warnings = choose_keys(keyring, present, body.keys)
@@ -189,7 +189,7 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
     if body.algorithm:
         if ALGORITHMS[body.algorithm] == algorithm and signing.step == "signed":
             hint = f"to replace only the key: qdns dnssec roll {plain(zone)}"
-            raise Problem("conflict", f"{plain(zone)} has the algorithm {body.algorithm} already", hint)
+            raise Problem("conflict", f"{plain(zone)} already uses the algorithm {body.algorithm}", hint)
         algorithm = ALGORITHMS[body.algorithm]
     # An RSA key takes seconds, in threads that all clients share, and emergency roll-overs can be repeated at once.
     if algorithm in RSA_ALGORITHMS and not request.identity.has_scope("cluster:admin"):

@@ -137,7 +137,7 @@ class EventPage(Struct):
 
     items: list[EventRow]
     next: Annotated[str | None, doc("send it as after for the next page")]
-    gap: Annotated[bool | UnsetType, doc("events after that index may be forgotten already")] = UNSET
+    gap: Annotated[bool | UnsetType, doc("some events after that index may no longer be kept")] = UNSET
 
 
 @Route(
@@ -241,7 +241,7 @@ def read_patterns(text: str) -> list[Glob]:
     """Read patterns such as ``verdict.*,push.failed``. Raises ``Problem``."""
     patterns = [part.strip() for part in text.split(",") if part.strip()]
     if len(patterns) > PATTERNS_MAX or len(text) > PATTERNS_CHARACTERS_MAX:
-        raise Problem("bad_request", f"kind holds at most {PATTERNS_MAX} patterns")
+        raise Problem("bad_request", f"kind can have at most {PATTERNS_MAX} patterns")
     return [Glob(pattern) for pattern in patterns]
 
 

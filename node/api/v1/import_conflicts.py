@@ -31,7 +31,7 @@ def iter_serial_conflicts(present: int | None, wanted: int | None) -> Iterator[s
         return
     if MODULUS // 2 - SERIAL_LAG_MAX < (wanted - present) % MODULUS <= MODULUS // 2:
         yield (
-            f"the serial {wanted} is so far ahead of {present} that secondaries may take it for an older one; "
+            f"the serial {wanted} is so far ahead of {present} that secondaries may mistake it for an older one; "
             f"first import the zone with the serial {(present + MODULUS // 4) % MODULUS}, and wait for their transfers"
         )
 
@@ -50,7 +50,7 @@ def iter_service_conflicts(
         kept = set() if fqdn in obsolete else {endpoint.address for endpoint in wanted[fqdn].endpoints}
         for address, override in stored.overrides:
             if override.kind != "up" and address in addresses and address not in kept:
-                yield f"{plain(fqdn)}/{address} is withdrawn by an operator, and would be answered again"
+                yield f"{plain(fqdn)}/{address} was withdrawn by an operator, and would be published again"
 
 
 class ClassConflicts:
@@ -111,7 +111,7 @@ class ClassConflicts:
             for own in map(ip_network, until_cancelled(row.spec.networks)):
                 enclosing = (own.supernet(new_prefix=length) for length in lengths if length <= own.prefixlen)
                 if not networks.isdisjoint(enclosing):
-                    yield name, f"the class {name} keeps the clients in {own} from the zone's classes"
+                    yield name, f"the class {name} takes priority over the zone's classes for clients in {own}"
 
 
 def _find_users(state: State, zones: Collection[Name]) -> dict[str, str]:

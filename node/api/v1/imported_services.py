@@ -85,7 +85,7 @@ class ServicePlanner:
             except Problem as problem:
                 raise Problem("invalid", f"the service {table.get('fqdn')}: {problem.detail}") from None
             if service.fqdn in services:
-                raise Problem("invalid", f"the service {plain(service.fqdn)} is there twice")
+                raise Problem("invalid", f"the service {plain(service.fqdn)} is listed twice")
             endpoints = tuple(
                 replace(endpoint, tags=tuple(dict.fromkeys((*endpoint.tags, MARK))))
                 for endpoint in service.endpoints

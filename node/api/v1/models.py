@@ -146,7 +146,7 @@ class RRsetBody(Body):
     comment: Annotated[str, Meta(max_length=COMMENT_CHARACTERS_MAX)] = ""
     disabled: bool = False
     lease_s: Annotated[
-        _LeaseSeconds | None, Meta(description="removed after so many seconds unless renewed")
+        _LeaseSeconds | None, Meta(description="removed after this many seconds unless renewed")
     ] = None
 
 
@@ -158,5 +158,5 @@ class RRsetPatch(Body):
     ttl: int | None = None
     lease_s: Annotated[
         _LeaseSeconds | None,
-        Meta(description="each added record is removed after so many seconds unless added again"),
+        Meta(description="each added record is removed after this many seconds unless added again"),
     ] = None

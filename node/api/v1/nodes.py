@@ -196,7 +196,7 @@ class NodesChanged(Struct):
 class NodeAdded(NodesChanged):
     """The result of adding a node."""
 
-    is_new: Annotated[bool, doc("false if it was a member already")]
+    is_new: Annotated[bool, doc("false if it was already a member")]
 
 
 @Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=NodeAdded, query=(DRY_RUN,))
@@ -306,7 +306,9 @@ def _named_member(state: State, request: Request) -> Member:
     name = request.values["name"]
     is_word = name.replace("-", "").replace("_", "").isalnum() and name.isascii()
     if not is_word or len(name) > NAME_CHARACTERS_MAX:
-        detail = f"{name!r} is not a node's name: letters, digits, '-' and '_', {NAME_CHARACTERS_MAX} at most"
+        detail = (
+            f"{name!r} is not a valid node name: use up to {NAME_CHARACTERS_MAX} letters, digits, '-' and '_'"
+        )
         raise Problem("invalid", detail)
     return next((member for member in _members(state) if member.name == name), Member(name))
 

@@ -36,7 +36,7 @@ _KEY: Schema = {
     "name": "Idempotency-Key",
     "in": "header",
     "schema": {"type": "string", "minLength": 1, "maxLength": KEY_CHARACTERS_MAX + 2},
-    "description": "sent again with the same key, on any node, the request gets its first answer and does nothing more",
+    "description": "makes retries safe: a request repeated with the same key, on any node, returns the first response and changes nothing",
 }
 _TEXT_PATHS = ("/", "/healthz", "/readyz", "/health", "/metrics")
 _BINARY_PATHS = ("/v1/backup",)
@@ -55,8 +55,8 @@ _PROBLEM: Schema = {
         "type": {"type": "string"},
         "title": {"type": "string"},
         "status": {"type": "integer"},
-        "code": {"type": "string", "description": "one word for programs"},
-        "detail": {"type": "string", "description": "a sentence for people"},
+        "code": {"type": "string", "description": "machine-readable code"},
+        "detail": {"type": "string", "description": "human-readable explanation"},
         "hint": {"type": "string", "description": "what to do next"},
         "errors": {
             "type": "array",

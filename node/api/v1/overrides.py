@@ -49,7 +49,7 @@ class TimedBody(Body):
     """An override with an optional end."""
 
     for_s: Annotated[
-        _DurationSeconds | None, Meta(description="ends by itself after so many seconds", examples=[1800])
+        _DurationSeconds | None, Meta(description="ends automatically after this many seconds", examples=[1800])
     ] = None
 
     def until_ms(self, from_ms: int) -> int:
@@ -93,7 +93,7 @@ class MaintenanceBody(TimedBody):
 
     from_at: Annotated[
         _Timestamp | None,
-        Meta(description="when it begins, RFC 3339; left out: now", examples=["2026-11-22T22:00:00Z"]),
+        Meta(description="when it begins, RFC 3339; default: now", examples=["2026-11-22T22:00:00Z"]),
     ] = None
 
     def from_ms(self) -> int:
@@ -162,7 +162,9 @@ def _matching(services: list[Service], pattern: str) -> Iterator[EndpointKey]:
         service_pattern, slash, endpoint_pattern = "*", "/", pattern
     if not slash or not endpoint_pattern:
         raise Problem(
-            "invalid", f"{pattern!r} is not a pattern of endpoints", 'write it like "www.example.org/192.0.2.*"'
+            "invalid",
+            f"{pattern!r} is not a valid endpoint pattern",
+            'write it like "www.example.org/192.0.2.*"',
         )
     service_pattern = service_pattern.lower().removesuffix(".")
     for service in until_cancelled(services):

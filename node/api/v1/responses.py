@@ -58,7 +58,7 @@ def require_seen_version(request: Request, index: int) -> None:
     The dispatcher lets the node catch up and tries again.
     """
     if (read_condition(request, lambda: index) or 0) > index:
-        raise Problem("precondition", f"If-Match failed: the object last changed at index {index}")
+        raise Problem("precondition", "If-Match failed: the object changed in the meantime")
 
 
 def write_response(

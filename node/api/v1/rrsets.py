@@ -81,7 +81,7 @@ def _challenge_record(context: ApiContext, request: Request) -> tuple[Name, RRse
     if zone is None:
         raise names.no_zone_problem(state, name)
     if len(value) > 255:
-        raise Problem("invalid", f"the value has {len(value)} bytes, 255 fit")
+        raise Problem("invalid", f"the value has {len(value)} bytes; the limit is 255")
     present = zone.get(name, TXT)
     ttl = present.ttl if present is not None else names.default_ttl(state, zone.name)
     return zone.name, make_rrset(name, TXT, ttl, [bytes((len(value),)) + value])
@@ -217,7 +217,7 @@ def _read_after(text: str | None) -> tuple[Name | None, int]:
     try:
         return from_text(name), names.read_type(type_)
     except (BadName, Problem):
-        raise Problem("bad_request", f"after={text} is not the next of a previous page") from None
+        raise Problem("bad_request", f"after={text} is not a value of next from a previous page") from None
 
 
 @Route("GET", "/v1/zones/{zone}/rrsets/{name}/{type}", "read", returns=RRsetRow)

@@ -42,7 +42,11 @@ def put_source(context: ApiContext, request: Request) -> Proposal:
     "/v1/zones/{zone}/refresh",
     "cluster:admin",
     query=(
-        Parameter("force", FLAG, "take the whole zone, also an older one or a catalog without most members"),
+        Parameter(
+            "force",
+            FLAG,
+            "transfer the whole zone, even if it is older or is a catalog that lost most of its members",
+        ),
     ),
 )
 def refresh_zone(context: ApiContext, request: Request) -> Proposal:

@@ -165,7 +165,7 @@ def _read_outcomes(node: str, answer: PeerAnswer) -> NodeOutcomes:
     "GET",
     "/v1/trial-run",
     "read",
-    query=(Parameter("node", {"type": "string"}, "who asks"), _ID),
+    query=(Parameter("node", {"type": "string"}, "the requesting node"), _ID),
     documented=False,
 )
 async def get_trial_run(context: ApiContext, request: Request) -> Response:

@@ -479,7 +479,7 @@ async def post_simulation(context: ApiContext, request: Request) -> Response:
     since_ms = now_ms - round(body.since_s * 1000)
     async with context.imports.acquire(request.identity.name) as has_slot:
         if not has_slot:
-            raise Problem("busy", "this node has too many simulations and imports", "try again")
+            raise Problem("busy", "this node is running too many simulations and imports", "try again")
         simulation = await asyncio.to_thread(simulate, state, stored, other, since_ms, now_ms)
     row = SimulationRow(
         votes=simulation.votes,

@@ -44,7 +44,7 @@ class SignedZone(Struct):
     ds: Annotated[list[str], doc("DS records that the parent zone should have")]
     ds_seen: Annotated[list[int], doc("key tags of the DS records that it has")]
     ds_seen_at: Timestamp
-    signatures_end_at: Annotated[Timestamp, doc("no signature ends earlier")]
+    signatures_end_at: Annotated[Timestamp, doc("no signature expires earlier")]
     warnings: Annotated[list[str], doc("replicas whose answers the DS makes bogus")]
     index: Index
 
@@ -130,18 +130,18 @@ def ds_texts(state: State, zone: Name) -> list[str]:
 
 
 _KEY_STEPS = {
-    "publish": "resolvers learn it",
-    "replace-ds": "resolvers forget the old DS",
+    "publish": "waiting for resolvers to see it",
+    "replace-ds": "waiting for the old DS to expire from caches",
     "resign": "it signs the zone",
-    "retire": "resolvers forget the old key",
+    "retire": "waiting for the old key to expire from caches",
 }
 _ALGORITHM_STEPS = {
     "add-signatures": "the new key signs the zone, too",
-    "spread-signatures": "resolvers learn the new signatures",
-    "publish": "resolvers learn the new key",
-    "replace-ds": "resolvers forget the old DS",
-    "withdraw-key": "resolvers forget the old key",
-    "resign": "the nodes remove the old signatures",
+    "spread-signatures": "waiting for resolvers to see the new signatures",
+    "publish": "waiting for resolvers to see the new key",
+    "replace-ds": "waiting for the old DS to expire from caches",
+    "withdraw-key": "waiting for the old key to expire from caches",
+    "resign": "the nodes are removing the old signatures",
 }
 
 
@@ -152,16 +152,16 @@ def describe_step(signing: ZoneSigning) -> str:
             return "the nodes are signing the zone"
         case "signed" if signing.next_s and not signing.ds_tags:
             # Until the leader has asked the parent zone, that may have the DS of an imported key.
-            condition = "" if signing.ds_s else ", unless it is there already"
+            condition = "" if signing.ds_s else ", unless it is already there"
             return f"signed; add the DS at your registrar after {_minute_after(signing.next_s)}{condition}"
         case "signed" if not signing.ds_tags:
-            return "signed, but resolvers verify it only when the parent zone has the DS"
+            return "signed, but resolvers cannot verify it until the parent zone has the DS"
         case "signed":
             return "signed, and the parent zone has the DS"
         case "withdraw-ds" if not signing.next_s:
-            return "remove the DS of the parent zone; the signatures stay until then"
+            return "remove the DS from the parent zone; the signatures stay until then"
         case "withdraw-ds":
-            return "resolvers forget the DS; then the signatures are removed"
+            return "waiting for the DS to expire from caches; then the signatures are removed"
         case "unsign":
             return "the nodes are removing the signatures"
         case _:
@@ -171,5 +171,5 @@ def describe_step(signing: ZoneSigning) -> str:
 def _describe_roll_step(signing: ZoneSigning) -> str:
     what, texts = ("algorithm", _ALGORITHM_STEPS) if signing.changes_algorithm else ("key", _KEY_STEPS)
     is_waiting = signing.step == "replace-ds" and not signing.next_s
-    text = "replace the DS of the parent zone" if is_waiting else texts[signing.step]
+    text = "replace the DS in the parent zone" if is_waiting else texts[signing.step]
     return f"new {what}, step {list(texts).index(signing.step) + 1} of {len(texts)}: {text}"

@@ -183,7 +183,7 @@ async def get_recent_queries(context: ApiContext, request: Request) -> Response:
     for position in request.query.get("after", "").split():
         node, _, number = position.rpartition(":")
         if not (number.isascii() and number.isdigit() and len(number) <= 18):
-            raise Problem("bad_request", "after is not the next of an earlier response")
+            raise Problem("bad_request", "after is not a value of next from an earlier response")
         after[node] = int(number)
     limit = read_limit(request)
     traffic = await ask_nodes(

@@ -119,11 +119,11 @@ def _leader_problem(context: ApiContext) -> str:
     if replica.halt is not None:
         return describe_halt("this node", replica.halt.applied_index, replica.halt.reason)
     if replica.stalled_s:
-        return f"this node leads, but has been unable to commit for {replica.stalled_s:.0f} s"
+        return f"this node is the leader, but has been unable to commit for {replica.stalled_s:.0f} s"
     if replica.leader is None:
         return "no leader is known"
     if not replica.has_quorum:
-        return "a majority is not in contact"
+        return "no contact with a majority of the nodes"
     return "this node has not caught up with the leader" if context.dns.freshness.outdated_reason() else ""
 
 

@@ -236,7 +236,7 @@ def plan_file(
             [(str(record.place), f"{record.text}; {DROPPED_HINT}") for record in contents.dropped]
         )
     if not contents.rrsets:
-        raise Problem("invalid", "there is no record in the file")
+        raise Problem("invalid", "the file contains no records")
     rrsets = contents.rrsets
     key_warnings: list[str] = []
     if apex in state.signing:
@@ -523,7 +523,11 @@ async def put_file(context: ApiContext, request: Request) -> Response:
             )
             if if_serial is not None and plan.base_serial != int(if_serial):
                 now = "does not exist" if plan.base_serial is None else f"has serial {plan.base_serial}"
-                raise Problem("precondition", f"{plain(apex)} {now}, not {if_serial}", "look again")
+                raise Problem(
+                    "precondition",
+                    f"{plain(apex)} {now}, not {if_serial}",
+                    "check the current version, then try again",
+                )
             if read_flag(request, "dry_run"):
                 plan = await asyncio.to_thread(try_import, plan, request, context)
                 row = await asyncio.to_thread(plan.row)

@@ -276,7 +276,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
         apex = read_name(given.zone)
         zone_files.require_any_scope(request.identity, apex)
         if apex in plans or number > IMPORTS_MAX:
-            why = "is there twice" if apex in plans else f"is more than the limit of {IMPORTS_MAX} zones"
+            why = "is listed twice" if apex in plans else f"exceeds the limit of {IMPORTS_MAX} zones"
             raise Problem("invalid", f"line {number}: {given.zone} {why}")
         try:
             records = zone_files.plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
@@ -285,7 +285,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str
             refused[plain(apex)] = problem.detail
             continue
         if given.if_serial is not msgspec.UNSET and given.if_serial != plan.records.base_serial:
-            raise Problem("precondition", f"{given.zone} changed meanwhile", "import again")
+            raise Problem("precondition", f"{given.zone} changed in the meantime", "import again")
         plan.services.conflicts += iter_serial_conflicts(records.base_serial, records.serial)
         plans[apex] = plan
     for plan, conflicts in zip(plans.values(), _find_class_conflicts(state, plans.values()), strict=True):
@@ -358,7 +358,7 @@ def _iter_lines(body: bytes) -> Iterator[bytes]:
     lines = io.BytesIO(body)
     while line := lines.readline(LINE_BYTES_MAX + 1):
         if len(line) > LINE_BYTES_MAX:
-            raise Problem("too_large", f"a zone has more than {LINE_BYTES_MAX} bytes", "import it alone")
+            raise Problem("too_large", f"a zone has more than {LINE_BYTES_MAX} bytes", "import it separately")
         if line.strip():
             yield line
 

@@ -108,7 +108,7 @@ def _copy_template(state: State, text: str, apex: Name) -> tuple[ZoneSettings, t
     Names in the template move to the new zone, and ``{zone}`` in records becomes its name.
     """
     if apex in state.zones:
-        raise Problem("conflict", f"{plain(apex)} exists already; a template is only for a new zone")
+        raise Problem("conflict", f"{plain(apex)} already exists; a template can only be used for a new zone")
     template = named_zone(state, text)
     settings = zone_settings(template)
     # The number of RRsets is known at once, so the records of a large zone are never counted.

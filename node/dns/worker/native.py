@@ -168,7 +168,7 @@ def _is_whole(data: bytes) -> bool:
 def open_library(path: Path) -> ctypes.PyDLL:
     """Load a library; it stays loaded if the file is replaced. Raises ``Unusable``."""
     if not path.exists():
-        raise Unusable(f"there is no compiled reader at {path}: install quorumdns with a C compiler")
+        raise Unusable(f"there is not a compiled reader at {path}: install quorumdns with a C compiler")
     try:
         source, data = checksum().encode(), path.read_bytes()
         # Check before loading: the linker caches libraries by name, and a truncated file ends the process.
@@ -181,7 +181,7 @@ def open_library(path: Path) -> ctypes.PyDLL:
             built_with = library.native_source(), library.native_format(), library.native_size()
             is_ours = built_with == (source, layout.FORMAT, ctypes.sizeof(_Reader))
     except (OSError, AttributeError) as error:
-        raise Unusable(f"{path} is no compiled reader of this version: {error}") from None
+        raise Unusable(f"{path} is not a compiled reader of this version: {error}") from None
     if not is_ours:
         raise Unusable(f"{path} was built from another source than {LIBRARY.parent}")
     pointer, integer = ctypes.c_void_p, ctypes.c_int
@@ -207,7 +207,7 @@ class NativeReader:
     def __init__(self, library: ctypes.PyDLL | None = None) -> None:
         library = library or load_library()
         if library is None:
-            raise OSError(f"there is no compiled reader at {LIBRARY}")
+            raise OSError(f"there is not a compiled reader at {LIBRARY}")
         self._answer_by, self._serve_by = library.native_answer, library.native_serve
         self._answer_stream_by, self._refresh_by = library.native_answer_stream, library.native_refresh
         self._reader = _Reader()

@@ -128,7 +128,7 @@ class RecordProvider(Provider):
         carried = {key for key in keys if key[1] in (A, AAAA)}
         rrsets = await super().read(zone, carried)
         for key in set(keys) - carried:
-            text = f"a target of this type carries A and AAAA records, not {type_to_text(key[1])}"
+            text = f"a target of this type supports only A and AAAA records, not {type_to_text(key[1])}"
             rrsets[key] = PushError("permanent", "type", text, scope="records")
         return rrsets
 
@@ -139,7 +139,7 @@ class RecordProvider(Provider):
         if isinstance(present, PushError):
             raise present
         if present.rdatas != (change.before.rdatas if change.before else ()):
-            raise PushError("conflict", "conflict", "somebody else changed the records")
+            raise PushError("conflict", "conflict", "someone else changed the records")
         ttl, rdatas = (0, ()) if change.after is None else (change.after.ttl, change.after.rdatas)
         missing = [str(ipaddress.ip_address(rdata)) for rdata in rdatas]
         surplus = []

@@ -118,7 +118,7 @@ class HttpApi:
             if more is None:
                 return
             asked = {**query, **more}
-        raise self.unexpected_response("pages without end")
+        raise self.unexpected_response("too many pages")
 
     @contextmanager
     def parsing(self) -> Iterator[None]:
@@ -146,7 +146,7 @@ class HttpApi:
         if error.kind == "certificate":
             return PushError("permanent", "certificate", f"the certificate of {where} cannot be verified")
         if error.kind == "timeout":
-            return PushError("retryable", "silent", f"{where} does not answer in time")
+            return PushError("retryable", "silent", f"{where} did not respond in time")
         if error.kind == "url":
             return PushError("permanent", "url", f"{where} is not a usable URL")
         return PushError("retryable", "unreachable", f"{where} cannot be reached ({error})")
@@ -164,7 +164,7 @@ class HttpApi:
         if not is_write or status not in _REFUSED_RECORDS:
             raise error
         if status == 403:
-            text = f"{self._location()} refuses the change (403){_quote(error_message(data))}; may the token change this name?"
+            text = f"{self._location()} refuses the change (403){_quote(error_message(data))}; is the token allowed to change this name?"
             raise PushError("permanent", "refused", text, scope="records")
         error.scope = "records"
         raise error
@@ -176,7 +176,7 @@ class HttpApi:
             return PushError("retryable", "garbage", f"{where} sent a response that cannot be read")
         if 300 <= status < 400:
             return PushError(
-                "permanent", "redirect", f"{where} sends elsewhere ({status}); set the URL it means"
+                "permanent", "redirect", f"{where} redirects to another URL ({status}); set that URL instead"
             )
         if status in (401, 403):
             return PushError(
@@ -184,9 +184,7 @@ class HttpApi:
             )
         if status == 429:
             waiting = f"; it asks to wait {wait_s:g} s" if wait_s else ""
-            return PushError(
-                "retryable", "rate", f"{where} says that there were too many requests{waiting}", wait_s
-            )
+            return PushError("retryable", "rate", f"{where} reports too many requests{waiting}", wait_s)
         if status == 409:
             return PushError("permanent", "conflict-there", f"{where} reports a conflict (409){_quote(text)}")
         if 400 <= status < 500 or status == 501:

@@ -114,7 +114,7 @@ def test_nodes_without_a_leader_answer_with_their_last_write(cluster: LocalClust
         assert "[!]data may be outdated: no contact" in get(cluster, name, "/readyz?noleader").text
         assert 503 == get(cluster, name, "/readyz").status_code
         wait_until(lambda n=name: {"no_quorum", "node_outdated"} <= problems(cluster, n), "the status says why")
-    assert "DNS queries are answered" in cluster.qdns("status", by="ns1", code=11)
+    assert "DNS queries are still answered" in cluster.qdns("status", by="ns1", code=11)
     cluster.qdns("record", "set", "www.example.org", "A", "192.0.2.8", by="ns1", code=8)
     cluster.start("ns2")
 

@@ -28,7 +28,7 @@ def test_password_stays_with_its_mail_server(shell: Shell) -> None:
         f"echo pw | qdns notify create night mail --server 127.0.0.1:1 {addresses} --user u --password-file -"
     )
     assert "changed" in shell("qdns notify set night --recipient c@example.net").split()
-    assert "give the password again" in shell("! qdns notify set night --server 127.0.0.1:2 2>&1")
+    assert "enter the password again" in shell("! qdns notify set night --server 127.0.0.1:2 2>&1")
 
 
 def test_push_target_keeps_its_token(shell: Shell) -> None:

@@ -228,7 +228,7 @@ def test_refused_type_does_not_block_others(kind: type[NameServer], tmp_path: Pa
         delivered = asyncio.run(deliver(client(server), plan, DeliveryOptions(1), no_guard))
         assert {(each.name, TXT) for each in texts} == delivered.failed.keys()
         assert 60 == len(delivered.replaced)
-        assert all("may the key change" in str(error) for error in delivered.failed.values())
+        assert all("is the key allowed to change" in str(error) for error in delivered.failed.values())
 
 
 def test_too_large_rrset_does_not_block_others(knot: NameServer) -> None:

@@ -99,7 +99,7 @@ def test_without_a_leader(cluster: FakeCluster, fields: Any, code: str, sentence
     problem = status["problems"][0]
     assert ("critical", code) == (status["health"], problem["code"])
     assert sentence in problem["text"]
-    assert "DNS queries are answered from log index" in problem["text"]
+    assert "DNS queries are still answered" in problem["text"]
 
 
 def test_endpoints_down(cluster: FakeCluster) -> None:

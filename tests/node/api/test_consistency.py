@@ -15,7 +15,7 @@ from tests.support.api.status import codes, decided, peers, read_status
     ("repair", "sentence"),
     [
         (RepairStatus(is_running=True), "it is repairing itself"),
-        (RepairStatus(next_attempt_s=50, repaired_s=10), "(the fault came back), the next is in 50 s"),
+        (RepairStatus(next_attempt_s=50, repaired_s=10), "(the data differed again), the next is in 50 s"),
         (RepairStatus(next_attempt_s=9, error="disk full"), "(disk full), the next is in 9 s"),
     ],
 )

@@ -213,7 +213,7 @@ def test_commands_are_quoted(api: Api) -> None:
 def test_query_page(api: Api) -> None:
     """The answer with its reasons; what is wrong with a question is said beside the form."""
     assert "192.0.2.10: in DNS" in text(api.get("/query?name=www.example.org").text)
-    assert (200, True) == ((bad := api.get("/query?name=a..b")).status_code, "is not a name" in bad.text)
+    assert (200, True) == ((bad := api.get("/query?name=a..b")).status_code, "is not a valid name" in bad.text)
 
 
 @pytest.mark.parametrize(

@@ -166,7 +166,7 @@ def test_the_state_refuses_what_cannot_be(api: Api) -> None:
     assert 404 == api.put("/v1/zones/example.net/dnssec", json={}).status_code
     sign(api.cluster)
     again = api.put(PATH, json={})
-    assert (409, True) == (again.status_code, "signed already" in again.json()["detail"])
+    assert (409, True) == (again.status_code, "already signed" in again.json()["detail"])
     tag = (api.get(PATH).json()["keys"][0]["tag"] + 1) % 65_536
     unknown = api.call("POST", f"{PATH}/ds-seen", json={"tag": tag})
     assert (422, True) == (unknown.status_code, str(tag) in unknown.json()["detail"])

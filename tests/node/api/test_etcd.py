@@ -127,8 +127,8 @@ def test_srv_and_soa_are_json(api: Api) -> None:
             "SRV",
         ),
         ("/org/example/foo", "192.0.2.1", 400, 209, "must be a record type in upper case"),
-        ("/org/example.com/A", "192.0.2.1", 400, 209, "write each label as a step of its own"),
-        ("/org/example/foo/A/b/c", "192.0.2.1", 400, 209, "one step at most"),
+        ("/org/example.com/A", "192.0.2.1", 400, 209, "write each label as a separate path segment"),
+        ("/org/example/foo/A/b/c", "192.0.2.1", 400, 209, "at most one path segment"),
         ("/org/example/foo/A/%20", "192.0.2.1", 400, 209, "cannot be a key"),
         ("/org/example/www/AAAA", "2001:db8::1", 403, 106, "belongs to the service"),
     ],
@@ -143,9 +143,9 @@ def test_bad_keys_and_values(api: Api, key: str, value: str, status: int, code: 
 
 
 def test_other_roots(api: Api) -> None:
-    """There is nothing but /helix."""
+    """There is only keys below /helix."""
     assert (404, 100) == error(api.get("/v2/keys/message"))
-    assert "nothing but /helix" in api.put("/v2/keys/message", data={"value": "x"}).json()["cause"]
+    assert "only keys below /helix" in api.put("/v2/keys/message", data={"value": "x"}).json()["cause"]
 
 
 def test_compare_and_swap(api: Api) -> None:

@@ -88,7 +88,7 @@ def test_push_check(cluster: FakeCluster) -> None:
     )
     narrowed = [{"address": "192.0.2.1", "probe_from": ["ns1"]}]
     assert (
-        "reports by itself"
+        "sends heartbeats"
         in here.put(path, json={"healthcheck": "push://5m", "endpoints": narrowed}).json()["detail"]
     )
     assert 422 == here.put(path, json={"healthcheck": "push://soon"}).status_code

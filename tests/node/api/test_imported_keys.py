@@ -146,7 +146,7 @@ def test_a_change_to_the_present_algorithm_is_refused(api: Api) -> None:
     import_file(api, ())
     api.put(f"{PATH}/dnssec", json={})
     refused = api.call("POST", f"{PATH}/dnssec/roll", json={"algorithm": "p256"})
-    assert "has the algorithm p256 already" in refused.json()["detail"]
+    assert "already uses the algorithm p256" in refused.json()["detail"]
 
 
 def test_a_later_import_leaves_out_keys_of_another_algorithm(api: Api) -> None:
@@ -212,7 +212,7 @@ def test_nsec3_records_may_differ_in_opt_out(api: Api, flagged: str, flag: int) 
 def test_status_does_not_ask_for_a_ds_that_the_parent_may_have(api: Api) -> None:
     import_file(api, ())
     api.put(f"{PATH}/dnssec", json={"keys": [KSK.file]})
-    assert "unless it is there already" in api.get(f"{PATH}/dnssec").json()["text"]
+    assert "unless it is already there" in api.get(f"{PATH}/dnssec").json()["text"]
     api.cluster.do(NoteDs(APEX, NOW_MS // 1000, (), 0))
     assert "unless" not in api.get(f"{PATH}/dnssec").json()["text"]
     api.cluster.do(NoteDs(APEX, NOW_MS // 1000, (KSK.tag,), 60))

@@ -100,7 +100,7 @@ def test_release_refuses_fields_without_effect(api: Api, field: dict[str, Any]) 
             404,
             "no endpoint matches www.example.org/10.*",
         ),
-        ({"endpoints": ["www.example.org"], "action": "drain"}, 422, "is not a pattern of endpoints"),
+        ({"endpoints": ["www.example.org"], "action": "drain"}, 422, "is not a valid endpoint pattern"),
         ({"endpoints": [], "action": "drain"}, 422, "at least 1"),
         ({"endpoints": ["*/*"], "action": "explode"}, 422, "action"),
         ({"endpoints": ["*/*"], "action": "drain", "for_s": -1}, 422, "greater than 0"),

@@ -330,7 +330,7 @@ def test_change_service(cluster: FakeCluster) -> None:
     )
     both = Api(cluster, tokens=(Token("ext", digest, ("write",)),), trusted_loopback=False)
     mixed = patch(both, wanted, change("REPLACE", "a.example.org.", "A", "192.0.2.1"), headers=key)
-    assert (422, True) == (mixed.status_code, "in a request of their own" in mixed.json()["error"])
+    assert (422, True) == (mixed.status_code, "in a separate request" in mixed.json()["error"])
     assert 204 == patch(both, wanted, headers=key).status_code
     addresses = [each.address for each in cluster.state.services[WWW].service.endpoints]
     assert ["192.0.2.10", "2001:db8::12", "192.0.2.99"] == addresses
@@ -394,7 +394,7 @@ def test_search_is_bounded(api: Api) -> None:
     longest = api.get(f"{SERVER}/search-data?q={'*' + '%3F' * 254}")
     refused = api.get(f"{SERVER}/search-data?q={'*' + '%3F' * 255}")
     assert (200, 422) == (longest.status_code, refused.status_code)
-    assert {"error": "q has 256 characters, at most 255 are possible (use a shorter pattern)"} == refused.json()
+    assert {"error": "q has 256 characters; the limit is 255 (use a shorter pattern)"} == refused.json()
     near, far = (
         api.get(f"{SERVER}/search-data?object_type=record&q=*{word}*").json() for word in ("near", "far")
     )

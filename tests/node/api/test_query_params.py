@@ -149,7 +149,7 @@ def test_long_patterns(api: Api, path: str) -> None:
     assert 200 == api.get(f"{path}?name={'*a' * 127}").status_code
     refused = api.get(f"{path}?name={'*a' * 128}")
     assert 400 == refused.status_code
-    assert "name has 256 characters, at most 255 are possible" in refused.text
+    assert "name has 256 characters; the limit is 255" in refused.text
     assert "use a shorter pattern" == refused.json()["hint"]
 
 

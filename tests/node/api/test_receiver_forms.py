@@ -74,7 +74,7 @@ def test_mail_password_goes_to_no_other_server(cluster: FakeCluster) -> None:
     expected = Mail("mx.test", 587, "starttls", "a@b.test", ("d@b.test",), "dns", "s3cret")
     assert expected == node.notifier.settings.receivers["ops"].channel
     moved = send(api, PATH, action="change", **MAIL | login | {"server": "thief.test"})
-    assert "give the password again" in moved.text
+    assert "enter the password again" in moved.text
     send(api, PATH, action="change", **MAIL, user="")
     expected = Mail("mx.test", 587, "starttls", "a@b.test", ("c@b.test",))
     assert expected == node.notifier.settings.receivers["ops"].channel

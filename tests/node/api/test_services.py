@@ -56,7 +56,7 @@ def test_create_with_long_forms(api: Api) -> None:
 @pytest.mark.parametrize(
     ("body", "pointer", "sentence"),
     [
-        ({"healthcheck": "ftp://{}:21"}, "/healthcheck", '"ftp" is not a scheme of a check'),
+        ({"healthcheck": "ftp://{}:21"}, "/healthcheck", '"ftp" is not a supported check scheme'),
         ({"healthcheck": "http://10.0.0.1:80/"}, "/healthcheck", "{} must be the host"),
         ({"healthcheck": "{}"}, "/healthcheck", "has no port"),
         ({"healthcheck": "tcp://{}:70000"}, "/healthcheck", "a port is a number"),

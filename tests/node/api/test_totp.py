@@ -81,7 +81,7 @@ def test_setup_needs_code_and_password(cluster: FakeCluster) -> None:
 
 
 def test_code_works_once(alice: Alice) -> None:
-    assert "used already" in alice.log_in(alice.code()).text
+    assert "already been used" in alice.log_in(alice.code()).text
     code = alice.next_code()
     assert [303, 401] == [alice.log_in(code).status_code for _ in range(2)]
     # A node that is behind does not know that, and proposes it.

@@ -78,7 +78,7 @@ def test_bounds() -> None:
         assert "for a already" in detail
         others = [asyncio.create_task(turns.run(slow.work, client)) for client in "bc"]
         await asyncio.sleep(0)
-        assert ("busy", "4 requests of this test are being answered already, which is the limit") == (
+        assert ("busy", "4 requests of this test are already running, which is the limit") == (
             await refusal(turns, "d")
         )
         slow.gate.set()

@@ -101,7 +101,7 @@ def test_errors_have_lines(api: Api) -> None:
         {"pointer": "line 3", "message": "$INCLUDE is not allowed here"},
     ] == refused.json()["errors"]
     assert before is api.cluster.state.zones
-    assert "there is no record in the file" in put(api, "; nothing\n").json()["detail"]
+    assert "the file contains no records" in put(api, "; nothing\n").json()["detail"]
     assert 400 == put(api, TEXT, "dry_run=maybe").status_code
 
 

@@ -73,7 +73,7 @@ def test_invalid_lines(api: Api) -> None:
     for content in (b"{", b'{"zone": "example.net"}', b'{"zone": "example.net", "file": "", "x": 1}'):
         answer = api.put("/v1/zone-files", content=content)
         assert (400, True) == (answer.status_code, "line 1: " in answer.json()["detail"])
-    assert "is there twice" in put(api, example_net=TEXT, EXAMPLE_NET=TEXT).json()["detail"]
+    assert "is listed twice" in put(api, example_net=TEXT, EXAMPLE_NET=TEXT).json()["detail"]
 
 
 def test_zones_of_others_are_not_read(api: Api) -> None:

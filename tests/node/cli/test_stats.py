@@ -44,7 +44,7 @@ def test_only_certainly_unused_names_are_listed(qdns: Qdns, serve: Serve) -> Non
     rows: list[dict[str, Any]] = [
         {"name": "idle.example.org", "days_ago": 40, "unused_s": 39 * 86_400, "reason": ""},
         {"name": "busy.example.org", "days_ago": 0, "unused_s": 0, "reason": ""},
-        {"name": "odd.example.org", "days_ago": None, "unused_s": 0, "reason": "a DNAME record concerns it"},
+        {"name": "odd.example.org", "days_ago": None, "unused_s": 0, "reason": "a DNAME record affects it"},
     ]
     rrsets = [{"name": f"{row['name']}.", "type": "A", "rdatas": ["192.0.2.1"]} for row in rows]
     serve(
@@ -56,7 +56,7 @@ def test_only_certainly_unused_names_are_listed(qdns: Qdns, serve: Serve) -> Non
     )
     result = qdns("record", "list", "example.org", "--unused", "30d", "-o", "name")
     assert (10, "idle.example.org. A\n") == (result.code, result.out)
-    assert "cannot tell whether 1 name had queries: a DNAME record concerns it" in result.err
+    assert "cannot tell whether 1 name had queries: a DNAME record affects it" in result.err
 
 
 def test_last_query_is_shown_before_a_deletion(

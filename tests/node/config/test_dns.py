@@ -57,7 +57,7 @@ BROKEN = {
         f"{MINIMAL}[[zones]]\nname = 'example.net'\nnameservers = ['ns1.example.net']\ndnssec = true\n",
         9,
         1,
-        "signing needs a secret that all nodes have",
+        "signing needs a secret shared by all nodes",
     ),
     "a short secret for signing": (
         '[encryption]\nsecret = "env:SHORT"\n',

@@ -25,7 +25,7 @@ BROKEN = {
     "a table for a list": ("[nodes]\n", 1, 1, "nodes: must be a list, not a table"),
     "a date": ("[log]\nlevel = 2024-01-01\n", 2, 9, "must be a string, not a date or time"),
     "a missing key": (SERVICE.replace("fqdn", "zone"), 1, 1, 'missing required key "fqdn" in services[0]'),
-    "a wrong word": ('[log]\nlevel = "inof"\n', 2, 9, '"inof" is not possible here'),
+    "a wrong word": ('[log]\nlevel = "inof"\n', 2, 9, '"inof" is not allowed here'),
     "a duration without unit": ('[health]\ninterval = "5"\n', 2, 12, "'5' is not a duration"),
     "a share without sign": ('[health]\nfail_open = "50"\n', 2, 13, "'50' is not a percentage"),
     "a number out of range": ("[health]\nrise = 0\n", 2, 8, "must be at least 1"),
@@ -87,7 +87,12 @@ BROKEN = {
         15,
         "must be the entire host",
     ),
-    "a scheme that is none": (MINIMAL + SERVICE.replace("http:", "htps:"), 8, 15, '"htps" is not a scheme'),
+    "a scheme that is none": (
+        MINIMAL + SERVICE.replace("http:", "htps:"),
+        8,
+        15,
+        '"htps" is not a supported check scheme',
+    ),
     "a timeout as long as the interval": (
         MINIMAL + SERVICE + 'interval = "1s"\n',
         10,

@@ -56,7 +56,7 @@ def test_script_and_mail(monkeypatch) -> None:
             ['type = "mail"', 'server = "m"', 'sender = "a@b"', 'to = "a@b"', 'user = "u"'],
             "set both user and password",
         ),
-        (['type = "pigeon"'], "is not possible here"),
+        (['type = "pigeon"'], "is not allowed here"),
     ],
 )
 def test_errors_of_receivers(lines, message) -> None:

@@ -93,7 +93,7 @@ def test_rfc2136_settings():
         (['type = "desec"', 'token = "hunter2"'], "secrets are not allowed in this file"),
         (['type = "desec"', 'token = "env:T"', 'url = "https://u:p@h"'], "the URL must not have a password"),
         (['type = "desec"', 'token = "env:T"', 'url = "ftp://h"'], "this is not a URL"),
-        (['type = "rout53"', 'token = "env:T"'], '"rout53" is not possible here'),
+        (['type = "rout53"', 'token = "env:T"'], '"rout53" is not allowed here'),
     ],
 )
 def test_missing_and_unsupported_keys(lines, expected):

@@ -122,10 +122,10 @@ def test_comment_keys_are_ignored(write_with):
 @pytest.mark.parametrize(
     ("keys", "path", "fragment"),
     [
-        ({"conf_version": 2}, "conf_version", "2 is not possible here"),
+        ({"conf_version": 2}, "conf_version", "2 is not allowed here"),
         ({"conf_version": None}, "conf_version", 'missing required key "conf_version"'),
         ({"nodse": []}, "nodse", 'unknown key "nodse"'),
-        ({"update_method": "dynu"}, "update_method", '"dynu" is not possible here'),
+        ({"update_method": "dynu"}, "update_method", '"dynu" is not allowed here'),
         ({"nodes": ["127.0.0.1"]}, "nodes[0]", "has no port"),
         ({"nodes": ["127.0.0.1:65000"]}, "nodes", "must be at most 65535"),
         ({"nodes": ["10.0.0.1:3333"], "local_node": "10.0.0.1:3333"}, "nodes[0]", "secret is required"),

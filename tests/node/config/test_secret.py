@@ -69,7 +69,7 @@ def test_warning_for_missing_secret(tmp_path):
 
 @pytest.mark.parametrize("text", ["hush", "env:", "env:a b", "credential:../x", "evn:x", "file:"])
 def test_literal_secret_is_rejected(tmp_path, text):
-    with pytest.raises(ValueError, match=r"not allowed in this file|name of a secret"):
+    with pytest.raises(ValueError, match=r"not allowed in this file|valid secret name"):
         secret_of(text, tmp_path)
 
 

@@ -46,7 +46,7 @@ def test_text_of_checks(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("ftp://{}:21", '"ftp" is not a scheme'),
+        ("ftp://{}:21", '"ftp" is not a supported check scheme'),
         ("tcp://{}", "has no port"),
         ("icmp://{}:7", "has no port"),
         ("tcp://{}:80/x", "a tcp check has no path"),

@@ -80,7 +80,7 @@ BAD = {
     "a status range upside down": (build(Check("http", 80, expect_status=((300, 200),))), "expect_status"),
     "a line break in a header": (build(Check("http", 80, headers=(("A", "b\r\nC: d"),))), "line breaks"),
     "a line break in the path": (build(Check("http", 80, path="/ HTTP/1.1\n")), "line breaks"),
-    "a path that is relative": (build(Check("http", 80, path="health")), "path begins with /"),
+    "a path that is relative": (build(Check("http", 80, path="health")), "path must begin with /"),
     "a fragment": (build(Check("http", 80, path="/a#b")), "has no #"),
     "a host that is a URL": (build(Check("http", 80, host="http://a/")), '"http://a/" is not a host'),
     "a host with a user": (build(Check("https", 443, host="me@a")), "is not a host"),
@@ -100,7 +100,7 @@ BAD = {
     "nothing that counts": (build(composite(Part(HTTP, observe_only=True))), "needs 0 of 0"),
     "a part that must and must not": (
         build(composite(Part(HTTP, must_pass=True, observe_only=True), Part(HTTP))),
-        "cannot be there",
+        "for observation only",
     ),
     "a bad part": (build(composite(Part(HTTP), Part(Check("tcp", 0)))), "port must be"),
     "a port of a composite": (build(Check("composite", 80, parts=(Part(HTTP),))), "has no port"),

@@ -132,7 +132,7 @@ def test_unreachable_webhook(monkeypatch: pytest.MonkeyPatch) -> None:
     server = socketserver.ThreadingTCPServer(("127.0.0.1", 0), Silent)
     address = f"http://127.0.0.1:{server.server_address[1]}/hidden"
     with serving(server):
-        with pytest.raises(NotificationError, match="does not answer in time") as silent:
+        with pytest.raises(NotificationError, match="did not respond in time") as silent:
             asyncio.run(send_webhook(Webhook(address), NOTIFICATION, "ns1"))
         done.set()
     with pytest.raises(NotificationError, match="cannot be reached") as closed:
@@ -199,7 +199,7 @@ def test_script_timeout_kills_child_processes(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setattr(program, "DEADLINE_S", 1.0)
     out = tmp_path / "pid"
     script = Script(("/bin/sh", "-c", f"sleep 60 & echo $! > {out}; wait"))
-    with pytest.raises(NotificationError, match="did not end within 1 s"):
+    with pytest.raises(NotificationError, match="did not finish within 1 s"):
         asyncio.run(run_script(script, NOTIFICATION))
     stat = Path(f"/proc/{out.read_text()}/stat")
     wait_until(lambda: not stat.exists() or stat.read_text().split()[2] == "Z", "the child is killed")
@@ -289,7 +289,7 @@ def test_mail() -> None:
     [
         ("GREETING", "the mail server said 421: 4.3.2 closing [0m"),
         ("MAIL", "the mail server said 550: 5.7.1 not you"),
-        ("RCPT", "the mail server refuses ops@example.net, b@example.net"),
+        ("RCPT", "the mail server rejected ops@example.net, b@example.net"),
         ("DATA", "the mail server said 550: 5.7.1 not you"),
         ("AUTH", "the mail server said 550: 5.7.1 not you"),
     ],
@@ -336,7 +336,7 @@ def test_timeout_of_slow_mail_server(monkeypatch: pytest.MonkeyPatch) -> None:
     server = socketserver.ThreadingTCPServer(("127.0.0.1", 0), SlowServer)
     server.daemon_threads = True
     channel = Mail("127.0.0.1", server.server_address[1], "none", "a@b", ("c@d",))
-    with serving(server), pytest.raises(NotificationError, match="does not answer in time"):
+    with serving(server), pytest.raises(NotificationError, match="did not respond in time"):
         asyncio.run(send_mail(channel, [NOTIFICATION]))
     wait_until(ended.is_set, "the connection is closed")
 

@@ -92,7 +92,7 @@ def test_soa_timers(soa: str, fragment: str) -> None:
 def test_missing_soa_and_ns() -> None:
     assert [
         "error: example.com. SOA: there is none",
-        "error: example.com. NS: there is none, so no resolver finds this zone",
+        "error: example.com. NS: there is none, so resolvers cannot find this zone",
     ] == check("a A 192.0.2.1\n")
     assert "only one name server" in check("@ SOA ns1 h 1 3600 600 604800 60\n@ NS ns1\nns1 A 192.0.2.1\n")[0]
 

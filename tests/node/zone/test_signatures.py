@@ -72,7 +72,7 @@ def test_times_of_signatures(signed: list[RRset]) -> None:
     """A warning comes three days before the end, an error with it; both are one finding for the whole zone."""
     assert ["warning"] == [each.partition(":")[0] for each in found(signed, NOW_S + 28 * DAY_S)]
     ended = found(signed, NOW_S + 31 * DAY_S)
-    assert (1, True) == (len(ended), "its signature ended on 2027-02-14 08:00 UTC, and those of" in ended[0])
+    assert (1, True) == (len(ended), "its signature expired on 2027-02-14 08:00 UTC, and those of" in ended[0])
     assert "is not valid before" in found(signed, NOW_S - 2 * DAY_S)[0]
 
 

@@ -228,7 +228,7 @@ def test_all_problems_are_reported():
         (2, "x is not an IPv6 address"),
         (3, "'mail' is not a record of type MX: expecting an integer"),
         (4, "'NOTYPE' is not a record type"),
-        (6, "e: a record has a name, perhaps a ttl, a type and data"),
+        (6, "e: a record needs a name, an optional ttl, a type and data"),
     ]
     result = problems_of(text)
     assert expected == result[:5]

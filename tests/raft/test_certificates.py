@@ -167,7 +167,7 @@ def test_certificate_of_another_node_is_refused_by_the_dialler(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"role": "admin"}, "is of the admin 'a' of cluster 'c1', and this is the voter 'a'"),
+        ({"role": "admin"}, "belongs to the admin 'a' of cluster 'c1', and this is the voter 'a'"),
         ({"cluster": "c2"}, "of cluster 'c2'"),
         (
             {"days": 1, "now": lambda: LONG_AGO},

@@ -153,7 +153,9 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
     status = read_status(cluster.context(notifier__status=lambda: rows), peers(cluster))
     (problem,) = status["problems"]
     assert ("degraded", "receiver_failing") == (status["health"], problem["code"])
-    assert problem["text"] == ("notifications to mail fail: 3 failed attempts, the last from ns2: HTTP 503")
+    assert problem["text"] == (
+        "notifications to mail are failing: 3 failed attempts, the last from ns2: HTTP 503"
+    )
     assert ["qdns", "notify", "test", "mail"] == problem["next"]
 
 
@@ -163,7 +165,7 @@ def test_failing_push(cluster: FakeCluster) -> None:
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     context = cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)])
     (problem,) = read_status(context, peers(cluster))["problems"]
-    assert ("push_failing", "push target knot fails: NOTAUTH") == (problem["code"], problem["text"])
+    assert ("push_failing", "push target knot is failing: NOTAUTH") == (problem["code"], problem["text"])
     assert ["qdns", "push", "show", "knot"] == problem["next"]
 
 
@@ -180,7 +182,7 @@ def test_pushes(cluster: FakeCluster) -> None:
     assert ("behind", "") == state(5)
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     assert ("failing", "NOTAUTH") == state(5)
-    assert "push target knot fails: NOTAUTH" in [
+    assert "push target knot is failing: NOTAUTH" in [
         problem["text"]
         for problem in read_status(
             cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)]), peers(cluster)

@@ -123,7 +123,7 @@ def test_deletion_of_a_target_gives_a_warning(api: Api, cluster: FakeCluster, is
     response = api.call("DELETE", WWW_PATH, headers=bearer("qdns_tenant_1") if is_limited else {})
     assert response.is_success
     warning = response.headers.get("Qdns-Warning", "")
-    assert is_limited != ("app.example.org points at www.example.org: it does not exist" in warning)
+    assert is_limited != ("app.example.org points to www.example.org: it does not exist" in warning)
 
 
 def test_endpoint_with_a_port_is_explained(api: Api) -> None:

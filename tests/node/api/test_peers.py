@@ -42,7 +42,7 @@ def ask(response: bytes, tls: ssl.SSLContext | None = None, ca: str | None = Non
         (b"", "the connection failed"),
         (b"SSH-2.0\r\n", "the response is not valid HTTP"),
         (b"HTTP/1.1 401 Unauthorized\r\n\r\n", "it refuses the token"),
-        (b"HTTP/1.1 302 Found\r\nLocation: /\r\n\r\n", "it answers 302 Found"),
+        (b"HTTP/1.1 302 Found\r\nLocation: /\r\n\r\n", "it returned 302 Found"),
         (b"HTTP/1.1 200 OK\r\n\r\n[]", "its response is not a node status"),
         (ROW + b" " * peers.ROW_BYTES_MAX, "the response is larger than 256 KiB"),
     ],

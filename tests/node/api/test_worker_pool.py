@@ -75,7 +75,7 @@ def test_bounds() -> None:
         await eventually(slow.begun.is_set, 20)
         code, detail = await refusal(turns, "a")
         assert "busy" == code
-        assert "for a already" in detail
+        assert "already running for a" in detail
         others = [asyncio.create_task(turns.run(slow.work, client)) for client in "bc"]
         await asyncio.sleep(0)
         assert ("busy", "4 requests of this test are already running, which is the limit") == (

@@ -49,7 +49,7 @@ def test_one_refused_zone_stops_all(api: Api) -> None:
     refused = put(api, **files)
     assert (422, True) == (refused.status_code, "example.com: " in refused.json()["detail"])
     hidden = put(api, example_net=TEXT, www_example_org=TEXT)
-    assert (409, True) == (hidden.status_code, "lives in example.org" in hidden.json()["detail"])
+    assert (409, True) == (hidden.status_code, "belongs to the zone example.org" in hidden.json()["detail"])
     assert NET not in api.cluster.state.zones
 
 
@@ -57,7 +57,7 @@ def test_dry_run_names_each_zone_that_the_state_refuses(api: Api) -> None:
     files = {"example_net": TEXT, "www_example_org": TEXT, "example_com": f"{TEXT}*.a NS ns1\n"}
     row = put(api, "dry_run=true", **files).json()
     assert ["example.net"] == [zone["zone"] for zone in row["zones"]]
-    assert "lives in example.org" in row["refused"]["www.example.org"]
+    assert "belongs to the zone example.org" in row["refused"]["www.example.org"]
     assert "a wildcard cannot delegate" in row["refused"]["example.com"]
 
 

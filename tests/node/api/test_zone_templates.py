@@ -87,7 +87,7 @@ def test_new_zone_in_the_browser(api: Api) -> None:
     [
         (NAME, {"template": "none.template"}, 404, "there is no zone none.template"),
         (NAME, {}, 422, "enter at least one name server, or a template"),
-        ("/v1/zones/example.org", {"template": "customer.template"}, 409, "example.org exists already"),
+        ("/v1/zones/example.org", {"template": "customer.template"}, 409, "example.org already exists"),
         (f"/v1/zones/{'.'.join(['a' * 60] * 4)}", {"template": "customer.template"}, 422, "does not fit"),
     ],
 )

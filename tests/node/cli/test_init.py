@@ -282,7 +282,7 @@ def _damage(damage: str) -> None:
         ("gone", 0, "ns1 cannot start without it"),
         ("ends", 0, "expires in 8 days"),
         ("mixed", 3, "does not match the certificate"),
-        ("other node", 3, "is of the voter 'ns2'"),
+        ("other node", 3, "belongs to the voter 'ns2'"),
         ("other cluster", 3, "of cluster 'other', and this is the voter 'ns1' of 'prod'"),
         ("other authority", 3, "was not issued by the CA"),
         ("expired", 3, "qdns cert renew"),

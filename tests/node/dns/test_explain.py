@@ -99,7 +99,7 @@ class Cluster(TimedState):
 def test_reason_for_name() -> None:
     cluster = Cluster()
     for name, type_, expected in (
-        ("www.example.net", A, "no zone of this cluster holds www.example.net.; ours: example.org."),
+        ("www.example.net", A, "no zone of this cluster holds www.example.net.; the zones are: example.org."),
         ("nothing.example.org", A, "nothing.example.org. does not exist in the zone example.org."),
         ("x.wild.example.org", A, "the wildcard *.wild.example.org. matches it"),
         ("alias.example.org", A, "it has a CNAME to www.example.org."),

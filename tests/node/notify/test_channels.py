@@ -187,7 +187,7 @@ def test_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_script_errors() -> None:
-    with pytest.raises(NotificationError, match="ended with 3: no way out"):
+    with pytest.raises(NotificationError, match="exited with code 3: no way out"):
         asyncio.run(
             run_script(python_script("print('no way\\n out' + ' '*100000); raise SystemExit(3)"), NOTIFICATION)
         )

@@ -30,7 +30,7 @@ def test_valid_zone_has_no_problems() -> None:
         ("new NS ns.new", "error: new.example.com. NS: ns.new.example.com. has no address here: missing glue"),
         ("new NS gone", "error: new.example.com. NS: gone.example.com. has no address"),
         ("x CNAME gone", "warning: x.example.com. CNAME: gone.example.com. does not exist"),
-        ("x CNAME y\ny CNAME x", "error: x.example.com. CNAME: leads by y.example.com. back to itself"),
+        ("x CNAME y\ny CNAME x", "error: x.example.com. CNAME: leads back to itself through y.example.com."),
         ("_x._tcp SRV 0 0 1 gone", "warning: _x._tcp.example.com. SRV: gone.example.com. has no address"),
         (
             "x CNAME w.hosting",

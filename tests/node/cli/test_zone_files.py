@@ -111,7 +111,7 @@ def test_create_from_template(run_commands: RunCommands, cluster: FakeCluster) -
     )
     assert (2, True) == (refused.code, "add --ns NAME, or --template ZONE" in refused.err)
     assert (0, 7) == (created.code, again.code)
-    assert "new.example exists already" in again.err
+    assert "new.example already exists" in again.err
     assert (
         from_text("ns1.new.example") in zone_settings(cluster.state.zones[from_text("new.example")]).nameservers
     )

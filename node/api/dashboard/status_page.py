@@ -19,7 +19,7 @@ from node.api.dashboard.preview import call_api, read_fields
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
-from node.api.monitoring.status_page import public_status
+from node.api.monitoring.status_page import INCIDENTS_SHOWN, UPDATES_SHOWN, public_status
 from node.api.v1.settings import INCIDENTS, delete_page_definition, put_page_definition, show_single
 from node.cluster.freshness import is_in_contact
 from node.state.apply.status_page import INCIDENT, STATUS_PAGE
@@ -52,6 +52,8 @@ def get_status_page(context: ApiContext, _request: Request) -> Response:
             definition=definition,
             status=public_status(state, definition, days_of, now_ms, is_current=is_current),
             now_ms=now_ms,
+            incidents_shown=INCIDENTS_SHOWN,
+            updates_shown=UPDATES_SHOWN,
             format_time=_format_time,
         )
         cache.key, cache.body, cache.headers = key, bytes(rendered.body), tuple(rendered.headers.items())

@@ -12,7 +12,10 @@ from node.state.state import State, is_service
 from node.zone.name import Name
 
 PAST_MS = 90 * 86_400_000
-PAST_INCIDENTS_MAX = 20
+INCIDENTS_SHOWN = 10
+"""Limit for each of the lists of current, planned and past incidents. All that the cluster keeps would take 3 MB."""
+UPDATES_SHOWN = 5
+"""Limit for the updates of an incident; the latest are shown."""
 
 Condition = Literal["up", "maintenance", "unknown", "degraded", "outage"]
 _BEST_FIRST: tuple[Condition, ...] = ("up", "maintenance", "unknown", "degraded", "outage")
@@ -39,7 +42,7 @@ class ServiceStatus:
 
 @dataclass(frozen=True, slots=True)
 class PublicStatus:
-    """The contents of the page."""
+    """The contents of the page. Each list of incidents starts with those that matter most."""
 
     condition: Condition
     services: list[ServiceStatus]
@@ -74,7 +77,8 @@ def public_status(
             ServiceStatus(entry.title, condition, uptime_percent(bars), [_day(bar) for bar in bars])
         )
     overall = _worst([*(service.condition for service in services), *(incident.impact for incident in current)])
-    return PublicStatus(overall, services, current, planned[::-1], past[:PAST_INCIDENTS_MAX])
+    current.sort(key=lambda incident: -_BEST_FIRST.index(incident.impact))
+    return PublicStatus(overall, services, current, planned[::-1], past)
 
 
 def _worst(conditions: Sequence[Condition]) -> Condition:

@@ -107,6 +107,16 @@ def _green_api(api: Api, cluster: FakeCluster) -> Api:
     return api
 
 
+def test_size_of_the_status_page(green_api: Api) -> None:
+    updates = [{"status": "investigating", "message": f"update {number}.".ljust(1000, "x")} for number in range(30)]
+    for number in range(100):
+        incident = {"title": f"Incident {number}.", "impact": "outage" if number == 50 else "degraded"}
+        green_api.put(f"/v1/incidents/i{number}", json=incident | {"updates": updates}).raise_for_status()
+    page = green_api.get("/status").text
+    assert len(page) < 100_000
+    assert all(text in page for text in ("Incident 50.", "update 29.", "10 of 100", "5 of 30 updates"))
+
+
 def test_status_page_of_a_node_without_quorum(green_api: Api, cluster: FakeCluster) -> None:
     cluster.replica = replace(cluster.replica, has_quorum=False)
     assert "The state of some systems is unknown" in green_api.get("/status").text

@@ -1,7 +1,9 @@
 """The public status page, and the page on which operators edit it."""
 
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from functools import partial
+from itertools import count, takewhile
 from secrets import token_hex
 
 from starlette.responses import Response
@@ -17,15 +19,17 @@ from node.api.dashboard.layout import (
 )
 from node.api.dashboard.preview import call_api, read_fields
 from node.api.http.http_types import Proposal, Request
-from node.api.http.problem_details import Problem
+from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.routes import Route
 from node.api.monitoring.status_page import INCIDENTS_SHOWN, UPDATES_SHOWN, public_status
 from node.api.v1.settings import INCIDENTS, delete_page_definition, put_page_definition, show_single
 from node.cluster.freshness import is_in_contact
 from node.state.apply.status_page import INCIDENT, STATUS_PAGE
 from node.state.kinds import SINGLE_KEY
-from node.state.model.status_page_types import Incident, StatusPage
+from node.state.model.status_page_types import SERVICES_MAX, Incident, StatusPage
+from node.state.state import listed_services
 from node.util.fields import to_data
+from node.zone.name import plain
 
 PATH = "/settings/status-page"
 CACHE_MS = 5_000
@@ -66,6 +70,13 @@ def get_editor(context: ApiContext, request: Request) -> Response:
     state, now_ms = context.state(), context.cluster.now_ms()
     incidents = [(row.spec, row.index) for row in state.incidents.values()]
     incidents.sort(key=lambda pair: (pair[0].ended_ms(now_ms) is not None, -pair[0].began_ms))
+    definition = show_single(STATUS_PAGE, state)
+    if request.form.get("action") == "save":
+        entries = _read_entries(request.form)
+        entries = entries[:-1] if "is_picking" in request.form else entries
+    else:
+        entries = list(definition.get("services", ())) if definition else []
+    listed = {entry["service"].removesuffix(".") for entry in entries}
     return render_page(
         "status_page_editor.html.j2",
         context,
@@ -73,10 +84,44 @@ def get_editor(context: ApiContext, request: Request) -> Response:
         part="settings",
         tab="status-page",
         command=STATUS_PAGE.list_command,
-        definition=show_single(STATUS_PAGE, state),
+        definition=definition,
+        entries=entries,
+        unlisted=sorted({plain(fqdn) for fqdn in listed_services(state)} - listed),
+        services_max=SERVICES_MAX,
         incidents=incidents,
         format_time=_format_time,
     )
+
+
+def _read_entries(sent: Mapping[str, str]) -> list[dict[str, str]]:
+    """Return the rows of the form's list of services. With ``is_picking``, the last row is the picker."""
+    numbers = takewhile(lambda number: f"service_{number}" in sent, count())
+    return [{"service": sent[f"service_{number}"], "title": sent.get(f"title_{number}", "")} for number in numbers]
+
+
+def _edit_entries(request: Request) -> list[dict[str, str]]:
+    """Return the services to save. Raises ``Problem``, without a text if a button only changes the rows of the form."""
+    sent = request.form
+    entries = _read_entries(sent)
+    if entries and not entries[-1]["service"] and not entries[-1]["title"]:
+        entries.pop()
+    if entries and not entries[-1]["service"]:
+        raise invalid_body([(f"/service_{len(entries) - 1}", "choose a service")])
+    if "edit_rows" not in sent:
+        untitled = [number for number, entry in enumerate(entries) if not entry["title"]]
+        if untitled:
+            raise invalid_body([(f"/title_{number}", "enter the name that visitors see") for number in untitled])
+        return entries
+    for number in range(len(entries)):
+        if sent["edit_rows"] == f"remove {number}":
+            del entries[number]
+        elif sent["edit_rows"] == f"up {number}" and number:
+            entries.insert(number - 1, entries.pop(number))
+    fields = {name: text for name, text in sent.items() if not name.startswith(("service_", "title_", "is_picking"))}
+    for number, entry in enumerate(entries):
+        fields |= {f"service_{number}": entry["service"], f"title_{number}": entry["title"]}
+    request.form = fields
+    raise Problem("invalid", "")
 
 
 @form(PATH, INCIDENT.write_scope)
@@ -85,7 +130,8 @@ def post_editor(context: ApiContext, request: Request) -> Proposal:
     sent, state = request.form, context.state()
     match sent.get("action"):
         case "save":
-            proposal = call_api(put_page_definition, context, request, {}, read_fields(sent, StatusPage, {}))
+            body = read_fields(sent, StatusPage, {}) | {"services": _edit_entries(request)}
+            proposal = call_api(put_page_definition, context, request, {}, body)
             return redirect_after(proposal, PATH, "Status page saved.")
         case "unpublish":
             proposal = call_api(delete_page_definition, context, request, {})

@@ -82,7 +82,7 @@ def test_forms(api: Api, cluster: FakeCluster) -> None:
         assert 303 == response.status_code, response.text
 
     editor = "/settings/status-page"
-    send(editor, action="save", index="0", title="Acme", services="Web shop = www.example.org")
+    send(editor, action="save", index="0", title="Acme", service_0="www.example.org", title_0="Web shop")
     send(editor, action="report", index="0", title="Slow", message="Looking", services="www.example.org")
     [name] = cluster.state.incidents
     send(editor, action="update", name=name, status="resolved", message="Fixed")
@@ -97,6 +97,28 @@ def test_forms(api: Api, cluster: FakeCluster) -> None:
         roles="groups=x: read",
     )
     assert all(text in api.get("/settings/cluster").text for text in ("192.0.2.2:53", "groups=x: read"))
+
+
+def test_picker_of_services(api: Api) -> None:
+    def send(**fields: str) -> dict[str, str]:
+        token = re.findall(r'name="form_token" value="(\w+)"', api.get(editor).text)[0]
+        sent = {"form_token": token, "form_id": "definition", "action": "save", "index": "0", **fields}
+        page = api.call("POST", editor, data=sent).text
+        return dict(re.findall(r'<input[^>]* name="((?:service|title)_\d)"[^>]* value="([^"]+)"', page))
+
+    editor = "/settings/status-page"
+    api.put("/v1/services/api.example.org", json={"endpoints": ["192.0.2.7"]}).raise_for_status()
+    assert '<option value="api.example.org">' in api.get(editor).text
+    www = {"service_0": "www.example.org", "title_0": "Shop"}
+    both = www | {"service_1": "api.example.org", "title_1": "API"}
+    assert both == send(**both, is_picking="on", edit_rows="add")
+    assert {"service_0": "api.example.org", "title_0": "API"} == send(**both, edit_rows="remove 0")
+    assert www == send(**www, service_1="", title_1="", is_picking="on", edit_rows="add")
+    moved = send(**both, edit_rows="up 1")
+    send(**www | {"title_0": ""})
+    assert 404 == api.get("/status").status_code
+    send(**moved)
+    assert ["API", "Shop"] == [entry["title"] for entry in api.get("/v1/status-page").json()["services"]]
 
 
 @pytest.fixture(name="green_api")

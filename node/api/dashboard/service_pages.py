@@ -23,6 +23,7 @@ from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer
 from node.api.record_index import natural_key
 from node.api.v1 import overrides
+from node.api.v1.push import TargetStatus
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import ServiceSummary, service_row
 from node.api.v1.service_tests import ServiceTestRow, plan_trial, run_trial
@@ -169,7 +170,7 @@ def render_service_page(
 
 @page("/services/{fqdn}")
 async def get_service(context: ApiContext, request: Request) -> Reply:
-    """Show the answer, the endpoints and their latency."""
+    """Show the answer, the endpoints, their latency, and the push targets."""
     return await _overview(context, request, None)
 
 
@@ -179,6 +180,8 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
         raise Problem("bad_request", f"range must be one of {', '.join(LATENCY_SPANS)}")
     stored, histories = await _find_with_histories(context, request, span)
     state, service = context.state(), stored.service
+    targets = sorted(name for name, target in state.targets.items() if target.spec.covers(service.zone))
+    pushes = dict(zip(targets, TargetStatus.of(context, state, targets), strict=True)) if targets else {}
 
     def show() -> Response:
         row = service_row(stored)
@@ -190,7 +193,7 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
             check=describe_probes(service, with_secrets=request.identity.may_change(service)),
             uptime=_uptime(context.prober.history.availability(service.fqdn, span="90d")[-30:]),
             span=span, step_s=LATENCY_SPANS[span].step_s, series=_latency_series(service, histories),
-            measured_by=sorted(histories), endpoint_fields=endpoint_fields(service), test=test,
+            measured_by=sorted(histories), endpoint_fields=endpoint_fields(service), test=test, pushes=pushes,
         )  # fmt: skip
 
     return compute_if_large(ROWS_PER_OBJECT * len(stored.endpoints), show)

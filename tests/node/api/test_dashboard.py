@@ -158,6 +158,7 @@ def test_push_targets(cluster: FakeCluster) -> None:
     assert 404 == api.get("/settings/push/nothing/diff").status_code
     assert 303 == send(api, "/settings/push", name="knot", action="pause", reason="r").status_code
     assert "Paused" in text(api.get("/settings/push").text)
+    assert "knot Paused" in text(api.get("/services/www.example.org").text)
     assert 400 == send(api, "/settings/push", name="knot", action="burn", reason="r").status_code
 
 

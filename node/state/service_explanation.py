@@ -391,15 +391,15 @@ def _change_lines(
         seconds = service.rise * service.recheck_ms / 1000
         yield Line(
             1,
-            f"it comes back up when enough nodes report that, each after {pluralize(service.rise, 'good probe')} in a row: "
-            f"about {seconds:g} s after it recovers",
+            f"it comes back up about {seconds:g} s after it recovers, "
+            f"once enough nodes have each seen {pluralize(service.rise, 'successful check')} in a row",
         )
     else:
         seconds = service.fall * service.recheck_ms / 1000
         yield Line(
             1,
-            f"it goes down when reported by {service.rule}, each after {pluralize(service.fall, 'bad probe')} in a row: "
-            f"about {seconds:g} s, and {service.timeout_ms / 1000:g} s more for each probe that times out",
+            f"it goes down when reported by {service.rule}, each after {pluralize(service.fall, 'failed check')} in a row; "
+            f"that takes about {seconds:g} s, plus {service.timeout_ms / 1000:g} s for each check that times out",
         )
 
 
@@ -439,7 +439,7 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         yield Line(0, _ttl_text(service_state))
     yield Line(
         0,
-        f"resolvers may keep an old answer of {to_text(service_state.service.fqdn)} for {service_state.service.ttl} s (ttl)",
+        f"resolvers may keep a previous answer for up to {service_state.service.ttl} s, the TTL of {to_text(service_state.service.fqdn)}",
     )
 
 

@@ -28,7 +28,7 @@ TOPICS = {
     "": "Everything",
     "health": "Failures and recoveries",
     "zones": "Zones and records",
-    "services": "Changes of services",
+    "services": "Service changes",
     "dnssec": "DNSSEC",
     "cluster": "Nodes and settings",
 }

@@ -78,7 +78,7 @@ def read_check_fields(sent: Mapping[str, str], present: Check | None) -> dict[st
     if present is not None and scheme == present.kind == "composite":
         return to_data(present)
     if scheme not in KINDS:
-        raise invalid_body([("/kind", "choose a kind of check")])
+        raise invalid_body([("/kind", "choose a check type")])
     url_field, url = _read_url(sent, scheme)
     table = {"url": url} | _options_without_field(present, scheme)
     shown = {} if present is None else shown_values(present)

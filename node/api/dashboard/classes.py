@@ -61,7 +61,7 @@ def get_class(context: ApiContext, request: Request) -> Reply:
 def change_class(context: ApiContext, request: Request) -> Reply:
     """Create, change or delete a class, or delete a map."""
     if not request.identity.has_scope("cluster:admin"):
-        raise Problem("forbidden", "only administrators change classes")
+        raise Problem("forbidden", "only administrators can change classes")
     if (
         request.form.get("action") == "unload"
     ):  # a map changes the answers for many clients, so it has a preview

@@ -12,14 +12,14 @@ from node.zone.name import plain
 ZONES_MAX = 2_000
 """A form offers so many zones. Others can be entered as custom scopes."""
 ROLES = {
-    "read": ("Viewer", "Sees zones, services and traffic."),
-    "records:write": ("Record editor", "Changes zones and records."),
-    "endpoints:operate": ("Operator", "Drains endpoints, fails over and plans maintenance."),
-    "services:write": ("Service editor", "Changes and operates services."),
-    "write": ("Editor", "Changes records and services."),
-    "admin": ("Administrator", "Does everything, including users, tokens and nodes."),
-    "acme": ("Certificates", "Changes TXT records at _acme-challenge."),
-    "heartbeat": ("Heartbeats", "Only sends heartbeats."),
+    "read": ("Viewer", "Can view zones, services and traffic."),
+    "records:write": ("Record editor", "Can change zones and records."),
+    "endpoints:operate": ("Operator", "Can drain endpoints, fail over and plan maintenance."),
+    "services:write": ("Service editor", "Can change and operate services."),
+    "write": ("Editor", "Can change records and services."),
+    "admin": ("Administrator", "Full access, including users, tokens and nodes."),
+    "acme": ("Certificates", "Can change TXT records at _acme-challenge."),
+    "heartbeat": ("Heartbeats", "Can only send heartbeats."),
 }
 """Title and explanation, by the word of the scope."""
 _FOR_PROGRAMS = ("acme", "heartbeat")
@@ -74,7 +74,7 @@ def role_picker(context: ApiContext, request: Request, present: Sequence[str], *
         for word, (title, text) in ROLES.items()
         if word == chosen.word or ((is_token or word not in _FOR_PROGRAMS) and _has_role_somewhere(own, word))
     ]
-    options.append((_CUSTOM, "Custom", "Combines roles, or limits them to names and types."))
+    options.append((_CUSTOM, "Custom", "Combine roles, or limit them to names and types."))
     return RolePicker(options, zones, zones_of(own, "read") is None, chosen)
 
 

@@ -49,10 +49,10 @@ _ACTIONS = {
     "endpoint.forced_up": "forced {name} up",
     "endpoint.forced_down": "forced {name} down",
     "endpoint.override_cleared": "cleared the override of {name}",
-    "cluster.defaults_changed": "changed the defaults of health checks",
+    "cluster.defaults_changed": "changed the health check defaults",
     "maintenance.started": "started maintenance of {name}",
     "maintenance.scheduled": "scheduled maintenance of {name}",
-    "maintenance.ended": "ended the maintenance of {name}",
+    "maintenance.ended": "ended maintenance of {name}",
 }
 _PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "paused", "resumed")
 _NOUNS = {

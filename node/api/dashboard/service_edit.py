@@ -102,7 +102,7 @@ def _new_service_page(context: ApiContext, request: Request, test: ServiceTestRo
         origin=origin and plain(read_name(origin)), addresses=addresses, records_seen=_digest(records),
         former_ttl=max((rrset.ttl for rrset in records), default=0), endpoint_keys=keys_of(Endpoint), test=test,
         row_count=min(max(count, len(addresses), _ROWS_MIN), ENDPOINTS_MAX), is_adding_row=sent.get("action") == "more",
-        **_form_values(context, Check("http", 80)),
+        has_zones=bool(context.state().zones), **_form_values(context, Check("http", 80)),
     )  # fmt: skip
 
 

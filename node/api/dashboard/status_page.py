@@ -1,6 +1,7 @@
 """The public status page, and the page on which operators edit it."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from itertools import count, takewhile
@@ -99,19 +100,25 @@ def _read_entries(sent: Mapping[str, str]) -> list[dict[str, str]]:
     return [{"service": sent[f"service_{number}"], "title": sent.get(f"title_{number}", "")} for number in numbers]
 
 
-def _edit_entries(request: Request) -> list[dict[str, str]]:
-    """Return the services to save. Raises ``Problem``, without a text if a button only changes the rows of the form."""
-    sent = request.form
+def _chosen_entries(sent: Mapping[str, str]) -> list[dict[str, str]]:
+    """Return the rows without an unused picker. Raises ``Problem``."""
     entries = _read_entries(sent)
-    if entries and not entries[-1]["service"] and not entries[-1]["title"]:
-        entries.pop()
-    if entries and not entries[-1]["service"]:
-        raise invalid_body([(f"/service_{len(entries) - 1}", "choose a service")])
-    if "edit_rows" not in sent:
-        untitled = [number for number, entry in enumerate(entries) if not entry["title"]]
-        if untitled:
-            raise invalid_body([(f"/title_{number}", "enter the name that visitors see") for number in untitled])
-        return entries
+    if entries and not entries[-1]["service"] and entries.pop()["title"]:
+        raise invalid_body([(f"/service_{len(entries)}", "choose a service")])
+    return entries
+
+
+def _entries_to_save(sent: Mapping[str, str]) -> list[dict[str, str]]:
+    entries = _chosen_entries(sent)
+    untitled = [f"/title_{number}" for number, entry in enumerate(entries) if not entry["title"]]
+    if untitled:
+        raise invalid_body([(pointer, "enter the name that visitors see") for pointer in untitled])
+    return entries
+
+
+def _edit_rows(sent: Mapping[str, str]) -> dict[str, str]:
+    """Return the fields of the form after a click on Add, Remove or Move up. Only Save stores them."""
+    entries = _chosen_entries(sent)
     for number in range(len(entries)):
         if sent["edit_rows"] == f"remove {number}":
             del entries[number]
@@ -120,17 +127,19 @@ def _edit_entries(request: Request) -> list[dict[str, str]]:
     fields = {name: text for name, text in sent.items() if not name.startswith(("service_", "title_", "is_picking"))}
     for number, entry in enumerate(entries):
         fields |= {f"service_{number}": entry["service"], f"title_{number}": entry["title"]}
-    request.form = fields
-    raise Problem("invalid", "")
+    return fields
 
 
 @form(PATH, INCIDENT.write_scope)
-def post_editor(context: ApiContext, request: Request) -> Proposal:
+def post_editor(context: ApiContext, request: Request) -> Proposal | Response:
     """Change the status page or an incident. The dispatcher checks the scope of the resulting command."""
     sent, state = request.form, context.state()
     match sent.get("action"):
         case "save":
-            body = read_fields(sent, StatusPage, {}) | {"services": _edit_entries(request)}
+            if "edit_rows" in sent:
+                draft = replace(request, form=_edit_rows(sent), form_problem=Problem("invalid", ""))
+                return get_editor(context, draft)
+            body = read_fields(sent, StatusPage, {}) | {"services": _entries_to_save(sent)}
             proposal = call_api(put_page_definition, context, request, {}, body)
             return redirect_after(proposal, PATH, "Status page saved.")
         case "unpublish":

@@ -93,11 +93,11 @@ def post_token(context: ApiContext, request: Request) -> Reply:
         count_attempt(context, f"to change the account of {user}")
     if not name:
         raise invalid_body([("/name", "enter a name")])
-    secret, no_undo = "", "Revoke the token to end it."
+    secret, no_undo = "", "You can revoke the token later."
     if action == "revoke":
         title, command = f"Revoke token {name}", f"qdns token revoke {quote(name)}"
         proposal = call_api(delete_token, context, request, {"name": name})
-        no_undo = "A revoked token stays revoked, because its secret may be stolen."
+        no_undo = "A revoked token cannot be restored."
     elif action == "change":
         title, command, proposal = (
             f"Change token {name}",
@@ -125,7 +125,7 @@ def _create(context: ApiContext, request: Request, name: str, user: str) -> tupl
     """Return the secret and the proposal of a new token of a user, or of the cluster. Raises ``Problem``."""
     scopes, days = read_scopes(request), read_numbers(request.form, "days").get("days")
     if days is not None and not 0 < days <= DAYS_MAX:
-        raise invalid_body([("/days", f"enter 1 to {DAYS_MAX} days, or nothing")])
+        raise invalid_body([("/days", f"enter 1 to {DAYS_MAX} days, or leave it empty")])
     if user:
         secret, token = new_user_token(
             user, name, scopes, context.cluster.now_ms() + days * DAY_MS if days else 0

@@ -67,7 +67,7 @@ def post_user(context: ApiContext, request: Request) -> Reply:
             return propose_or_preview(
                 context, request, Proposal(command, write_response), part="settings", next_path=PATH,
                 title=f"Delete user {name}", command=f"qdns user delete {quote(name)}", message=f"User {name} deleted.",
-                no_undo="All sessions and tokens of the user end.",
+                no_undo="The user is logged out, and their tokens are revoked.",
             )  # fmt: skip
         case action:
             raise Problem("bad_request", f"{action!r} is not an action of this page")

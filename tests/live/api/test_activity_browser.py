@@ -51,7 +51,7 @@ def test_export_follows_the_filter_while_typing(cluster: FakeCluster) -> None:
         with page_of(server, errors) as page:
             page.goto("/audit")
             page.get_by_label("User or token").fill("nobody")
-            page.get_by_text("Nothing matches.").wait_for()
+            page.get_by_text("Nothing matches").wait_for()
             assert "/audit/export?actor=nobody" == page.get_by_role("link", name="Export").get_attribute("href")
 
     run_in_thread(cluster, work)

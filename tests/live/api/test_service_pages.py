@@ -103,7 +103,7 @@ def test_new_service_shows_the_fields_of_its_check_and_tests_it(cluster: FakeClu
             page.get_by_label("IP address or host name 1").fill("192.0.2.7")
             fields = [page.get_by_label(label, exact=True).first for label in ("Path", "Send", "Weight")]
             assert [True, False, False] == [field.is_visible() for field in fields]
-            page.get_by_label("Kind of check").select_option("tcp")
+            page.get_by_label("Check type").select_option("tcp")
             page.get_by_role("radio", name="Weighted").check()
             assert [False, True, True] == [field.is_visible() for field in fields]
             page.get_by_label("Port", exact=True).fill("25")
@@ -143,7 +143,7 @@ def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
         with page_of(server, []) as page:
             for path in ("settings", "endpoints/192.0.2.1"):
                 page.goto(f"{SERVICE}/{path}")
-                page.get_by_role("button", name="Save").click()
+                page.get_by_role("button", name="Save").last.click()
                 page.get_by_text("saved.").wait_for()
 
     run_in_thread(cluster, work)
@@ -154,7 +154,7 @@ def test_drain_without_javascript(cluster: FakeCluster) -> None:
     def work(server: ApiServer) -> None:
         with page_of(server, [], java_script_enabled=False) as page:
             page.goto(SERVICE)
-            page.get_by_role("link", name=f"More about {FAILED}").click()
+            page.get_by_role("link", name=f"Details of {FAILED}").click()
             page.get_by_label("Reason").fill("CHG-78")
             page.get_by_role("button", name="Apply").click()
             page.get_by_text(f"{FAILED} drained.").wait_for()

@@ -74,7 +74,7 @@ def test_activity_filters_and_undo(api: Api) -> None:
     index, added = api.cluster.state.index, ["alice added an A record to example.org"]
     assert added == sentences(api, "/activity?q=Alice") == sentences(api, "/activity?q=alice&topic=zones")
     assert ["www.example.org: 192.0.2.10 is down"] == sentences(api, "/activity?topic=health")
-    assert "Nothing matches." in api.get("/activity?q=alice&topic=health").text
+    assert "Nothing matches" in api.get("/activity?q=alice&topic=health").text
     assert 400 == api.get("/activity?topic=weather").status_code
     assert f'href="/undo/{index}"' in api.get("/activity").text
     send(api, f"/undo/{index}")

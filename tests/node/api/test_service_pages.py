@@ -43,7 +43,7 @@ def test_list_has_failed_services_first_and_filters_and_pages(api: Api) -> None:
     assert ["a7.example.org"] == listed(api, "?q=RACK7x") == listed(api, "?q=example+100.7")
     assert ["www.example.org"] == listed(api, "?state=failing")
     assert ": HTTP 503" in text(api.get("/services").text)
-    assert "No service matches" in api.get("/services?q=nothing").text
+    assert "No services match" in api.get("/services?q=nothing").text
 
 
 def test_overview_says_why_an_endpoint_is_down(cluster: FakeCluster) -> None:
@@ -58,7 +58,7 @@ def test_overview_says_why_an_endpoint_is_down(cluster: FakeCluster) -> None:
         history.observe(cluster.state)
         cluster.now_ms += 5000
     shown = text(api.get(SERVICE).text).partition("Last 24 hours")
-    assert "100 % No outage in the 5 min measured" in shown[0]
+    assert "100 % No downtime, measured for 5 min" in shown[0]
     assert re.search(r"^ Actions 2001:db8::12 .*Down HTTP 503 for 6 min ns1 down ns2 down ns3 down", shown[2])
     assert "Up timeout from ns3 only ns1 up ns2 up ns3 down 17 ms" in shown[2]
     assert "ns3 Down timeout" in text(api.get(f"{SERVICE}/endpoints/192.0.2.11").text)

@@ -107,7 +107,7 @@ def test_picker_of_services(api: Api) -> None:
         return dict(re.findall(r'<input[^>]* name="((?:service|title)_\d)"[^>]* value="([^"]+)"', page))
 
     editor = "/settings/status-page"
-    api.put("/v1/services/api.example.org", json={"endpoints": ["192.0.2.7"]}).raise_for_status()
+    api.put("/v1/services/api.example.org", json={"healthcheck": "tcp://{}:80", "endpoints": [{"address": "192.0.2.7"}]}).raise_for_status()
     assert '<option value="api.example.org">' in api.get(editor).text
     www = {"service_0": "www.example.org", "title_0": "Shop"}
     both = www | {"service_1": "api.example.org", "title_1": "API"}

@@ -154,4 +154,4 @@ def test_shown_by_api_and_page(used: FakeCluster) -> None:
     assert "ci Viewer All zones 0 s ago 2023-11-14 Never" in text(page.text)
     page = api.get("/settings/tokens", headers={"Cookie": f"qdns_token={SECRET}"})
     assert "2023-11-14</time>" not in page.text
-    assert "Only administrators can see tokens." in page.text
+    assert "Only administrators can see tokens" in page.text

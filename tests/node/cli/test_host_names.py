@@ -60,7 +60,7 @@ def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: Fak
     assert LB in found.out
     assert [True, False, False] == [row["outvoted"] for row in json.loads(as_json.out)["hosts"][0]["lookups"]]
     api = Api(cluster)
-    assert "203.0.113.66 Unlike the majority" in text(api.get(f"/services/{NAME}").text)
+    assert "203.0.113.66 Differs from the majority" in text(api.get(f"/services/{NAME}").text)
     assert 'qdns_host_names_outvoted{node="ns1"} 1' in api.get("/metrics").text
     assert [("resolver_disagrees", "note", "ns1")] == problems(cluster, 2 * SPREAD_MS_MAX)
 

@@ -134,7 +134,7 @@ def test_reason_for_withdrawn_endpoint() -> None:
         "▼ n1 fra  HTTP 503",
         "· n3  no vote",
         "fail-open does not apply: 2 of 3 counted endpoints are up, fail_open is 50%",
-        "each after 2 good probes in a row: about 1 s after it recovers",
+        "about 1 s after it recovers, once enough nodes have each seen 2 successful checks in a row",
         "push target knot does not have it yet",
         "192.0.2.2 is published: it is undecided",
     ):

@@ -97,7 +97,9 @@ def get_editor(context: ApiContext, request: Request) -> Response:
 def _read_entries(sent: Mapping[str, str]) -> list[dict[str, str]]:
     """Return the rows of the form's list of services. With ``is_picking``, the last row is the picker."""
     numbers = takewhile(lambda number: f"service_{number}" in sent, count())
-    return [{"service": sent[f"service_{number}"], "title": sent.get(f"title_{number}", "")} for number in numbers]
+    return [
+        {"service": sent[f"service_{number}"], "title": sent.get(f"title_{number}", "")} for number in numbers
+    ]
 
 
 def _chosen_entries(sent: Mapping[str, str]) -> list[dict[str, str]]:
@@ -124,7 +126,9 @@ def _edit_rows(sent: Mapping[str, str]) -> dict[str, str]:
             del entries[number]
         elif sent["edit_rows"] == f"up {number}" and number:
             entries.insert(number - 1, entries.pop(number))
-    fields = {name: text for name, text in sent.items() if not name.startswith(("service_", "title_", "is_picking"))}
+    fields = {
+        name: text for name, text in sent.items() if not name.startswith(("service_", "title_", "is_picking"))
+    }
     for number, entry in enumerate(entries):
         fields |= {f"service_{number}": entry["service"], f"title_{number}": entry["title"]}
     return fields

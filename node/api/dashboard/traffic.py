@@ -93,7 +93,7 @@ async def _show(
         command += f" --name {quote(name)}"
     return render_page(
         "traffic.html.j2", context, request, command=command, range=chosen, pattern=name, path=request.path,
-        traffic=summarize(traffic), tops=tops, recent=query_rows(traffic)[::-1][:QUERIES_SHOWN], **values,
+        has_zones=bool(context.state().zones), traffic=summarize(traffic), tops=tops, recent=query_rows(traffic)[::-1][:QUERIES_SHOWN], **values,
     )  # fmt: skip
 
 

@@ -107,7 +107,10 @@ def test_picker_of_services(api: Api) -> None:
         return dict(re.findall(r'<input[^>]* name="((?:service|title)_\d)"[^>]* value="([^"]+)"', page))
 
     editor = "/settings/status-page"
-    api.put("/v1/services/api.example.org", json={"healthcheck": "tcp://{}:80", "endpoints": [{"address": "192.0.2.7"}]}).raise_for_status()
+    api.put(
+        "/v1/services/api.example.org",
+        json={"healthcheck": "tcp://{}:80", "endpoints": [{"address": "192.0.2.7"}]},
+    ).raise_for_status()
     assert '<option value="api.example.org">' in api.get(editor).text
     www = {"service_0": "www.example.org", "title_0": "Shop"}
     both = www | {"service_1": "api.example.org", "title_1": "API"}
@@ -130,7 +133,9 @@ def _green_api(api: Api, cluster: FakeCluster) -> Api:
 
 
 def test_size_of_the_status_page(green_api: Api) -> None:
-    updates = [{"status": "investigating", "message": f"update {number}.".ljust(1000, "x")} for number in range(30)]
+    updates = [
+        {"status": "investigating", "message": f"update {number}.".ljust(1000, "x")} for number in range(30)
+    ]
     for number in range(100):
         incident = {"title": f"Incident {number}.", "impact": "outage" if number == 50 else "degraded"}
         green_api.put(f"/v1/incidents/i{number}", json=incident | {"updates": updates}).raise_for_status()

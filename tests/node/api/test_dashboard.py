@@ -197,7 +197,7 @@ def test_entry_page(api: Api) -> None:
     then = f"/query?name=www.example.org&amp;type=A&amp;at={index}"
     assert f'href="{then}"' in page.text
     answer = text(api.get(then.replace("&amp;", "&")).text)
-    assert "192.0.2.10: not in DNS down" in answer
+    assert "192.0.2.10: not in DNS Down" in answer
     assert f"qdns explain www.example.org A --at {index}" in answer
     assert "192.0.2.10: in DNS up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
     assert 404 == api.get("/activity?at=99").status_code

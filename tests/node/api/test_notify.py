@@ -40,3 +40,10 @@ def test_notification(cluster: FakeCluster) -> None:
     )
     missing = api.call("POST", "/v1/notify/nobody/test")
     assert (404, "qdns notify list") == (missing.status_code, missing.json()["hint"])
+
+
+def test_untried_receiver_is_not_called_working(cluster: FakeCluster) -> None:
+    untried = ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9))
+    page = Api(cluster, notifier__status=lambda: (untried,)).get("/settings/notifications").text
+    assert "No alerts sent yet" in page
+    assert "Working" in Api(cluster, notifier__status=lambda: ROWS).get("/settings/notifications").text

@@ -24,7 +24,7 @@ from node.state.state import (
     iter_events_after,
 )
 from node.util.text import pluralize
-from node.zone.name import ROOT, sort_key, to_text
+from node.zone.name import ROOT, plain, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 
 _LATEST_MS = 253_402_300_799_000
@@ -131,7 +131,7 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
         keys = {key for key, _ in service_state.endpoints if address in addresses_of(service_state, key)}
         for endpoint in explain_service(state, service_state) if keys else ():
             if endpoint.address in keys:
-                first = Line(0, f"{to_text(fqdn)}: {endpoint.lines[0].text}")
+                first = Line(0, f"{plain(fqdn)}: {endpoint.lines[0].text}")
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
     if not endpoints:
         lines.append(Line(0, "it is not an endpoint of any service"))
@@ -439,12 +439,12 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         yield Line(0, _ttl_text(service_state))
     yield Line(
         0,
-        f"resolvers may keep a previous answer for up to {service_state.service.ttl} s, the TTL of {to_text(service_state.service.fqdn)}",
+        f"resolvers may cache an old answer for {plain(service_state.service.fqdn)} for up to {service_state.service.ttl} s (TTL)",
     )
 
 
 def _ttl_text(service_state: ServiceState) -> str:
     if service_state.ttl == service_state.service.ttl:
-        return f"the ttl is {service_state.ttl} s: no endpoint is undecided, down or changing"
-    text = f"the ttl is {service_state.ttl} s while an endpoint is undecided, down or changing"
+        return f"the TTL is {service_state.ttl} s: no endpoint is undecided, down or changing"
+    text = f"the TTL is {service_state.ttl} s while an endpoint is undecided, down or changing"
     return f"{text}, {service_state.service.ttl} s otherwise"

@@ -199,7 +199,7 @@ def test_entry_page(api: Api) -> None:
     answer = text(api.get(then.replace("&amp;", "&")).text)
     assert "192.0.2.10: not in DNS Down" in answer
     assert f"qdns explain www.example.org A --at {index}" in answer
-    assert "192.0.2.10: in DNS up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
+    assert "192.0.2.10: in DNS Up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
     assert 404 == api.get("/activity?at=99").status_code
     assert "index 99 does not exist" in text(api.get("/query?name=www.example.org&at=99").text)
     assert "is not a" in text(api.get("/query?name=www.example.org&at=now").text)

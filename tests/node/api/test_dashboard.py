@@ -158,6 +158,7 @@ def test_push_targets(cluster: FakeCluster) -> None:
     assert 404 == api.get("/settings/push/nothing/diff").status_code
     assert 303 == send(api, "/settings/push", name="knot", action="pause", reason="r").status_code
     assert "Paused" in text(api.get("/settings/push").text)
+    assert "knot Paused" in text(api.get("/services/www.example.org").text)
     assert 400 == send(api, "/settings/push", name="knot", action="burn", reason="r").status_code
 
 
@@ -196,9 +197,9 @@ def test_entry_page(api: Api) -> None:
     then = f"/query?name=www.example.org&amp;type=A&amp;at={index}"
     assert f'href="{then}"' in page.text
     answer = text(api.get(then.replace("&amp;", "&")).text)
-    assert "192.0.2.10: not in DNS down" in answer
+    assert "192.0.2.10: not in DNS Down" in answer
     assert f"qdns explain www.example.org A --at {index}" in answer
-    assert "192.0.2.10: in DNS up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
+    assert "192.0.2.10: in DNS Up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
     assert 404 == api.get("/activity?at=99").status_code
     assert "index 99 does not exist" in text(api.get("/query?name=www.example.org&at=99").text)
     assert "is not a" in text(api.get("/query?name=www.example.org&at=now").text)
@@ -232,7 +233,7 @@ def test_query_page(api: Api) -> None:
         (SERVICE, {"form_id": "maintenance-form", "action": "maintenance", "for": "soon"}, "enter a duration"),
         ("/records", {"data": "192.0.2.10", "new_data": "300.1.1.1", "name": "www.*"}, "300.1.1.1 is not"),
         ("/records", {"data": "192.0.2.10", "new_ttl": "long"}, "nter a time such as"),
-        ("/new-zone", {"name": "example.org", "nameservers": "ns1"}, "example.org exists already"),
+        ("/new-zone", {"name": "example.org", "nameservers": "ns1"}, "example.org already exists"),
         ("/new-zone", {"name": "new.example"}, "enter at least one name server"),
         (
             "/new-zone",

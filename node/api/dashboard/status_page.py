@@ -1,7 +1,10 @@
 """The public status page, and the page on which operators edit it."""
 
+from collections.abc import Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
+from itertools import count, takewhile
 from secrets import token_hex
 
 from starlette.responses import Response
@@ -17,15 +20,17 @@ from node.api.dashboard.layout import (
 )
 from node.api.dashboard.preview import call_api, read_fields
 from node.api.http.http_types import Proposal, Request
-from node.api.http.problem_details import Problem
+from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.routes import Route
-from node.api.monitoring.status_page import public_status
+from node.api.monitoring.status_page import INCIDENTS_SHOWN, UPDATES_SHOWN, public_status
 from node.api.v1.settings import INCIDENTS, delete_page_definition, put_page_definition, show_single
 from node.cluster.freshness import is_in_contact
 from node.state.apply.status_page import INCIDENT, STATUS_PAGE
 from node.state.kinds import SINGLE_KEY
-from node.state.model.status_page_types import Incident, StatusPage
+from node.state.model.status_page_types import SERVICES_MAX, Incident, StatusPage
+from node.state.state import listed_services
 from node.util.fields import to_data
+from node.zone.name import plain
 
 PATH = "/settings/status-page"
 CACHE_MS = 5_000
@@ -52,6 +57,8 @@ def get_status_page(context: ApiContext, _request: Request) -> Response:
             definition=definition,
             status=public_status(state, definition, days_of, now_ms, is_current=is_current),
             now_ms=now_ms,
+            incidents_shown=INCIDENTS_SHOWN,
+            updates_shown=UPDATES_SHOWN,
             format_time=_format_time,
         )
         cache.key, cache.body, cache.headers = key, bytes(rendered.body), tuple(rendered.headers.items())
@@ -64,6 +71,13 @@ def get_editor(context: ApiContext, request: Request) -> Response:
     state, now_ms = context.state(), context.cluster.now_ms()
     incidents = [(row.spec, row.index) for row in state.incidents.values()]
     incidents.sort(key=lambda pair: (pair[0].ended_ms(now_ms) is not None, -pair[0].began_ms))
+    definition = show_single(STATUS_PAGE, state)
+    if request.form.get("action") == "save":
+        entries = _read_entries(request.form)
+        entries = entries[:-1] if "is_picking" in request.form else entries
+    else:
+        entries = list(definition.get("services", ())) if definition else []
+    listed = {entry["service"].removesuffix(".") for entry in entries}
     return render_page(
         "status_page_editor.html.j2",
         context,
@@ -71,19 +85,66 @@ def get_editor(context: ApiContext, request: Request) -> Response:
         part="settings",
         tab="status-page",
         command=STATUS_PAGE.list_command,
-        definition=show_single(STATUS_PAGE, state),
+        definition=definition,
+        entries=entries,
+        unlisted=sorted({plain(fqdn) for fqdn in listed_services(state)} - listed),
+        services_max=SERVICES_MAX,
         incidents=incidents,
         format_time=_format_time,
     )
 
 
+def _read_entries(sent: Mapping[str, str]) -> list[dict[str, str]]:
+    """Return the rows of the form's list of services. With ``is_picking``, the last row is the picker."""
+    numbers = takewhile(lambda number: f"service_{number}" in sent, count())
+    return [
+        {"service": sent[f"service_{number}"], "title": sent.get(f"title_{number}", "")} for number in numbers
+    ]
+
+
+def _chosen_entries(sent: Mapping[str, str]) -> list[dict[str, str]]:
+    """Return the rows without an unused picker. Raises ``Problem``."""
+    entries = _read_entries(sent)
+    if entries and not entries[-1]["service"] and entries.pop()["title"]:
+        raise invalid_body([(f"/service_{len(entries)}", "choose a service")])
+    return entries
+
+
+def _entries_to_save(sent: Mapping[str, str]) -> list[dict[str, str]]:
+    entries = _chosen_entries(sent)
+    untitled = [f"/title_{number}" for number, entry in enumerate(entries) if not entry["title"]]
+    if untitled:
+        raise invalid_body([(pointer, "enter the name that visitors see") for pointer in untitled])
+    return entries
+
+
+def _edit_rows(sent: Mapping[str, str]) -> dict[str, str]:
+    """Return the fields of the form after a click on Add, Remove or Move up. Only Save stores them."""
+    entries = _chosen_entries(sent)
+    for number in range(len(entries)):
+        if sent["edit_rows"] == f"remove {number}":
+            del entries[number]
+        elif sent["edit_rows"] == f"up {number}" and number:
+            entries.insert(number - 1, entries.pop(number))
+    fields = {
+        name: text for name, text in sent.items() if not name.startswith(("service_", "title_", "is_picking"))
+    }
+    for number, entry in enumerate(entries):
+        fields |= {f"service_{number}": entry["service"], f"title_{number}": entry["title"]}
+    return fields
+
+
 @form(PATH, INCIDENT.write_scope)
-def post_editor(context: ApiContext, request: Request) -> Proposal:
+def post_editor(context: ApiContext, request: Request) -> Proposal | Response:
     """Change the status page or an incident. The dispatcher checks the scope of the resulting command."""
     sent, state = request.form, context.state()
     match sent.get("action"):
         case "save":
-            proposal = call_api(put_page_definition, context, request, {}, read_fields(sent, StatusPage, {}))
+            if "edit_rows" in sent:
+                draft = replace(request, form=_edit_rows(sent), form_problem=Problem("invalid", ""))
+                return get_editor(context, draft)
+            body = read_fields(sent, StatusPage, {}) | {"services": _entries_to_save(sent)}
+            proposal = call_api(put_page_definition, context, request, {}, body)
             return redirect_after(proposal, PATH, "Status page saved.")
         case "unpublish":
             proposal = call_api(delete_page_definition, context, request, {})

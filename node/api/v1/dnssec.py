@@ -187,7 +187,7 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
     if body.algorithm:
         if ALGORITHMS[body.algorithm] == algorithm and signing.step == "signed":
             hint = f"to replace only the key: qdns dnssec roll {plain(zone)}"
-            raise Problem("conflict", f"{plain(zone)} has the algorithm {body.algorithm} already", hint)
+            raise Problem("conflict", f"{plain(zone)} already uses the algorithm {body.algorithm}", hint)
         algorithm = ALGORITHMS[body.algorithm]
     # An RSA key takes seconds, in threads that all clients share, and emergency roll-overs can be repeated at once.
     if algorithm in RSA_ALGORITHMS and not request.identity.has_scope("cluster:admin"):

@@ -100,7 +100,7 @@ def test_without_a_leader(cluster: FakeCluster, fields: Any, code: str, sentence
     problem = status["problems"][0]
     assert ("critical", code) == (status["health"], problem["code"])
     assert sentence in problem["text"]
-    assert "DNS queries are answered from log index" in problem["text"]
+    assert "DNS queries are still answered" in problem["text"]
 
 
 def test_endpoints_down(cluster: FakeCluster) -> None:
@@ -158,7 +158,9 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
         faults.end("receiver_failing", "mail")
     (problem,) = status["problems"]
     assert ("degraded", "receiver_failing") == (status["health"], problem["code"])
-    assert problem["text"] == ("notifications to mail fail: 3 failed attempts, the last from ns2: HTTP 503")
+    assert problem["text"] == (
+        "notifications to mail are failing: 3 failed attempts, the last from ns2: HTTP 503"
+    )
     assert ["qdns", "notify", "test", "mail"] == problem["next"]
 
 
@@ -168,7 +170,7 @@ def test_failing_push(cluster: FakeCluster) -> None:
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     context = cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)])
     (problem,) = read_status(context, peers(cluster))["problems"]
-    assert ("push_failing", "push target knot fails: NOTAUTH") == (problem["code"], problem["text"])
+    assert ("push_failing", "push target knot is failing: NOTAUTH") == (problem["code"], problem["text"])
     assert ["qdns", "push", "show", "knot"] == problem["next"]
 
 
@@ -185,7 +187,7 @@ def test_pushes(cluster: FakeCluster) -> None:
     assert ("behind", "") == state(5)
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     assert ("failing", "NOTAUTH") == state(5)
-    assert "push target knot fails: NOTAUTH" in [
+    assert "push target knot is failing: NOTAUTH" in [
         problem["text"]
         for problem in read_status(
             cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)]), peers(cluster)

@@ -158,6 +158,7 @@ def test_push_targets(cluster: FakeCluster) -> None:
     assert 404 == api.get("/settings/push/nothing/diff").status_code
     assert 303 == send(api, "/settings/push", name="knot", action="pause", reason="r").status_code
     assert "Paused" in text(api.get("/settings/push").text)
+    assert "knot Paused" in text(api.get("/services/www.example.org").text)
     assert 400 == send(api, "/settings/push", name="knot", action="burn", reason="r").status_code
 
 
@@ -196,9 +197,9 @@ def test_entry_page(api: Api) -> None:
     then = f"/query?name=www.example.org&amp;type=A&amp;at={index}"
     assert f'href="{then}"' in page.text
     answer = text(api.get(then.replace("&amp;", "&")).text)
-    assert "192.0.2.10: not in DNS down" in answer
+    assert "192.0.2.10: not in DNS Down" in answer
     assert f"qdns explain www.example.org A --at {index}" in answer
-    assert "192.0.2.10: in DNS up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
+    assert "192.0.2.10: in DNS Up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
     assert 404 == api.get("/activity?at=99").status_code
     assert "index 99 does not exist" in text(api.get("/query?name=www.example.org&at=99").text)
     assert "is not a" in text(api.get("/query?name=www.example.org&at=now").text)
@@ -213,7 +214,7 @@ def test_commands_are_quoted(api: Api) -> None:
 def test_query_page(api: Api) -> None:
     """The answer with its reasons; what is wrong with a question is said beside the form."""
     assert "192.0.2.10: in DNS" in text(api.get("/query?name=www.example.org").text)
-    assert (200, True) == ((bad := api.get("/query?name=a..b")).status_code, "is not a name" in bad.text)
+    assert (200, True) == ((bad := api.get("/query?name=a..b")).status_code, "is not a valid name" in bad.text)
 
 
 @pytest.mark.parametrize(

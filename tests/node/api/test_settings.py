@@ -82,7 +82,7 @@ def test_forms(api: Api, cluster: FakeCluster) -> None:
         assert 303 == response.status_code, response.text
 
     editor = "/settings/status-page"
-    send(editor, action="save", index="0", title="Acme", services="Web shop = www.example.org")
+    send(editor, action="save", index="0", title="Acme", service_0="www.example.org", title_0="Web shop")
     send(editor, action="report", index="0", title="Slow", message="Looking", services="www.example.org")
     [name] = cluster.state.incidents
     send(editor, action="update", name=name, status="resolved", message="Fixed")
@@ -99,12 +99,49 @@ def test_forms(api: Api, cluster: FakeCluster) -> None:
     assert all(text in api.get("/settings/cluster").text for text in ("192.0.2.2:53", "groups=x: read"))
 
 
+def test_picker_of_services(api: Api) -> None:
+    def send(**fields: str) -> dict[str, str]:
+        token = re.findall(r'name="form_token" value="(\w+)"', api.get(editor).text)[0]
+        sent = {"form_token": token, "form_id": "definition", "action": "save", "index": "0", **fields}
+        page = api.call("POST", editor, data=sent).text
+        return dict(re.findall(r'<input[^>]* name="((?:service|title)_\d)"[^>]* value="([^"]+)"', page))
+
+    editor = "/settings/status-page"
+    api.put(
+        "/v1/services/api.example.org",
+        json={"healthcheck": "tcp://{}:80", "endpoints": [{"address": "192.0.2.7"}]},
+    ).raise_for_status()
+    assert '<option value="api.example.org">' in api.get(editor).text
+    www = {"service_0": "www.example.org", "title_0": "Shop"}
+    both = www | {"service_1": "api.example.org", "title_1": "API"}
+    assert both == send(**both, is_picking="on", edit_rows="add")
+    assert {"service_0": "api.example.org", "title_0": "API"} == send(**both, edit_rows="remove 0")
+    assert www == send(**www, service_1="", title_1="", is_picking="on", edit_rows="add")
+    moved = send(**both, edit_rows="up 1")
+    send(**www | {"title_0": ""})
+    assert 404 == api.get("/status").status_code
+    send(**moved)
+    assert ["API", "Shop"] == [entry["title"] for entry in api.get("/v1/status-page").json()["services"]]
+
+
 @pytest.fixture(name="green_api")
 def _green_api(api: Api, cluster: FakeCluster) -> Api:
     api.put("/v1/status-page", json={"services": ["Web shop=www.example.org"]})
     cluster.vote("192.0.2.10", True)
     assert "All systems operational" in api.get("/status").text
     return api
+
+
+def test_size_of_the_status_page(green_api: Api) -> None:
+    updates = [
+        {"status": "investigating", "message": f"update {number}.".ljust(1000, "x")} for number in range(30)
+    ]
+    for number in range(100):
+        incident = {"title": f"Incident {number}.", "impact": "outage" if number == 50 else "degraded"}
+        green_api.put(f"/v1/incidents/i{number}", json=incident | {"updates": updates}).raise_for_status()
+    page = green_api.get("/status").text
+    assert len(page) < 100_000
+    assert all(text in page for text in ("Incident 50.", "update 29.", "10 of 100", "5 of 30 updates"))
 
 
 def test_status_page_of_a_node_without_quorum(green_api: Api, cluster: FakeCluster) -> None:

@@ -24,14 +24,14 @@ from node.state.state import (
     iter_events_after,
 )
 from node.util.text import pluralize
-from node.zone.name import ROOT, sort_key, to_text
+from node.zone.name import ROOT, plain, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 
 _LATEST_MS = 253_402_300_799_000
 """The end of the year 9999, the last time that has a text."""
 _NAMES_MAX = 100
 _SELECTIONS = {
-    "weighted": "one endpoint, drawn by weight",
+    "weighted": "one endpoint, chosen at random by weight",
     "sticky": "one endpoint, the same for all clients of a network",
 }
 _PREFERENCES = {
@@ -131,7 +131,7 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
         keys = {key for key, _ in service_state.endpoints if address in addresses_of(service_state, key)}
         for endpoint in explain_service(state, service_state) if keys else ():
             if endpoint.address in keys:
-                first = Line(0, f"{to_text(fqdn)}: {endpoint.lines[0].text}")
+                first = Line(0, f"{plain(fqdn)}: {endpoint.lines[0].text}")
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
     if not endpoints:
         lines.append(Line(0, "it is not an endpoint of any service"))
@@ -247,7 +247,7 @@ def _verdict_lines(
     service, host = service_state.service, service_state.hosts.get(endpoint.address)
     if host is not None and (host.is_down or (host.unresolved_ms and not host.addresses)):
         why = "all endpoints of that service are down" if host.is_down else "it has no address"
-        yield Line(1, f"verdict {endpoint_state.verdict}, whatever the nodes vote: {why}")
+        yield Line(1, f"verdict {endpoint_state.verdict}, regardless of the nodes' votes: {why}")
         return
     if service.check.kind == "none":
         yield Line(1, f"verdict {endpoint_state.verdict}: the service has no health check")
@@ -391,15 +391,15 @@ def _change_lines(
         seconds = service.rise * service.recheck_ms / 1000
         yield Line(
             1,
-            f"it comes back up when enough nodes report that, each after {pluralize(service.rise, 'good probe')} in a row: "
-            f"about {seconds:g} s after it recovers",
+            f"it comes back up about {seconds:g} s after it recovers, "
+            f"once enough nodes have each seen {pluralize(service.rise, 'successful check')} in a row",
         )
     else:
         seconds = service.fall * service.recheck_ms / 1000
         yield Line(
             1,
-            f"it goes down when reported by {service.rule}, each after {pluralize(service.fall, 'bad probe')} in a row: "
-            f"about {seconds:g} s, and {service.timeout_ms / 1000:g} s more for each probe that times out",
+            f"it goes down when reported by {service.rule}, each after {pluralize(service.fall, 'failed check')} in a row; "
+            f"that takes about {seconds:g} s, plus {service.timeout_ms / 1000:g} s for each check that times out",
         )
 
 
@@ -425,7 +425,7 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         plan = delivery.applied_index
         refused = [failure for failure in delivery.failures if _concerns(failure, service_state)]
         if refused:
-            yield Line(0, f"push target {name} refuses it: {refused[0].detail}")
+            yield Line(0, f"push target {name} rejected it: {refused[0].detail}")
         elif plan >= index:
             yield Line(0, f"push target {name} has it (last push {format_time(delivery.at_ms)})")
         else:
@@ -434,17 +434,17 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         site = _PREFERENCES[service_state.service.prefer]
         yield Line(0, f"answers come from the endpoints at {site}, or else from all published ones")
     if service_state.service.selection != "all":
-        yield Line(0, f"an answer holds {_SELECTIONS[service_state.service.selection]}")
+        yield Line(0, f"each answer contains {_SELECTIONS[service_state.service.selection]}")
     if service_state.service.ttl_min:
         yield Line(0, _ttl_text(service_state))
     yield Line(
         0,
-        f"resolvers may keep an old answer of {to_text(service_state.service.fqdn)} for {service_state.service.ttl} s (ttl)",
+        f"resolvers may cache an old answer for {plain(service_state.service.fqdn)} for up to {service_state.service.ttl} s (TTL)",
     )
 
 
 def _ttl_text(service_state: ServiceState) -> str:
     if service_state.ttl == service_state.service.ttl:
-        return f"the ttl is {service_state.ttl} s: no endpoint is undecided, down or changing"
-    text = f"the ttl is {service_state.ttl} s while an endpoint is undecided, down or changing"
+        return f"the TTL is {service_state.ttl} s: no endpoint is undecided, down or changing"
+    text = f"the TTL is {service_state.ttl} s while an endpoint is undecided, down or changing"
     return f"{text}, {service_state.service.ttl} s otherwise"

@@ -170,7 +170,7 @@ def _find_bits(
         elif unseen_uses and any(plain(source) in unseen_uses for source in sources):
             doubts[name] = "an ALIAS, a service or a record for a class points at it"
         elif redirected and any(redirected.intersection(iter_ancestors(source)) for source in sources):
-            doubts[name] = "a DNAME record concerns it"
+            doubts[name] = "a DNAME record affects it"
     return bits, doubts
 
 

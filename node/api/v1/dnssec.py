@@ -94,6 +94,7 @@ def get_dnssec(context: ApiContext, request: Request) -> Response:
 class ZoneSigned(Written):
     """Result of signing a zone."""
 
+    is_signing: Annotated[bool, doc("the nodes are still signing; the zone's status shows the progress")]
     warnings: Annotated[
         list[str], doc("keys that are not imported, and times in the SOA that do not suit a signed zone")
     ]
@@ -119,11 +120,8 @@ def _signing_proposal(context: ApiContext, command: SignZone, key_warnings: list
         apex = state.zones[zone].nodes[zone].rrsets  # qdns zone check looks at all TTLs
         warnings = key_warnings + [finding.text for finding in iter_signing_findings(apex, zone)]
         warnings += replica_warnings(context.cluster.status())
-        if zone in state.signing and state.signing[zone].step == "signing":
-            warnings.append(
-                "the nodes are still signing the names of the zone; its status shows when they are done"
-            )
-        return write_response(state, accepted, ZoneSigned, warnings=warnings)
+        is_signing = zone in state.signing and state.signing[zone].step == "signing"
+        return write_response(state, accepted, ZoneSigned, is_signing=is_signing, warnings=warnings)
 
     return Proposal(command, answer)
 
@@ -138,7 +136,7 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     """Return the command to sign a zone with the keys of the body, and warnings. Slow for RSA; raises ``Problem``."""
     state = context.state()
     if zone in state.signing:
-        raise Problem("conflict", f"{plain(zone)} is signed already", f"qdns dnssec status {plain(zone)}")
+        raise Problem("conflict", f"{plain(zone)} is already signed", f"qdns dnssec status {plain(zone)}")
     present = named_zone(state, plain(zone))
     with _usable_keyring(context) as keyring:
         ksk, zsk, warnings = choose_keys(keyring, present, body.keys)
@@ -189,7 +187,7 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
     if body.algorithm:
         if ALGORITHMS[body.algorithm] == algorithm and signing.step == "signed":
             hint = f"to replace only the key: qdns dnssec roll {plain(zone)}"
-            raise Problem("conflict", f"{plain(zone)} has the algorithm {body.algorithm} already", hint)
+            raise Problem("conflict", f"{plain(zone)} already uses the algorithm {body.algorithm}", hint)
         algorithm = ALGORITHMS[body.algorithm]
     # An RSA key takes seconds, in threads that all clients share, and emergency roll-overs can be repeated at once.
     if algorithm in RSA_ALGORITHMS and not request.identity.has_scope("cluster:admin"):

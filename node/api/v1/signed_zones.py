@@ -30,12 +30,20 @@ class DnssecKey(Struct):
     dnskey: str
 
 
+class SigningProgress(Struct):
+    """How many names of a zone are signed."""
+
+    signed_names: int
+    total_names: int
+
+
 class SignedZone(Struct):
     """How the cluster signs a zone."""
 
     zone: str
     step: SigningStep
     text: Annotated[str, doc("what happens now and what to do")]
+    progress: Annotated[SigningProgress | None, doc("null unless the zone is being signed for the first time")]
     since_at: Timestamp
     next_at: Annotated[Timestamp, doc("earliest time of the next step")]
     nsec3: bool
@@ -44,7 +52,7 @@ class SignedZone(Struct):
     ds: Annotated[list[str], doc("DS records that the parent zone should have")]
     ds_seen: Annotated[list[int], doc("key tags of the DS records that it has")]
     ds_seen_at: Timestamp
-    signatures_end_at: Annotated[Timestamp, doc("no signature ends earlier")]
+    signatures_end_at: Annotated[Timestamp, doc("no signature expires earlier")]
     warnings: Annotated[list[str], doc("replicas whose answers the DS makes bogus")]
     index: Index
 
@@ -56,6 +64,7 @@ def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> Signe
         zone=plain(zone),
         step=signing.step,
         text=_describe(state, state.zones[zone]),
+        progress=_signing_progress(signing, state.zones[zone]),
         since_at=format_time(signing.since_s * 1000),
         next_at=format_time(signing.next_s * 1000),
         nsec3=signing.nsec3,
@@ -86,12 +95,17 @@ def replica_warnings(status: RaftStatus) -> list[str]:
     ]
 
 
+def _signing_progress(signing: ZoneSigning, zone: Zone) -> SigningProgress | None:
+    done, total = len(zone.nsec_owners) + len(zone.nsec3_owners), len(zone.nodes) - len(zone.nsec3_owners)
+    # A zone that was signed elsewhere has its whole chain from the start, so the chain says nothing about progress.
+    return SigningProgress(done, total) if signing.step == "signing" and done < total else None
+
+
 def _describe(state: State, zone: Zone) -> str:
     """Return ``describe_step`` with what the zones add to it."""
     signing, above = state.signing[zone.name], zone_for_ds(state, zone.name)
-    done, total = len(zone.nsec_owners) + len(zone.nsec3_owners), len(zone.nodes) - len(zone.nsec3_owners)
-    if signing.step == "signing" and done < total:  # a zone that was signed elsewhere has its whole chain
-        return f"{describe_step(signing)}: {done:,} of {total:,} names are done"
+    if progress := _signing_progress(signing, zone):
+        return f"{describe_step(signing)}: {progress.signed_names:,} of {progress.total_names:,} names are done"
     is_waiting = signing.step == "signed" and signing.next_s and not signing.ds_tags
     if is_waiting and above is not None:
         return f"signed; the nodes add the DS to {plain(above.name)} after {_minute_after(signing.next_s)}"
@@ -130,18 +144,18 @@ def ds_texts(state: State, zone: Name) -> list[str]:
 
 
 _KEY_STEPS = {
-    "publish": "resolvers learn it",
-    "replace-ds": "resolvers forget the old DS",
+    "publish": "waiting for resolvers to see it",
+    "replace-ds": "waiting for the old DS to expire from caches",
     "resign": "it signs the zone",
-    "retire": "resolvers forget the old key",
+    "retire": "waiting for the old key to expire from caches",
 }
 _ALGORITHM_STEPS = {
     "add-signatures": "the new key signs the zone, too",
-    "spread-signatures": "resolvers learn the new signatures",
-    "publish": "resolvers learn the new key",
-    "replace-ds": "resolvers forget the old DS",
-    "withdraw-key": "resolvers forget the old key",
-    "resign": "the nodes remove the old signatures",
+    "spread-signatures": "waiting for resolvers to see the new signatures",
+    "publish": "waiting for resolvers to see the new key",
+    "replace-ds": "waiting for the old DS to expire from caches",
+    "withdraw-key": "waiting for the old key to expire from caches",
+    "resign": "the nodes are removing the old signatures",
 }
 
 
@@ -152,16 +166,16 @@ def describe_step(signing: ZoneSigning) -> str:
             return "the nodes are signing the zone"
         case "signed" if signing.next_s and not signing.ds_tags:
             # Until the leader has asked the parent zone, that may have the DS of an imported key.
-            condition = "" if signing.ds_s else ", unless it is there already"
+            condition = "" if signing.ds_s else ", unless it is already there"
             return f"signed; add the DS at your registrar after {_minute_after(signing.next_s)}{condition}"
         case "signed" if not signing.ds_tags:
-            return "signed, but resolvers verify it only when the parent zone has the DS"
+            return "signed, but resolvers cannot verify it until the parent zone has the DS"
         case "signed":
             return "signed, and the parent zone has the DS"
         case "withdraw-ds" if not signing.next_s:
-            return "remove the DS of the parent zone; the signatures stay until then"
+            return "remove the DS from the parent zone; the signatures stay until then"
         case "withdraw-ds":
-            return "resolvers forget the DS; then the signatures are removed"
+            return "waiting for the DS to expire from caches; then the signatures are removed"
         case "unsign":
             return "the nodes are removing the signatures"
         case _:
@@ -171,5 +185,5 @@ def describe_step(signing: ZoneSigning) -> str:
 def _describe_roll_step(signing: ZoneSigning) -> str:
     what, texts = ("algorithm", _ALGORITHM_STEPS) if signing.changes_algorithm else ("key", _KEY_STEPS)
     is_waiting = signing.step == "replace-ds" and not signing.next_s
-    text = "replace the DS of the parent zone" if is_waiting else texts[signing.step]
+    text = "replace the DS in the parent zone" if is_waiting else texts[signing.step]
     return f"new {what}, step {list(texts).index(signing.step) + 1} of {len(texts)}: {text}"

@@ -14,6 +14,7 @@ from node.state.model.command_formats import unsupported_reason
 from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
 from node.state.state import Receiver
+from node.util.faults import Fault, faults
 from node.util.fields import to_data
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
 from tests.support.api.status import codes, decided, peers, read_status
@@ -99,7 +100,7 @@ def test_without_a_leader(cluster: FakeCluster, fields: Any, code: str, sentence
     problem = status["problems"][0]
     assert ("critical", code) == (status["health"], problem["code"])
     assert sentence in problem["text"]
-    assert "DNS queries are answered from log index" in problem["text"]
+    assert "DNS queries are still answered" in problem["text"]
 
 
 def test_endpoints_down(cluster: FakeCluster) -> None:
@@ -150,10 +151,16 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
         ReceiverStatus("new", "script", "/bin/page", None),
         ReceiverStatus("ops", "webhook", "hooks.test", Receiver(7, 9, delivered=3)),
     )
-    status = read_status(cluster.context(notifier__status=lambda: rows), peers(cluster))
+    faults.begin(Fault("receiver_failing", "warning", "notifications to mail fail: HTTP 503", "mail"), "mail")
+    try:
+        status = read_status(cluster.context(notifier__status=lambda: rows), peers(cluster))
+    finally:
+        faults.end("receiver_failing", "mail")
     (problem,) = status["problems"]
     assert ("degraded", "receiver_failing") == (status["health"], problem["code"])
-    assert problem["text"] == ("notifications to mail fail: 3 failed attempts, the last from ns2: HTTP 503")
+    assert problem["text"] == (
+        "notifications to mail are failing: 3 failed attempts, the last from ns2: HTTP 503"
+    )
     assert ["qdns", "notify", "test", "mail"] == problem["next"]
 
 
@@ -163,7 +170,7 @@ def test_failing_push(cluster: FakeCluster) -> None:
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     context = cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)])
     (problem,) = read_status(context, peers(cluster))["problems"]
-    assert ("push_failing", "push target knot fails: NOTAUTH") == (problem["code"], problem["text"])
+    assert ("push_failing", "push target knot is failing: NOTAUTH") == (problem["code"], problem["text"])
     assert ["qdns", "push", "show", "knot"] == problem["next"]
 
 
@@ -180,7 +187,7 @@ def test_pushes(cluster: FakeCluster) -> None:
     assert ("behind", "") == state(5)
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     assert ("failing", "NOTAUTH") == state(5)
-    assert "push target knot fails: NOTAUTH" in [
+    assert "push target knot is failing: NOTAUTH" in [
         problem["text"]
         for problem in read_status(
             cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)]), peers(cluster)

@@ -57,7 +57,8 @@ def test_a_large_zone_shows_its_progress(api: Api, nsec3: bool) -> None:
         )
     )
     total = len(api.cluster.state.zones[ZONE].nodes)
-    assert "still signing" in api.put(PATH, json={"nsec3": nsec3}).json()["warnings"][-1]
+    assert api.put(PATH, json={"nsec3": nsec3}).json()["is_signing"]
+    assert {"signed_names": 1, "total_names": total} == api.get(PATH).json()["progress"]
     texts = [api.get(PATH).json()["text"]]
     for command in filter(None, signing_work(api.cluster.state, ZONE, NOW_MS // 1000)):
         api.cluster.do(command)
@@ -166,7 +167,7 @@ def test_the_state_refuses_what_cannot_be(api: Api) -> None:
     assert 404 == api.put("/v1/zones/example.net/dnssec", json={}).status_code
     sign(api.cluster)
     again = api.put(PATH, json={})
-    assert (409, True) == (again.status_code, "signed already" in again.json()["detail"])
+    assert (409, True) == (again.status_code, "already signed" in again.json()["detail"])
     tag = (api.get(PATH).json()["keys"][0]["tag"] + 1) % 65_536
     unknown = api.call("POST", f"{PATH}/ds-seen", json={"tag": tag})
     assert (422, True) == (unknown.status_code, str(tag) in unknown.json()["detail"])

@@ -87,7 +87,7 @@ def test_the_zone_shows_which_file_has_which_key(api: Api) -> None:
 
 def test_a_refusal_names_the_key_that_is_needed(api: Api) -> None:
     import_file(api, (KSK, ZSK))
-    for key, text in ((ZSK, "is a ZSK"), (OTHER_KSK, "do not have this key")):
+    for key, text in ((ZSK, "is a ZSK"), (OTHER_KSK, "do not include this key")):
         problem = api.put(f"{PATH}/dnssec", json={"keys": [key.file]}).json()
         assert text in problem["detail"]
         assert f"the tag {KSK.tag}" in problem["hint"]
@@ -136,7 +136,7 @@ def test_a_large_import_is_split_by_the_cost_of_the_key(api: Api) -> None:
 def test_the_dashboard_changes_the_algorithm(api: Api) -> None:
     move(api, KSK, ZSK)
     page = api.get("/zones/example.org/dnssec").text
-    assert f"{ZSK.tag}</th><td>Zone-signing key</td><td>p384" in page
+    assert f"{ZSK.tag}</th><td>Zone-signing key</td><td>ECDSAP384SHA384" in page
     assert 'value="roll-algorithm"' in page
     commit(api, "/zones/example.org/dnssec", "roll example.org --algorithm", dnssec="roll-algorithm")
     assert api.get(f"{PATH}/dnssec").json()["text"].startswith("new algorithm, step 1 of 6")
@@ -146,7 +146,7 @@ def test_a_change_to_the_present_algorithm_is_refused(api: Api) -> None:
     import_file(api, ())
     api.put(f"{PATH}/dnssec", json={})
     refused = api.call("POST", f"{PATH}/dnssec/roll", json={"algorithm": "p256"})
-    assert "has the algorithm p256 already" in refused.json()["detail"]
+    assert "already uses the algorithm p256" in refused.json()["detail"]
 
 
 def test_a_later_import_leaves_out_keys_of_another_algorithm(api: Api) -> None:
@@ -212,7 +212,7 @@ def test_nsec3_records_may_differ_in_opt_out(api: Api, flagged: str, flag: int) 
 def test_status_does_not_ask_for_a_ds_that_the_parent_may_have(api: Api) -> None:
     import_file(api, ())
     api.put(f"{PATH}/dnssec", json={"keys": [KSK.file]})
-    assert "unless it is there already" in api.get(f"{PATH}/dnssec").json()["text"]
+    assert "unless it is already there" in api.get(f"{PATH}/dnssec").json()["text"]
     api.cluster.do(NoteDs(APEX, NOW_MS // 1000, (), 0))
     assert "unless" not in api.get(f"{PATH}/dnssec").json()["text"]
     api.cluster.do(NoteDs(APEX, NOW_MS // 1000, (KSK.tag,), 60))
@@ -243,7 +243,7 @@ def test_a_refused_roll_over_makes_no_key(api: Api, monkeypatch: pytest.MonkeyPa
     move(api, KSK, ZSK)
     assert api.call("POST", f"{PATH}/dnssec/roll", json={}).is_success
     monkeypatch.delattr(Keyring, "new_key")
-    assert "wait for its end" in api.call("POST", f"{PATH}/dnssec/roll", json={}).json()["detail"]
+    assert "wait until it has finished" in api.call("POST", f"{PATH}/dnssec/roll", json={}).json()["detail"]
 
 
 def test_only_administrators_make_rsa_keys(api: Api, cluster: FakeCluster) -> None:

@@ -56,7 +56,7 @@ def test_create_with_long_forms(api: Api) -> None:
 @pytest.mark.parametrize(
     ("body", "pointer", "sentence"),
     [
-        ({"healthcheck": "ftp://{}:21"}, "/healthcheck", '"ftp" is not a scheme of a check'),
+        ({"healthcheck": "ftp://{}:21"}, "/healthcheck", '"ftp" is not a supported check scheme'),
         ({"healthcheck": "http://10.0.0.1:80/"}, "/healthcheck", "{} must be the host"),
         ({"healthcheck": "{}"}, "/healthcheck", "has no port"),
         ({"healthcheck": "tcp://{}:70000"}, "/healthcheck", "a port is a number"),
@@ -348,7 +348,7 @@ def test_delete_service_without_addresses(api: Api) -> None:
     api.put(API, json={"healthcheck": "tcp://{}:80"})
     refused = api.call("DELETE", f"{API}?keep_records=true")
     assert (409, 200) == (refused.status_code, api.get(API).status_code)
-    assert "has no address in DNS that could stay" in refused.json()["detail"]
+    assert "has no published address to keep" in refused.json()["detail"]
 
 
 def test_replace_records_needs_scope() -> None:

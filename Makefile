@@ -6,10 +6,10 @@ PYTEST_ARGS ?=
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types arrows test check-live check-deploy faults sim fuzz native openapi bench run wheel clean
+.PHONY: check fmt lint types arrows docs test check-live check-deploy faults sim fuzz native openapi bench run wheel clean
 
 check: lint  ## what must pass before each commit
-	$(MAKE) --no-print-directory -j3 types arrows test
+	$(MAKE) --no-print-directory -j3 types arrows docs test
 
 fmt:  ## format and fix what can be fixed by machine
 	$(PYTHON) -m ruff format .
@@ -24,6 +24,9 @@ types:
 
 arrows:  ## imports go down or sideways, never up
 	$(PYTHON) -c "from importlinter.cli import lint_imports_command; lint_imports_command()"
+
+docs:  ## the site, in build/site; a broken link or a page that is missing in mkdocs.yml is an error
+	NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build
 
 test:
 	$(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live $(PYTEST_ARGS)

@@ -300,7 +300,7 @@ class Client:
         try:
             return self.write("PUT", path, body, is_new=True)
         except PreconditionFailure as failure:
-            raise Failure(f"the {what} exists already", failure.code, hint=hint) from None
+            raise Failure(f"the {what} already exists", failure.code, hint=hint) from None
 
     def request(
         self,

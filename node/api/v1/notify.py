@@ -20,7 +20,7 @@ from node.state.apply.sealed_tables import RECEIVER
 from node.state.notification import NotificationError
 from node.state.state import Receiver, State
 
-_Condition = Literal["new", "ok", "failing", "unreadable"]
+_Condition = Literal["new", "unused", "ok", "failing", "unreadable"]
 
 
 class NotifyStatus(Status):
@@ -30,7 +30,12 @@ class NotifyStatus(Status):
     kind: str
     destination: str
     source: Source
-    state: Annotated[_Condition, msgspec.Meta(description="unreadable: this node cannot use it")]
+    state: Annotated[
+        _Condition,
+        msgspec.Meta(
+            description="new: not active yet; unused: nothing was delivered yet; unreadable: this node cannot use it"
+        ),
+    ]
     failures: int
     delivered: int
     abandoned: int
@@ -64,7 +69,9 @@ class NotifyStatus(Status):
 def _describe_progress(progress: Receiver | None) -> _Condition:
     if progress is None:
         return "new"
-    return "failing" if progress.failures else "ok"
+    if progress.failures:
+        return "failing"
+    return "ok" if progress.delivered else "unused"
 
 
 class ReceiverTest(msgspec.Struct):

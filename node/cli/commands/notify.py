@@ -21,7 +21,13 @@ from node.cli.writes import write_options
 from node.state.apply.sealed_tables import RECEIVER
 from node.util.addresses import parse_url
 
-_STATES = {"ok": "● ok", "failing": "✕ failing", "new": "◐ new", "unreadable": "✕ unreadable"}
+_STATES = {
+    "ok": "● ok",
+    "failing": "✕ failing",
+    "new": "◐ new",
+    "unused": "◐ unused",
+    "unreadable": "✕ unreadable",
+}
 
 
 COLUMNS = (

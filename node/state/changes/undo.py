@@ -181,7 +181,9 @@ def _keep_missing(builder: _ChangeBuilder, entry: AuditEntry, changes: AuditedCh
             "class", f"map {name}", "previous maps are not kept: use qdns class load or qdns class unload"
         )
     if changes.missing:
-        builder.keep("record", entry.events[0][1], f"the previous records are unknown: {changes.missing}")
+        builder.keep(
+            "record", entry.events[0][1], f"the previous records cannot be restored, because {changes.missing}"
+        )
     for owner, type_ in entry.rrsets if entry.lost_changes else ():
         builder.keep(
             "record", f"{plain(owner)} {type_to_text(type_)}", "was changed; the values are no longer kept"

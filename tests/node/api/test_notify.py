@@ -14,6 +14,12 @@ ROWS = (
 )
 
 
+def test_receiver_without_a_delivery_is_not_called_ok(cluster: FakeCluster) -> None:
+    rows = (ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9)),)
+    reply = Api(cluster, notifier__status=lambda: rows).get("/v1/notify").json()
+    assert ["unused"] == [row["state"] for row in reply["items"]]
+
+
 def test_list_receivers(cluster: FakeCluster) -> None:
     """Each with how it is, none with a URL."""
     reply = Api(cluster, notifier__status=lambda: ROWS).get("/v1/notify").json()

@@ -53,7 +53,7 @@ def test_create_show_set_delete(run_commands: Any, cluster: Any, kind: Kind[Any]
         create, create, f"{group} show {name}", f"{group} show {name} --json"
     )
     assert example.spec == kind.find(cluster.state, key), created.err
-    assert "exists already" in again.err
+    assert "already exists" in again.err
     assert name in shown.out
     assert kind.index_of(cluster.state, key) == json.loads(as_json.out)["index"]
 

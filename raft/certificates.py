@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
@@ -43,15 +44,48 @@ class KeyPair:
     key: bytes = field(repr=False)
 
 
+@dataclass(frozen=True, slots=True)
+class Validity:
+    """The period in which a certificate is valid."""
+
+    begins: dt.datetime
+    ends: dt.datetime
+
+    @classmethod
+    def starting(cls, now: dt.datetime, days: int) -> "Validity":
+        """Return the period of a certificate that is issued now."""
+        return cls(now - _BACKDATED, now + dt.timedelta(days=days))
+
+
 def _now() -> dt.datetime:
     return dt.datetime.now(dt.UTC)
 
 
+def create_key() -> ec.EllipticCurvePrivateKey:
+    """Create the key of a CA, a node or a server (ECDSA P-256)."""
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def key_pem(key: ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> bytes:
+    """Return the content of a key file (PKCS #8, not encrypted)."""
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+def signing_request(key: ec.EllipticCurvePrivateKey, name: str, hosts: Sequence[str] = ()) -> bytes:
+    """Return a certificate signing request in PEM (RFC 2986). Raises ``ValueError`` for an invalid host."""
+    builder = x509.CertificateSigningRequestBuilder().subject_name(_name(name))
+    if hosts:
+        builder = builder.add_extension(x509.SubjectAlternativeName(map(_host, hosts)), critical=False)
+    return builder.sign(key, SHA256()).public_bytes(serialization.Encoding.PEM)
+
+
 def create_ca(cluster: str, *, days: int = AUTHORITY_DAYS, now: Callable[[], dt.datetime] = _now) -> KeyPair:
-    """Create the CA of a new cluster. Its key can issue any certificate, so keep it offline."""
-    key = ec.generate_private_key(ec.SECP256R1())
+    """Create the CA of a new cluster. Its key can issue any certificate."""
+    key = create_key()
     name = _name(f"{cluster} authority")
-    builder = _begin(name, name, key, now(), days)
+    builder = _begin(name, name, key.public_key(), Validity.starting(now(), days))
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
     builder = builder.add_extension(_usage(signs=True), critical=True)
     return _pair(builder.sign(key, SHA256()), key)
@@ -65,9 +99,8 @@ def issue(
     now: Callable[[], dt.datetime] = _now,
 ) -> KeyPair:
     """Create a node's key and certificate. Raises ``ValueError`` if the CA's PEM cannot be read."""
-    usages = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)
-    uri = f"raft://{quote(who.cluster, safe='')}/{who.role}/{quote(who.node, safe='')}"
-    return _issue(authority, who.node, [x509.UniformResourceIdentifier(uri)], usages, now(), days)
+    key = create_key()
+    return KeyPair(certify_node(authority, who, key.public_key(), Validity.starting(now(), days)), key_pem(key))
 
 
 def issue_server_certificate(
@@ -78,13 +111,31 @@ def issue_server_certificate(
     days: int = NODE_DAYS,
     now: Callable[[], dt.datetime] = _now,
 ) -> KeyPair:
-    """Create key and certificate of a server with these host names and addresses. Raises ``ValueError``.
+    """Create key and certificate of a server with these host names and addresses. Raises ``ValueError``."""
+    key = create_key()
+    validity = Validity.starting(now(), days)
+    return KeyPair(certify_server(authority, name, hosts, key.public_key(), validity), key_pem(key))
+
+
+def certify_node(
+    authority: KeyPair, who: NodeIdentity, key: CertificatePublicKeyTypes, validity: Validity
+) -> bytes:
+    """Return a node's certificate for its key, in PEM. Raises ``ValueError`` if the CA's PEM cannot be read."""
+    usages = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)
+    uri = f"raft://{quote(who.cluster, safe='')}/{who.role}/{quote(who.node, safe='')}"
+    return _certify(authority, who.node, [x509.UniformResourceIdentifier(uri)], usages, key, validity)
+
+
+def certify_server(
+    authority: KeyPair, name: str, hosts: Sequence[str], key: CertificatePublicKeyTypes, validity: Validity
+) -> bytes:
+    """Return the certificate of a server with these host names and addresses, in PEM. Raises ``ValueError``.
 
     It cannot be used between nodes: it has no node URI and is no client certificate.
     """
     if not hosts:
         raise ValueError(f"no name or address of {name} is given")
-    return _issue(authority, name, [*map(_host, hosts)], (ExtendedKeyUsageOID.SERVER_AUTH,), now(), days)
+    return _certify(authority, name, [*map(_host, hosts)], (ExtendedKeyUsageOID.SERVER_AUTH,), key, validity)
 
 
 def derive_certificate(secret: bytes) -> KeyPair:
@@ -106,8 +157,8 @@ def derive_certificate(secret: bytes) -> KeyPair:
     return _pair(builder.sign(key, None), key)
 
 
-def hosts_in(certificate: x509.Certificate) -> tuple[str, ...]:
-    """Return the addresses and host names in a server's certificate."""
+def hosts_in(certificate: x509.Certificate | x509.CertificateSigningRequest) -> tuple[str, ...]:
+    """Return the addresses and host names in a server's certificate or signing request."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, ValueError):
@@ -123,20 +174,19 @@ def _host(text: str) -> x509.GeneralName:
         return x509.DNSName(text)
 
 
-def _issue(
+def _certify(
     authority: KeyPair,
     name: str,
     names: list[x509.GeneralName],
     usages: tuple[x509.ObjectIdentifier, ...],
-    now: dt.datetime,
-    days: int,
-) -> KeyPair:
+    key: CertificatePublicKeyTypes,
+    validity: Validity,
+) -> bytes:
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     issuer_key = cast(
         "ec.EllipticCurvePrivateKey", serialization.load_pem_private_key(authority.key, password=None)
     )
-    key = ec.generate_private_key(ec.SECP256R1())
-    builder = _begin(_name(name), issuer.subject, key, now, days)
+    builder = _begin(_name(name), issuer.subject, key, validity)
     for extension, critical in (
         (x509.BasicConstraints(ca=False, path_length=None), True),
         (_usage(signs=False), True),
@@ -145,7 +195,7 @@ def _issue(
         (x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()), False),
     ):
         builder = builder.add_extension(extension, critical=critical)
-    return _pair(builder.sign(issuer_key, SHA256()), key)
+    return builder.sign(issuer_key, SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
 def read_identity(certificate: x509.Certificate) -> NodeIdentity:
@@ -184,19 +234,18 @@ def _parse(uri: str) -> NodeIdentity | None:
 def _begin(
     subject: x509.Name,
     issuer: x509.Name,
-    key: ec.EllipticCurvePrivateKey,
-    now: dt.datetime,
-    days: int,
+    key: CertificatePublicKeyTypes,
+    validity: Validity,
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
-        .public_key(key.public_key())
+        .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - _BACKDATED)
-        .not_valid_after(now + dt.timedelta(days=days))
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .not_valid_before(validity.begins)
+        .not_valid_after(validity.ends)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
@@ -221,9 +270,4 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
 def _pair(
     certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 ) -> KeyPair:
-    return KeyPair(
-        certificate.public_bytes(serialization.Encoding.PEM),
-        key.private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-        ),
-    )
+    return KeyPair(certificate.public_bytes(serialization.Encoding.PEM), key_pem(key))

@@ -284,32 +284,18 @@ class CaDirectory:
 
     def _pair(self) -> "KeyPair":
         """Return the CA's certificate and key. Raises ``Failure``."""
-        from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
-
-        from raft.certificates import KeyPair
+        from node.certificates.authority import CertificateError, load_authority
 
         try:
-            key = self.ca_key.read_bytes()
-            public = load_pem_private_key(key, password=None).public_key()
-        except (OSError, ValueError, TypeError) as error:
-            raise self._ca_key_failure(error) from None
-        # While the CA is being replaced, the file has two certificates. The key decides which one signs.
-        for certificate in _read(self.ca):
-            if certificate.public_key() == public:
-                return KeyPair(certificate.public_bytes(Encoding.PEM), key)
-        raise Failure(
-            f"{self.ca_key} does not match the CA certificate {self.ca}",
-            ExitCode.CONFLICT,
-            hint="use --ca-key FILE",
-        )
-
-    def _ca_key_failure(self, error: Exception) -> Failure:
-        reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-        return Failure(
-            f"cannot use the CA key {self.ca_key}: {reason.lower()}",
-            ExitCode.NOT_FOUND if isinstance(error, FileNotFoundError) else ExitCode.USAGE,
-            hint="run this where the key is stored, or use --ca-key FILE",
-        )
+            return load_authority(self.ca, self.ca_key)
+        except CertificateError as error:
+            if error.__cause__ is None:
+                raise Failure(str(error), ExitCode.CONFLICT, hint="use --ca-key FILE") from None
+            raise Failure(
+                str(error),
+                ExitCode.USAGE if self.ca_key.exists() else ExitCode.NOT_FOUND,
+                hint="run this where the key is stored, or use --ca-key FILE",
+            ) from None
 
 
 def _write_pair(files: CertificateFiles, pair: "KeyPair") -> None:

@@ -240,7 +240,13 @@ class ClusterTlsTable(Table):
     ca: Annotated[FilePath, Key("certificate of the cluster's certificate authority (CA)")]
     cert: Annotated[FilePath, Key("certificate of this node")]
     key: Annotated[KeyFile, Key("reference to the certificate's key")]
-    revoked: Annotated[FilePath | None, Key("file with the serial numbers of revoked certificates")] = None
+    revoked: Annotated[FilePath | None, Key("file with the fingerprints of revoked certificates")] = None
+    ca_key: Annotated[
+        FilePath | None,
+        Key(
+            "key of an online CA, with which certificates renew themselves; set it on all nodes, but only voters have the file"
+        ),
+    ] = None
 
 
 class ClusterTable(Table):

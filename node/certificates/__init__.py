@@ -1,0 +1,1 @@
+"""The online CA: voters issue the certificates of the nodes, and each node renews its own."""

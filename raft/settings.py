@@ -23,6 +23,8 @@ class TlsFiles:
     key: Path
     revoked: Path | None = None
     """SHA-256 fingerprints of revoked certificates, one per line."""
+    is_renewed: bool = False
+    """Whether the node renews the certificate by itself. It then starts with one that has expired."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -140,7 +140,8 @@ class FileCredentials:
                 f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: give this node its own.",
                 exit_code=EXIT_WRONG_SETUP,
             )
-        _check_time(files, certificate)
+        if not files.is_renewed:
+            _check_time(files, certificate)
         return certificate
 
     def _check_issuer(self, files: TlsFiles) -> None:
@@ -325,6 +326,8 @@ class TlsReloader:
         self._warned_event, self._warned_at = event, now
         log = logger.error if now > ends else logger.warning
         hint = f"qdns cert renew {self._own.node}, on the machine that has the CA key"
+        if self._files.is_renewed:
+            hint = "the node renews it by itself; qdns status shows why if it cannot"
         log(event, ends=f"{ends:%Y-%m-%d %H:%M}", hint=hint)
 
     def _described(self, problem: str = "") -> CertificateStatus:

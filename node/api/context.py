@@ -29,6 +29,7 @@ from node.api.monitoring.zone_problems import ZoneChecks
 from node.api.name_order import NameOrder
 from node.api.peers import PeerDirectory, Peers
 from node.api.record_index import RecordIndexes
+from node.certificates.renewer import RenewalSettings
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.dns.server.component import DnsComponent
@@ -198,6 +199,8 @@ class ApiContext:
     """Raft address of each node in the configuration of this node, by name."""
     node_token: str | None = None
     """Token with which other nodes read the status and statistics of this node; it permits nothing else."""
+    renewal: RenewalSettings | None = None
+    """None unless the cluster has an online CA."""
     signed_by_file: Collection[Name] = ()
     """Zones that the configuration of this node signs."""
     file: FileSettings = field(default_factory=FileSettings)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from node.cli.errors import ExitCode, Failure, os_reason
+from node.util.files import sync_folder
 
 PRIVATE = 0o600
 PUBLIC = 0o644
@@ -71,17 +72,9 @@ def replacing(path: Path, mode: int = PUBLIC) -> Iterator[BinaryIO]:
             file.flush()
             os.fsync(file.fileno())
         temporary.replace(target)
-        _sync_folder(target.parent)  # otherwise a crash could undo the rename
+        sync_folder(target.parent)
     finally:
         temporary.unlink(missing_ok=True)
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def write_new(files: Mapping[Path, NewFile]) -> None:

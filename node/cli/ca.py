@@ -3,6 +3,7 @@
 API certificates are included if ``[api] tls`` has this CA as its ``ca``; those of other CAs are never replaced.
 """
 
+import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from node.cli.atomic_files import PRIVATE, NewFile, keep_copy, replace, write_new
 from node.cli.errors import ExitCode, Failure, usage
-from node.util.addresses import host_of
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -78,16 +78,15 @@ class ApiCertificates:
                 yield files.node
 
     def _is_from_cluster(self, files: CertificateFiles) -> bool:
-        """Check that the certificate is from a trusted CA of the cluster, or missing."""
-        from raft.certificates import is_issued_by
-
+        """Check that the certificate is from a CA of the cluster, or missing. Former CAs have the same name."""
         if not files.certificate.exists():
             return True
         present = self._read(files.certificate)[0]
-        return any(is_issued_by(present, ca) for ca in self._read(self._ca))
+        return any(present.issuer == ca.subject for ca in self._read(self._ca))
 
     def _hosts(self, node: str, present: "x509.Certificate | None", more: Sequence[str]) -> list[str]:
         """Return the names and addresses for an API certificate; empty if none is known."""
+        from node.certificates.authority import node_hosts
         from raft.certificates import hosts_in
 
         hosts = list(more)
@@ -95,7 +94,7 @@ class ApiCertificates:
             hosts += hosts_in(present)
         member = next((member for member in self._config.nodes if member.name == node), None)
         if member is not None:
-            hosts += [host_of(member.raft).removesuffix("."), host_of(member.api.partition("://")[2])]
+            hosts += node_hosts(node, member.raft, member.api)
         if not hosts:
             return []
         return list(dict.fromkeys([*hosts, node]))
@@ -137,8 +136,12 @@ class CaDirectory:
         self.nodes = tuple(node.name for node in config.nodes)
         self._roles: dict[str, Role] = {node.name: node.role for node in config.nodes}
         self._config = config
-        self.ca_key = ca_key or config.base / CA_KEY
-        tls = self._tls(self.nodes[0])
+        tls = self._tls(config.node.name)
+        self.is_online = tls.ca_key is not None
+        """Whether the voters have the key, and the nodes renew their certificates by themselves."""
+        self.ca_key = ca_key or tls.ca_key or config.base / CA_KEY
+        self.new_ca_key = self.ca_key.with_name(f"new-{self.ca_key.name}")
+        """Where the key of a new online CA waits until all nodes trust that CA."""
         self.ca = tls.ca
         self.revoked = tls.revoked
         self._apis = ApiCertificates(config, self.ca, _read)
@@ -176,6 +179,12 @@ class CaDirectory:
         """Revoke all certificates of a node in this directory; return the new fingerprints. Raises ``Failure``."""
         from raft.tls import fingerprint
 
+        if self.is_online:
+            raise Failure(
+                "with an online CA, revoking a certificate does not keep a node out: nodes renew their own",
+                ExitCode.CONFLICT,
+                hint=f"qdns node remove {node}; if it was a voter, also replace the CA: qdns cert new-ca",
+            )
         if self.revoked is None:
             raise Failure(
                 "the configuration has no list of revoked certificates",
@@ -215,12 +224,27 @@ class CaDirectory:
 
         old = self._pair()
         new = create_ca(self.cluster)
-        serial = f"{_certificate_of(old).serial_number:x}"[:16]
         trusted = self.ca.read_bytes()
+        if self.is_online:
+            self._check_no_replacement()
+            # A voter signs with the key in ``ca_key`` at once, and the other nodes do not know the new CA yet.
+            replace(self.new_ca_key, NewFile(new.key, PRIVATE))
+            _give_to_node(self.new_ca_key)
+            replace(self.ca, NewFile(new.certificate + trusted))
+            return
+        serial = f"{_certificate_of(old).serial_number:x}"[:16]
         keep_copy(self.ca_key, self.ca_key.parent / "old" / f"ca-{serial}.key")
         # The certificates go first: after a failure between the two, the old key still matches one of them.
         replace(self.ca, NewFile(new.certificate + trusted))
         replace(self.ca_key, NewFile(new.key, PRIVATE))
+
+    def _check_no_replacement(self) -> None:
+        if len(_read(self.ca)) > 1:
+            raise Failure(
+                f"the CA is already being replaced: {self.ca} has more than one certificate",
+                ExitCode.CONFLICT,
+                hint="finish the remaining steps, then run qdns cert drop-old-ca",
+            )
 
     def finish_ca_replacement(self) -> None:
         """Trust only the new CA. Raises ``Failure`` while certificates of the old one are in use."""
@@ -228,6 +252,12 @@ class CaDirectory:
 
         pair = self._pair()
         ca = _certificate_of(pair)
+        if self.is_online and ca != _read(self.ca)[0]:
+            raise Failure(
+                f"{self.ca_key} is still the key of the old CA",
+                ExitCode.CONFLICT,
+                hint=f"install {self.new_ca_key.name} as {self.ca_key} on every voter",
+            )
         issued = [files for files in map(self.files, self.nodes) if files.certificate.exists()]
         outdated = [files.node for files in issued if not is_issued_by(_read(files.certificate)[0], ca)]
         outdated = list(dict.fromkeys([*outdated, *self._apis.nodes_with_old_ca(ca, self.nodes)]))
@@ -310,6 +340,14 @@ def _replace_pair(files: CertificateFiles, present: "x509.Certificate", pair: "K
             keep_copy(path, path.parent / "old" / f"{path.stem}-{serial}{path.suffix}")
     replace(files.certificate, NewFile(pair.certificate))
     replace(files.key, NewFile(pair.key, PRIVATE))
+    _give_to_node(files.key)
+
+
+def _give_to_node(key: Path) -> None:
+    """Give a key that root created to the owner of its folder, so that a node on this machine can read it."""
+    if os.geteuid() == 0:
+        folder = key.parent.stat()
+        os.chown(key, folder.st_uid, folder.st_gid)
 
 
 def _read(path: Path) -> "list[x509.Certificate]":

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from node.config.model import Config, Node
     from raft.settings import TlsFiles
 
+_RENEWS_ITSELF = "the running node renews it; qdns status shows why if it cannot"
+
 
 def certificate_problems(config: "Config", environ: Mapping[str, str]) -> Iterator[Diagnostic]:
     """Yield errors and warnings about the certificates of the nodes and their APIs."""
@@ -33,7 +35,24 @@ def certificate_problems(config: "Config", environ: Mapping[str, str]) -> Iterat
             continue
         from raft.settings import TlsFiles
 
-        yield from _check_node(config, node, TlsFiles(tls.ca, tls.cert, key, tls.revoked))
+        files = TlsFiles(tls.ca, tls.cert, key, tls.revoked, is_renewed=tls.ca_key is not None)
+        yield from _check_node(config, node, files)
+        if is_own and node.role == "voter" and tls.ca_key is not None:
+            yield from _check_ca_key(config, tls.ca, tls.ca_key)
+
+
+def _check_ca_key(config: "Config", ca: Path, ca_key: Path) -> Iterator[Diagnostic]:
+    from node.certificates.authority import CertificateError, load_authority
+    from raft.tls import is_world_readable
+
+    try:
+        load_authority(ca, ca_key)
+    except CertificateError as error:
+        message = f"this node cannot renew certificates: {error}"
+        yield _fault(config, message, "warning", "certificate-missing", "copy the key from another voter")
+    if is_world_readable(ca_key):
+        message = f"all users of this machine can read the key {ca_key}"
+        yield _fault(config, message, "warning", "open-key", f"chmod 600 {ca_key}")
 
 
 def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[Diagnostic]:
@@ -58,7 +77,10 @@ def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[D
         message = (
             f"the certificate of {node.name} expires in {pluralize(days, 'day')}, on {expires_at:%Y-%m-%d}"
         )
-        yield _fault(config, message, "warning", "certificate-ends", f"qdns cert renew {node.name}")
+        if days < 0:
+            message = f"the certificate of {node.name} expired on {expires_at:%Y-%m-%d}"
+        suggestion = _RENEWS_ITSELF if files.is_renewed else f"qdns cert renew {node.name}"
+        yield _fault(config, message, "warning", "certificate-ends", suggestion)
 
 
 def _check_apis(config: "Config") -> Iterator[Diagnostic]:
@@ -80,6 +102,8 @@ def _check_apis(config: "Config") -> Iterator[Diagnostic]:
             if days < 0:
                 message = f"the API certificate of {node.name} expired on {expires_at:%Y-%m-%d}"
             suggestion = f"if qdns init created it: qdns cert renew {node.name}"
+            if config.cluster.tls is not None and config.cluster.tls.ca_key is not None:
+                suggestion = _RENEWS_ITSELF
             yield Diagnostic(
                 message,
                 "certificate-ends",

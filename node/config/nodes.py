@@ -222,6 +222,13 @@ def _check_secret(draft: Draft) -> None:
 def _check_api(draft: Draft, nodes: Sequence[Node]) -> None:
     """API addresses outside loopback need tokens, and should have TLS."""
     api = draft.root.api
+    if api.public_tls is not None and api.tls is None and draft.is_whole("api"):
+        draft.error(
+            ("api", "public_tls"),
+            "public_tls is a second certificate, so it needs [api] tls",
+            code="https",
+            suggestion="if it is the only certificate of the API, rename the key to tls",
+        )
     remote = next(
         (number for number, node in enumerate(nodes) if not is_loopback(host_of(node.api_listen))), None
     )

@@ -703,6 +703,11 @@ class ApiTable(Table):
     ] = None
     socket: Annotated[FilePath | None, Key("path of a Unix socket"), RESTART] = None
     tls: Annotated[ApiTlsTable | None, Key("certificate of the API"), RESTART] = None
+    public_tls: Annotated[
+        CertificateTable | None,
+        Key("[public certificate](operations.md#a-public-certificate-for-the-dashboard) for clients that ask for one of its names"),
+        RESTART,
+    ] = None
     setup_sha256: Annotated[
         Annotated[str, Meta(pattern=r"^[0-9a-fA-F]{64}$")] | None,
         Key("SHA-256 of the secret in the link that creates the [first account](install.md#first-account)"),

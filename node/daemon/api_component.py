@@ -10,11 +10,12 @@ from node.api.http.sockets import ApiError, ApiSettings
 from node.api.monitoring.replication_history import RECORD_INTERVAL_S
 from node.api.server import ApiServer
 from node.config.model import Config
+from node.daemon.api_certificates import ApiCertificate, choose_by_server_name, report_unused
 from node.daemon.settings import Secrets
 from node.util.certificate_expiry import watch_expiry
 from node.util.tasks import start_task
 from node.util.timers import next_period
-from node.util.tls import HTTP, BadCertificate, Certificate, CertificateFiles
+from node.util.tls import BadCertificate
 
 
 class ApiComponent:
@@ -23,7 +24,7 @@ class ApiComponent:
     def __init__(
         self,
         config: Config,
-        certificate: CertificateFiles | None,
+        secrets: Secrets,
         context: ApiContext,
         inherited: Mapping[str, socket.socket],
     ) -> None:
@@ -31,11 +32,12 @@ class ApiComponent:
         self._listen = [config.node.api_listen]
         if config.api.socket is not None:
             self._listen.append(f"unix:{config.api.socket}")
-        self._certificate_files = certificate
+        self._own_files, self._public_files = secrets.api_certificate, secrets.public_certificate
         self._context = context
         self._inherited = inherited
         self._server: ApiServer | None = None
-        self._certificate: Certificate | None = None
+        self._certificate: ApiCertificate | None = None
+        self._public: ApiCertificate | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
@@ -47,20 +49,31 @@ class ApiComponent:
 
     async def start(self) -> None:
         """Listen and serve. Raises ``ApiError``, also for an unusable certificate."""
-        if self._certificate_files is not None:
-            try:
-                self._certificate = Certificate(self._certificate_files, alpn=HTTP)
-            except BadCertificate as bad:
-                raise ApiError(f"the certificate of the API is unusable: {bad}") from None
+        self._load_certificates()
         tls = None if self._certificate is None else self._certificate.context
         settings = ApiSettings(listen=tuple(self._listen), tls=tls)
         self._server = ApiServer(settings, self._context, self._inherited)
         await self._server.start()
         self._tasks.append(start_task(self._record_history(), "records the charts of the dashboard"))
-        if self._certificate is not None:
-            self._tasks.append(start_task(self._certificate.watch(), "reloads the certificate of the API"))
-            expiry = watch_expiry(self._certificate, "the API")
-            self._tasks.append(start_task(expiry, "reports the end of the API's certificate"))
+        for certificate in filter(None, (self._certificate, self._public)):
+            purpose = certificate.purpose
+            self._tasks.append(start_task(certificate.watch(), f"reloads the certificate of {purpose}"))
+            expiry = watch_expiry(certificate)
+            self._tasks.append(start_task(expiry, f"reports the end of the certificate of {purpose}"))
+        if self._certificate is not None and self._public is not None:
+            names = self._watch_public_names(self._certificate, self._public)
+            self._tasks.append(start_task(names, "checks the names of the public certificate"))
+
+    def _load_certificates(self) -> None:
+        if self._own_files is None:
+            return
+        try:
+            self._certificate = ApiCertificate(self._own_files, "the API")
+            if self._public_files is not None:
+                self._public = ApiCertificate(self._public_files, "the dashboard")
+                choose_by_server_name(self._certificate, self._public)
+        except BadCertificate as bad:
+            raise ApiError(f"the certificate of the API is unusable: {bad}") from None
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -69,6 +82,11 @@ class ApiComponent:
                 await task
         if self._server is not None:
             await self._server.stop()
+
+    async def _watch_public_names(self, own: ApiCertificate, public: ApiCertificate) -> None:
+        while True:
+            report_unused(own, public)
+            await next_period(own.poll_s)
 
     async def _record_history(self) -> None:
         context = self._context
@@ -85,3 +103,5 @@ class ApiComponent:
         file.config_hashes = secrets.api.config_hashes
         if self._certificate is not None and secrets.api_certificate is not None:
             self._certificate.reload(secrets.api_certificate)
+        if self._public is not None and secrets.public_certificate is not None:
+            self._public.reload(secrets.public_certificate)

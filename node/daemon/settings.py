@@ -16,6 +16,8 @@ import structlog
 
 from node.api.cluster_tables import FileTables
 from node.api.context import FileSettings, Token
+from node.certificates.authority import node_hosts
+from node.certificates.renewer import RenewalSettings
 from node.cluster.restore import BackupFile
 from node.config.model import Config
 from node.config.nodes import is_own_address
@@ -70,6 +72,7 @@ class Secrets:
     api_certificate: CertificateFiles | None
     cluster_secret: bytes | None
     """A reload only compares it: a new one needs a restart."""
+    public_certificate: CertificateFiles | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +86,8 @@ class NodeSettings:
     node_token: str | None = field(repr=False)
     """API token with which other nodes read this node's status; None in development mode."""
     dev: bool = False
+    renewal: RenewalSettings | None = None
+    """None unless the cluster has an online CA."""
     restore: BackupFile | None = None
     """Backup to start an empty cluster from, instead of the seed."""
     inherited: Sockets = field(default_factory=dict)
@@ -150,12 +155,24 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
         address_hints=config.node_addresses(),
     )
     node_token = _node_token(config.cluster.name, node_secrets.cluster_secret)
-    return NodeSettings(config, node_secrets, raft, _keyring(config, environ), node_token)
+    renewal = _renewal_settings(config, tls, node_secrets.api_certificate)
+    return NodeSettings(config, node_secrets, raft, _keyring(config, environ), node_token, renewal=renewal)
 
 
 def tls_files(tls: ClusterTlsTable, environ: Mapping[str, str]) -> TlsFiles:
     """Return the certificate files for Raft connections. Raises ``SecretError``."""
-    return TlsFiles(tls.ca, tls.cert, tls.key.file(environ), tls.revoked)
+    return TlsFiles(tls.ca, tls.cert, tls.key.file(environ), tls.revoked, is_renewed=tls.ca_key is not None)
+
+
+def _renewal_settings(config: Config, raft: TlsFiles | None, api: CertificateFiles | None) -> RenewalSettings | None:
+    tls, node = config.cluster.tls, config.node
+    if raft is None or tls is None or tls.ca_key is None:
+        return None
+    api_ca = None if config.api.tls is None else config.api.tls.ca
+    if api_ca is None or api_ca.resolve() != tls.ca.resolve():
+        api = None
+    identity = NodeIdentity(config.cluster.name, node.name, node.role)
+    return RenewalSettings(identity, raft, tls.ca_key, api, tuple(node_hosts(node.name, node.raft, node.api)))
 
 
 def _keyring(config: Config, environ: Mapping[str, str]) -> Keyring:
@@ -184,7 +201,10 @@ def read_secrets(config: Config, environ: Mapping[str, str] = os.environ) -> Sec
     api = _api_settings(config, environ)
     tls = config.api.tls
     certificate = None if tls is None else CertificateFiles(tls.cert, tls.key.file(environ))
-    return Secrets(FileTables(dns, push, notifier_settings(config, environ)), api, certificate, cluster_secret)
+    public = config.api.public_tls
+    public_certificate = None if public is None else CertificateFiles(public.cert, public.key.file(environ))
+    tables = FileTables(dns, push, notifier_settings(config, environ))
+    return Secrets(tables, api, certificate, cluster_secret, public_certificate)
 
 
 def _pusher_settings(config: Config, environ: Mapping[str, str]) -> PusherSettings:

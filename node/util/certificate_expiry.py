@@ -7,13 +7,14 @@ from node.util.faults import Fault, faults
 from node.util.timers import next_period
 from node.util.tls import BadCertificate, Certificate, read_certificates
 
-_PERIOD_S = 30.0
+_PERIOD_S = 5.0
 _LAST_SHARE = 0.1
 """Warn in this last share of a certificate's life: 9 days of 90. ACME clients renew with a third left."""
 
 
-async def watch_expiry(certificate: Certificate, purpose: str) -> None:
-    """Report the fault of ``expiry_fault`` until cancelled; ``purpose`` is "the API" or "DNS over TLS"."""
+async def watch_expiry(certificate: Certificate) -> None:
+    """Report the fault of ``expiry_fault`` until cancelled."""
+    purpose = certificate.purpose
     while True:
         fault = expiry_fault(certificate.files.cert, purpose, dt.datetime.now(dt.UTC))
         if fault is None:

@@ -12,3 +12,13 @@ def replace_file(path: Path, content: bytes) -> None:
         file.flush()
         os.fdatasync(file.fileno())
     fresh.replace(path)
+    sync_folder(path.parent)
+
+
+def sync_folder(folder: Path) -> None:
+    """Wait until the names in a folder are on the disk; before, a crash could undo a rename. Raises OSError."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -101,7 +101,15 @@ def _new_client_context(ca: Path | None) -> ssl.SSLContext:
 class Certificate:
     """A TLS context that uses the newest valid certificate. The constructor raises ``BadCertificate``."""
 
-    def __init__(self, files: CertificateFiles, poll_s: float = _POLL_S, alpn: tuple[str, ...] = DOT) -> None:
+    def __init__(
+        self,
+        files: CertificateFiles,
+        poll_s: float = _POLL_S,
+        alpn: tuple[str, ...] = DOT,
+        purpose: str = "DNS over TLS",
+    ) -> None:
+        """``purpose`` names the server in faults."""
+        self.purpose = purpose
         self.files = files
         self.alpn = alpn
         self.poll_s = poll_s
@@ -112,6 +120,10 @@ class Certificate:
         self.context.sni_callback = self._choose
 
     def _choose(self, connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
+        self.present_to(connection)
+
+    def present_to(self, connection: ssl.SSLObject) -> None:
+        """Make a handshake use the newest certificate."""
         connection.context = self._current
 
     def reload(self, files: CertificateFiles | None = None) -> bool:
@@ -134,7 +146,7 @@ class Certificate:
         import structlog  # noqa: PLC0415 - the TCP worker has only the standard library
 
         logger = structlog.get_logger()
-        purpose = "the API" if self.alpn == HTTP else "DNS over TLS"
+        purpose = self.purpose
         if problem is None:
             logger.info("certificate.loaded", cert=str(self.files.cert))
             faults.end("certificate_refused", purpose)

@@ -1,5 +1,6 @@
 """The command ``qdns cert``. It works on the files of ``qdns init``, not on a running cluster."""
 
+import os
 from collections.abc import Callable
 from functools import wraps
 from pathlib import Path
@@ -27,12 +28,11 @@ COLUMNS = (
 _directory_option = click.option(
     "--directory",
     type=click.Path(path_type=Path, file_okay=False),
-    default=Path(),
     metavar="DIR",
-    help="Directory that qdns init created (current directory).",
+    help="Directory of cluster.toml (current, else /etc/quorumdns).",
 )
 _ca_key_option = click.option(
-    "--ca-key", type=click.Path(path_type=Path), metavar="FILE", help=f"Private key of the CA ({CA_KEY})."
+    "--ca-key", type=click.Path(path_type=Path), metavar="FILE", help=f"Private key of the CA (ca_key, else {CA_KEY})."
 )
 _hosts_option = click.option(
     "--api-host",
@@ -47,13 +47,16 @@ def _with_ca(function: Callable[..., None]) -> Callable[..., Any]:
     """Add the options of commands that change certificates, and pass the session and the CA."""
 
     @wraps(function)
-    def run(session: Session, /, directory: Path, ca_key: Path | None = None, **values: Any) -> None:
+    def run(session: Session, /, directory: Path | None, ca_key: Path | None = None, **values: Any) -> None:
         function(session, _open_ca(directory, ca_key), **values)
 
     return _directory_option(NO_COLOR(VERBOSE(click.pass_obj(run))))
 
 
-def _open_ca(directory: Path, ca_key: Path | None) -> CaDirectory:
+def _open_ca(directory: Path | None, ca_key: Path | None) -> CaDirectory:
+    if directory is None:
+        is_installed = not Path(CONFIG_NAME).exists() and os.access(Path(HOME, CONFIG_NAME), os.R_OK)
+        directory = Path(HOME) if is_installed else Path()
     path = directory / CONFIG_NAME
     if not path.is_file():
         raise usage(
@@ -66,14 +69,16 @@ def _open_ca(directory: Path, ca_key: Path | None) -> CaDirectory:
 def cert() -> None:
     """Manage the certificates of the nodes.
 
-    Run these commands in the directory that qdns init created. Running nodes reload changed certificates automatically.
+    With an online CA, certificates renew themselves; run these commands on a voter.
+    With an offline CA, run them in the directory that qdns init created.
+    Running nodes reload changed certificates automatically.
     """
 
 
 @cert.command("list", example="qdns cert list")
 @_directory_option
 @output_options
-def list_certificates(session: Session, directory: Path) -> None:
+def list_certificates(session: Session, directory: Path | None) -> None:
     """List the certificates of the nodes."""
     ca = _open_ca(directory, None)
     rows = []
@@ -81,6 +86,8 @@ def list_certificates(session: Session, directory: Path) -> None:
         path = ca.files(node).certificate
         if path.exists():
             row = {"valid_until": ca.expiry_date(node), "revoked": ca.is_revoked(node), "file": str(path)}
+        elif ca.is_online:
+            continue  # each node has only its own
         else:
             row = {"valid_until": None, "revoked": False, "file": None}
         rows.append({"node": node, **row})
@@ -100,6 +107,9 @@ def issue(session: Session, ca: CaDirectory, node: str, replica: bool, hosts: tu
     files = ca.issue(node, replica=replica)
     say(f"created {files.certificate} and {files.key}, valid until {ca.expiry_date(node)}")
     _issue_api_certificate(session, ca, node, hosts)
+    if ca.is_online:
+        say(f"next: move the new files to the same paths on {node}; a running node reloads them")
+        return
     copy = f"copy the new files, {CONFIG_NAME}, tls/ca.pem, tls/revoked and secrets/ to {HOME} on {node}"
     if node in ca.nodes:
         say(f"next: {copy}")
@@ -172,6 +182,12 @@ def new_ca(session: Session, ca: CaDirectory) -> None:
     say = session.out.line
     ca.start_ca_replacement()
     say(f"created a new CA; {ca.ca} now trusts both")
+    if ca.is_online:
+        say(f"next: copy {ca.ca} to all nodes")
+        say(f"then: move {ca.new_ca_key} to {ca.ca_key}, and copy that to all voters")
+        say("then, for each replica: qdns cert issue NODE --replica --api-host HOST, and move the files to it")
+        say("then, when qdns status is healthy: qdns cert drop-old-ca")
+        return
     say(f"next: copy {ca.ca} to all nodes; then run qdns cert renew NODE for each node and copy its files")
     say("then: qdns cert drop-old-ca")
 

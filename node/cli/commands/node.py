@@ -123,6 +123,7 @@ def delete_node(session: Session, name: str) -> None:
     """Remove a node from the cluster.
 
     Refused if the other nodes would have no majority.
+    A voter keeps the key of an online CA: erase its disk, or replace the CA with qdns cert new-ca.
     """
     session.confirm("remove node", name)
     report(session.out, "removed", f"node {name}", session.client.write_once("DELETE", _path(name)))

@@ -25,7 +25,7 @@ def test_end_of_a_certificate_is_a_fault(
     monkeypatch.setattr(certificate_expiry, "faults", faults)
 
     async def look_once() -> None:
-        task = asyncio.create_task(certificate_expiry.watch_expiry(Certificate(files), "the API"))
+        task = asyncio.create_task(certificate_expiry.watch_expiry(Certificate(files)))
         await asyncio.sleep(0)
         task.cancel()
 

@@ -1,0 +1,101 @@
+"""Decides when a certificate is renewed, and which dates and hosts its successor gets. It does no I/O.
+
+A renewal keeps the key. So it replaces one file, and no crash can leave a certificate beside the wrong key.
+"""
+
+import datetime as dt
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from cryptography import x509
+
+from node.certificates.authority import LIFETIME_DAYS, CertificateError, node_hosts
+from node.state.state import State
+from raft.certificates import (
+    BadCertificate,
+    KeyPair,
+    Validity,
+    certify_node,
+    certify_server,
+    read_identity,
+)
+from raft.clocks import AGREEMENT_S
+from raft.identity import NodeIdentity
+from raft.status import RaftStatus
+
+RENEW_DAYS: Final = 60
+"""A certificate is renewed when it has fewer days left."""
+_LIFETIME: Final = dt.timedelta(days=LIFETIME_DAYS)
+_SPAN_MAX: Final = 2 * _LIFETIME + dt.timedelta(days=1)
+"""A regular renewal is valid for a lifetime before and after the day of its issue, and no longer."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterTime:
+    """The time of the cluster, as far as this node knows it."""
+
+    now: dt.datetime
+    is_confirmed: bool
+    """Whether a majority of the voters and at least one other node agree, or there is no other node."""
+
+    @classmethod
+    def of(cls, status: RaftStatus) -> "ClusterTime":
+        """Return the time now."""
+        offsets_s = [offset_s for name, offset_s in status.clock.offsets_s.items() if name != status.node]
+        has_witness = len(status.members) == 1 or any(abs(offset_s) <= AGREEMENT_S for offset_s in offsets_s)
+        now = dt.datetime.fromtimestamp(status.clock.now_ms() / 1000, dt.UTC)
+        return cls(now, status.clock.is_agreed and has_witness)
+
+
+def is_due(certificate: x509.Certificate, time: ClusterTime) -> bool:
+    """Return whether a certificate needs other dates."""
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if time.now < begins or ends - time.now < dt.timedelta(days=RENEW_DAYS):
+        return True
+    return time.is_confirmed and ends - begins > _SPAN_MAX
+
+
+def next_validity(certificate: x509.Certificate, time: ClusterTime) -> Validity:
+    """Return the dates for the successor of a certificate."""
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    fresh = Validity.starting(time.now, LIFETIME_DAYS)
+    if time.is_confirmed:
+        # It reaches back, so that a node whose clock is some days behind accepts it as it did the present one.
+        return Validity(min(fresh.begins, max(begins, time.now - _LIFETIME)), fresh.ends)
+    # This clock may be wrong, so the period only grows: every node that accepts the present certificate accepts the new one.
+    # If the clock says 2040, the certificate is valid from its present start to 2040, until the time is confirmed.
+    return Validity(min(begins, fresh.begins), max(ends, fresh.ends))
+
+
+def member_hosts(state: State) -> dict[str, list[str]]:
+    """Return the hosts that administrators gave to each member. Addresses that a node announces do not count."""
+    members = (*state.members, *(learner.member for learner in state.learners))
+    return {member.name: node_hosts(member.name, member.raft, member.api) for member in members}
+
+
+def next_hosts(present: Sequence[str], own: Sequence[str], by_member: Mapping[str, Collection[str]]) -> set[str]:
+    """Return the hosts for the successor of an API certificate: ``own``, and present ones that no member has."""
+    taken = {host for hosts in by_member.values() for host in hosts}
+    return {*own, *(host for host in present if host not in taken)}
+
+
+def identity_in(certificate: x509.Certificate) -> NodeIdentity | None:
+    """Return the identity in a Raft certificate; None for an API certificate."""
+    try:
+        return read_identity(certificate)
+    except BadCertificate:
+        return None
+
+
+def issue_successor(
+    authority: KeyPair, certificate: x509.Certificate, node: str, hosts: Collection[str], time: ClusterTime
+) -> bytes:
+    """Return a certificate for the same key, in PEM; only one of the API gets ``hosts``. Raises ``CertificateError``."""
+    identity, key, validity = identity_in(certificate), certificate.public_key(), next_validity(certificate, time)
+    if identity is not None:
+        return certify_node(authority, identity, key, validity)
+    try:
+        return certify_server(authority, node, sorted(hosts), key, validity)
+    except ValueError as error:
+        raise CertificateError(f"cannot create a certificate for {', '.join(sorted(hosts))}: {error}") from None

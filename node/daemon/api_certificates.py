@@ -1,0 +1,60 @@
+"""The certificates of the API: the node's own, and a public one for browsers."""
+
+import ssl
+from collections.abc import Collection
+
+from node.util.faults import Fault, faults
+from node.util.tls import HTTP, BadCertificate, Certificate, CertificateFiles, read_certificates
+from raft.certificates import hosts_in
+
+
+class ApiCertificate(Certificate):
+    """A certificate that knows its hosts. The constructor raises ``BadCertificate``."""
+
+    def __init__(self, files: CertificateFiles, purpose: str) -> None:
+        super().__init__(files, alpn=HTTP, purpose=purpose)
+        self.hosts = _read_hosts(files)
+
+    def reload(self, files: CertificateFiles | None = None) -> bool:
+        """Load the certificate and its hosts again; return False and keep the old ones if it is invalid."""
+        try:
+            hosts = _read_hosts(files or self.files)
+        except BadCertificate:
+            hosts = self.hosts  # the base class reports the file
+        is_loaded = super().reload(files)
+        if is_loaded:
+            self.hosts = hosts
+        return is_loaded
+
+
+def choose_by_server_name(own: ApiCertificate, public: ApiCertificate) -> None:
+    """Make ``own.context`` show the public certificate to clients that ask for one of its names (RFC 6066 section 3).
+
+    Other nodes and ``qdns`` trust only the cluster's CA. They ask for a host of ``own``, or for no name at all. So these
+    hosts win: ``ns1.example.net`` keeps the node's certificate beside a public one for ``*.example.net``.
+    """
+
+    def choose(connection: ssl.SSLObject, name: str | None, _context: ssl.SSLContext) -> None:
+        is_public = name is not None and _covers(public.hosts, name) and not _covers(own.hosts, name)
+        (public if is_public else own).present_to(connection)
+
+    own.context.sni_callback = choose
+
+
+def report_unused(own: ApiCertificate, public: ApiCertificate) -> None:
+    """Report a fault while no client can get the public certificate."""
+    if public.hosts - own.hosts:
+        faults.end("public_certificate_unused")
+        return
+    text = f"no client gets {public.files.cert}: it needs a name that is not in {own.files.cert}"
+    faults.begin(Fault("public_certificate_unused", "warning", text))
+
+
+def _read_hosts(files: CertificateFiles) -> frozenset[str]:
+    return frozenset(host.lower() for host in hosts_in(read_certificates(files.cert)[0]))
+
+
+def _covers(hosts: Collection[str], name: str) -> bool:
+    """Return whether one of the hosts matches a name; a wildcard stands for one label (RFC 9525 section 6.3)."""
+    name = name.lower().removesuffix(".")
+    return name in hosts or f"*.{name.partition('.')[2]}" in hosts

@@ -1,0 +1,161 @@
+"""The dates and hosts of renewed certificates, and what a replica can ask for."""
+
+import asyncio
+import datetime as dt
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+from node.certificates import renewer
+from node.certificates.authority import CertificateError
+from node.certificates.renewer import RenewalSettings, Renewer
+from node.certificates.replicas import proven_certificate, renew_for_replica
+from node.certificates.rules import ClusterTime, is_due, issue_successor
+from node.state.model.command import Member
+from node.state.state import Learner, State
+from node.util.faults import Faults
+from node.util.tls import CertificateFiles, read_certificates
+from raft.certificates import (
+    KeyPair,
+    create_ca,
+    create_key,
+    hosts_in,
+    issue,
+    issue_server_certificate,
+    signing_request,
+)
+from raft.clocks import ClockStatus
+from raft.identity import NodeIdentity
+from raft.membership import RaftMember
+from raft.settings import TlsFiles
+from raft.status import RaftStatus
+from raft.tls import fingerprint
+
+NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
+CA = create_ca("lab")
+VOTER = NodeIdentity("lab", "ns1", "voter")
+REPLICA = NodeIdentity("lab", "r1", "replica")
+STATE = State(
+    members=(Member("ns1", "192.0.2.1:7300"),),
+    learners=(Learner(Member("r1", "192.0.2.9:7300", "https://r1.example.net:7380"), "replica"),),
+)
+MEMBERS = (RaftMember("ns1", "192.0.2.1:7300", "voter"), RaftMember("r1", "192.0.2.9:7300", "replica"))
+STATUS = RaftStatus("ns1", "leader", "ns1", 1, 1, 1, 1, 0, 0, True, True, ("ns1",), (), members=MEMBERS)  # noqa: FBT003
+
+
+def day(number: int) -> dt.datetime:
+    return NOW + dt.timedelta(days=number)
+
+
+def parse(content: bytes) -> x509.Certificate:
+    return x509.load_pem_x509_certificate(content)
+
+
+def request_of(pair: KeyPair, hosts: tuple[str, ...] = ()) -> bytes:
+    key: Any = load_pem_private_key(pair.key, password=None)
+    return signing_request(key, "ns1", hosts)
+
+
+def test_renewals_over_years_keep_two_months_left() -> None:
+    certificate, renewals = parse(issue(CA, VOTER, days=90, now=lambda: NOW).certificate), 0
+    for number in range(1000):
+        time = ClusterTime(day(number), is_confirmed=True)
+        if is_due(certificate, time):
+            certificate, renewals = parse(issue_successor(CA, certificate, "ns1", (), time)), renewals + 1
+        assert day(number - 121) < certificate.not_valid_before_utc < day(number)
+        assert day(number + 60) <= certificate.not_valid_after_utc <= day(number + 90)
+    assert 32 == renewals
+
+
+@pytest.mark.parametrize("clock_days", [-15_000, -100, 70, 5_000])
+def test_wrong_clock_only_extends_a_certificate(clock_days: int) -> None:
+    present = parse(issue(CA, VOTER, days=90, now=lambda: NOW).certificate)
+    wrong = ClusterTime(day(clock_days), is_confirmed=False)
+    assert is_due(present, wrong)
+    extended = parse(issue_successor(CA, present, "ns1", (), wrong))
+    assert extended.not_valid_before_utc <= present.not_valid_before_utc
+    assert extended.not_valid_after_utc >= present.not_valid_after_utc
+    assert not is_due(extended, wrong)
+    assert (clock_days != 70) == is_due(extended, ClusterTime(NOW, is_confirmed=True))
+
+
+@pytest.mark.parametrize(
+    ("clock", "is_confirmed"),
+    [
+        (ClockStatus(offsets_s={"ns1": 0, "r1": 2}), True),
+        (ClockStatus(offsets_s={"ns1": 0, "r1": 9000}), False),
+        (ClockStatus(offsets_s={"ns1": 0}), False),
+        (ClockStatus(is_agreed=False, offsets_s={"ns1": 0, "r1": 2}), False),
+    ],
+)
+def test_another_node_must_confirm_the_time(clock: ClockStatus, is_confirmed: bool) -> None:
+    assert is_confirmed == ClusterTime.of(replace(STATUS, clock=clock)).is_confirmed
+
+
+def test_replica_gets_only_its_own_hosts() -> None:
+    pair = issue_server_certificate(CA, "r1", ["192.0.2.1", "extra.example.net"], days=90, now=lambda: day(-200))
+    request = request_of(pair, ("ns1", "192.0.2.1", "bank.example"))
+    present = proven_certificate(CA, REPLICA, pair.certificate, request, frozenset())
+    renewed = parse(renew_for_replica(CA, present, "r1", STATE, ClusterTime(NOW, is_confirmed=True)))
+    assert {"r1", "192.0.2.9", "r1.example.net", "extra.example.net"} == set(hosts_in(renewed))
+    assert (present.subject, present.public_key()) == (renewed.subject, renewed.public_key())
+
+
+@pytest.mark.parametrize(
+    ("pair", "reason"),
+    [
+        (issue(create_ca("lab"), REPLICA), "not from the present CA"),
+        (issue(CA, replace(REPLICA, role="voter")), "does not belong"),
+        (issue(CA, replace(REPLICA, cluster="other")), "does not belong"),
+        (issue(CA, replace(REPLICA, node="r2")), "does not belong"),
+        (issue_server_certificate(CA, "ns1", ["r1"]), "does not belong"),
+        (replace(issue(CA, REPLICA), key=issue(CA, REPLICA).key), "not for the key"),
+        (replace(issue(CA, REPLICA), certificate=b"junk"), "not valid PEM"),
+    ],
+)
+def test_request_without_proof_is_refused(pair: KeyPair, reason: str) -> None:
+    with pytest.raises(CertificateError, match=reason):
+        proven_certificate(CA, REPLICA, pair.certificate, request_of(pair), frozenset())
+
+
+def test_revoked_certificate_is_not_renewed() -> None:
+    pair = issue(CA, REPLICA)
+    revoked = frozenset({fingerprint(parse(pair.certificate))})
+    with pytest.raises(CertificateError, match="revoked"):
+        proven_certificate(CA, REPLICA, pair.certificate, signing_request(create_key(), "r1"), revoked)
+
+
+def renew_voter(folder: Path, ca: KeyPair, api: KeyPair) -> x509.Certificate:
+    """Let a voter look at its files once, and return its API certificate afterwards."""
+    for name, pair in (("ca", ca), ("raft", issue(ca, VOTER, days=90)), ("api", api)):
+        (folder / f"{name}.pem").write_bytes(pair.certificate)
+        (folder / f"{name}.key").write_bytes(pair.key)
+    raft = TlsFiles(folder / "ca.pem", folder / "raft.pem", folder / "raft.key")
+    files = CertificateFiles(folder / "api.pem", folder / "api.key")
+    settings = RenewalSettings(VOTER, raft, folder / "ca.key", files, ("ns1", "new.example.net"))
+    asyncio.run(Renewer(settings, lambda: STATE, lambda: STATUS, dict).renew_due())
+    return read_certificates(files.cert)[0]
+
+
+def test_voter_follows_its_addresses_and_keeps_its_key(tmp_path: Path) -> None:
+    api = issue_server_certificate(CA, "ns1", ["192.0.2.9"], days=90)
+    renewed = renew_voter(tmp_path, CA, api)
+    assert {"ns1", "new.example.net", "192.0.2.1"} == set(hosts_in(renewed))
+    assert parse(api.certificate).public_key() == renewed.public_key()
+    assert api.key == (tmp_path / "api.key").read_bytes()
+
+
+def test_certificate_of_another_ca_stays(tmp_path: Path) -> None:
+    api = issue_server_certificate(create_ca("public"), "ns1", ["ns1.example.net"], days=5)
+    assert parse(api.certificate) == renew_voter(tmp_path, CA, api)
+
+
+def test_end_of_the_ca_is_a_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    faults, ca = Faults(), create_ca("lab", days=100)
+    monkeypatch.setattr(renewer, "faults", faults)
+    renew_voter(tmp_path, ca, issue_server_certificate(ca, "ns1", ["ns1"]))
+    assert ["ca_ends"] == [fault.code for fault in faults.present()]

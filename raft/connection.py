@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol
 
 from raft.errors import Refusal
 from raft.frames import FRAME_BYTES_MAX, BadFrame, FrameReader, decode_message, frame
-from raft.handshake import Handshake, Hello, is_without_tls, refusal_payload
+from raft.handshake import Handshake, Hello, refusal_payload
 from raft.tls import Credentials
 from raft.tls_session import TlsSession
 
@@ -78,7 +78,6 @@ class Connection(asyncio.Protocol):
         self.tls = TlsSession(owner.credentials, is_dialling=dialled is not None)
         self._owner = owner
         self._loop = loop
-        self._is_first_data = True
         self._handshake: Handshake | None = None
         self._reader = FrameReader()
         self._received_at = time.monotonic()
@@ -107,7 +106,6 @@ class Connection(asyncio.Protocol):
         if self.closed:
             return
         try:
-            self._check_first(data)
             self._continue_tls(data)
             for plaintext in self.tls.read():
                 for payload in self._reader.feed(plaintext):
@@ -198,14 +196,6 @@ class Connection(asyncio.Protocol):
         if self.transport is not None:
             self.transport.abort()
         self._end()
-
-    def _check_first(self, data: bytes) -> None:
-        """Tell a node of a version without TLS why it is refused, in a frame that it can read."""
-        is_first, self._is_first_data = self._is_first_data, False
-        if is_first and is_without_tls(data):
-            refusal = Refusal("version", "without TLS")
-            self._write(frame(refusal_payload(refusal)))
-            raise refusal
 
     def _continue_tls(self, data: bytes) -> None:
         """Pass bytes to TLS, and begin the hellos once it has authenticated the peer."""

@@ -85,7 +85,8 @@ _MUTUAL_CODES: Final[frozenset[RefusalCode]] = frozenset({"secret", "version"})
 _REASONS: Final[dict[RefusalCode, str]] = {
     "protocol": "does not use the cluster protocol",
     "tls": "does not speak TLS 1.3 with a certificate, as nodes do; check the address and the port",
-    "version": "uses a different version of the cluster protocol; upgrade the older node",
+    "version": "runs a version that has no format in common with that of this node; upgrade one version at a time, "
+    "with `qdns upgrade finish` after each",
     "cluster": "belongs to another cluster; correct its address or its cluster name",
     "duplicate-name": "has the same name as this node; give every node a unique name",
     "wrong-name": "is not the node that the configuration lists at this address; correct the addresses",

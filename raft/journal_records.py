@@ -1,8 +1,8 @@
 """Byte format of the journal, and recovery after a crash.
 
-Version 1, all numbers little-endian:
+Format 1, all numbers little-endian:
 
-    header  magic 8 | version u32 | length u32 | msgpack [cluster, node, salt 8] | crc32 of all before
+    header  magic 8 | format u32 | length u32 | msgpack [cluster, node, salt 8] | crc32 of all before
     record  length u32 | type u8 | check u16 | crc32 u32 | payload
 
 ``check`` protects length and type, ``crc32`` also the payload. This distinguishes a damaged length from a
@@ -26,9 +26,9 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, RaftError, recovery_advice
+from raft.formats import FILE_FORMAT, describe_mismatch
 
 MAGIC: Final = b"RAFTLOG\n"
-FORMAT_VERSION: Final = 1
 SALT_BYTES: Final = 8
 _START: Final = struct.Struct("<8sII")
 _HEAD: Final = struct.Struct("<IBHI")
@@ -82,7 +82,7 @@ class Torn(Exception):
 def encode_header(header: Header) -> bytes:
     """Return the first bytes of a journal."""
     body = msgspec.msgpack.encode(header)
-    begin = _START.pack(MAGIC, FORMAT_VERSION, len(body)) + body
+    begin = _START.pack(MAGIC, FILE_FORMAT, len(body)) + body
     return begin + _CRC.pack(zlib.crc32(begin))
 
 
@@ -91,8 +91,8 @@ def decode_header(data: bytes) -> tuple[Header, int]:
     if len(data) < _START.size or not data.startswith(MAGIC):
         raise BadHeader("it is not a journal")
     _, version, length = _START.unpack_from(data)
-    if version != FORMAT_VERSION:
-        raise UnknownVersion(f"it has format {version}, and this version reads format {FORMAT_VERSION}")
+    if version != FILE_FORMAT:
+        raise UnknownVersion(describe_mismatch("it", version, FILE_FORMAT, FILE_FORMAT))
     end = _START.size + length
     if length > _HEADER_BYTES_MAX or len(data) < end + _CRC.size:
         raise BadHeader("its header is damaged")
@@ -230,7 +230,7 @@ def read_header(path: Path, data: bytes, cluster: str, node: str) -> tuple[Heade
         header, begin = decode_header(data)
     except UnknownVersion as error:
         raise RaftError(
-            f"The journal {path} cannot be used: {error}. Install the version that wrote it.",
+            f"The journal {path} cannot be used: {error}.",
             exit_code=EXIT_WRONG_SETUP,
         ) from None
     except BadHeader as error:

@@ -1,8 +1,8 @@
 """Snapshots on disk: write, verify, replace.
 
-Version 1, all numbers little-endian:
+Format 1, all numbers little-endian:
 
-    header  magic 8 | version u32 | length u32 | msgpack [cluster, last index and term, the index and term
+    header  magic 8 | format u32 | length u32 | msgpack [cluster, last index and term, the index and term
             before it, members] | crc32 of all before
     piece   length u32 | crc32 u32 | bytes
     end     length 0 | crc32 of nothing | blake2b-128 of all before
@@ -24,9 +24,9 @@ import msgspec
 
 from raft.disk import AppendFile, Disk, ReadFile, RealDisk
 from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError, recovery_advice
+from raft.formats import FILE_FORMAT, describe_mismatch
 
 MAGIC: Final = b"RAFTSNAP"
-FORMAT_VERSION: Final = 1
 PIECE_BYTES_MAX: Final = 16 * 1024 * 1024
 RECEIVED_BYTES_MAX: Final = 16 * 1024**3
 _SYNC_BYTES: Final = 4 * 1024 * 1024
@@ -107,7 +107,7 @@ class SnapshotStore:
             raise self._fault("read", error) from error
         except UnknownVersion as error:
             raise RaftError(
-                f"The snapshot {self._path} cannot be used: {error}. Install the version that wrote it.",
+                f"The snapshot {self._path} cannot be used: {error}.",
                 exit_code=EXIT_WRONG_SETUP,
             ) from None
         except SnapshotDamaged as damage:
@@ -330,7 +330,7 @@ def _identity(meta: SnapshotMeta, digest: bytes) -> str:
 
 def _encode_header(header: _Header) -> bytes:
     body = msgspec.msgpack.encode(header)
-    begin = _START.pack(MAGIC, FORMAT_VERSION, len(body)) + body
+    begin = _START.pack(MAGIC, FILE_FORMAT, len(body)) + body
     return begin + _CRC.pack(zlib.crc32(begin))
 
 
@@ -339,8 +339,8 @@ def _decode_header(data: bytes) -> tuple[_Header, int]:
     if len(data) < _START.size or not data.startswith(MAGIC):
         raise SnapshotDamaged("it is not a snapshot")
     _, version, length = _START.unpack_from(data)
-    if version != FORMAT_VERSION:
-        raise UnknownVersion(f"it has format {version}, and this version reads format {FORMAT_VERSION}")
+    if version != FILE_FORMAT:
+        raise UnknownVersion(describe_mismatch("it", version, FILE_FORMAT, FILE_FORMAT))
     end = _START.size + length
     if length > _HEADER_BYTES_MAX or len(data) < end + _CRC.size:
         raise SnapshotDamaged("its header is damaged")

@@ -40,9 +40,9 @@ from node.probe.trials import Trial
 from node.push.pusher import Pusher
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import PushProgress
-from node.state.model.command import FORMAT
 from node.state.state import State, TokenSession
 from node.zone.name import Name
+from raft.formats import FORMAT
 
 _METHODS = frozenset({"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"})
 LogLevel = Literal["debug", "info", "warning", "error"]

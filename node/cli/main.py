@@ -206,6 +206,7 @@ SECTIONS: Mapping[str, CommandModules] = {
         "settings": (f"{_PACKAGE}.settings:settings", "Manage the settings of all nodes."),
         "config": (f"{_PACKAGE}.config:config", "Check and show the configuration."),
         "backup": (f"{_PACKAGE}.backup:backup", "Create, verify and compare backups."),
+        "upgrade": (f"{_PACKAGE}.upgrade:upgrade", "Upgrade the nodes one by one."),
         "restore": (f"{_PACKAGE}.run:restore", "Start an empty cluster from a backup."),
         "completion": (f"{_PACKAGE}.run:completion", "Print a shell completion script."),
     },

@@ -1,4 +1,4 @@
-"""Periodic work of the leader: seeding, command formats, votes of silent nodes, schedules, abandoned imports.
+"""Periodic work of the leader: seeding, votes of silent nodes, schedules, abandoned imports.
 
 The leader decides by the cluster's time and writes the decision to the log as a command. Doing a task twice is harmless.
 """
@@ -134,23 +134,23 @@ class LeaderTasks:
             await self._cluster.propose(ExpireImports(tuple(dropped)), actor=node, reason="no progress")
 
     async def _seed_when_ready(self, status: RaftStatus, leading_s: float) -> None:
-        """Enable the newest command format that all voters and learners read, then seed an empty cluster.
+        """Give an empty cluster the newest format that all voters and learners read, then seed it.
 
-        An empty cluster waits only ``seed_delay_s`` for nodes that are not connected; one that is too old for the format
-        stops with a message. Later all nodes must be connected, so that an upgrade never stops a node that is away.
-        Replicas do not count: one that is too old halts and keeps answering.
+        It waits only ``seed_delay_s`` for nodes that are not connected; one that is too old for the format stops with a
+        message. Replicas do not count: one that is too old halts.
         """
-        peers = status.voting_peers
-        is_empty = not self._cluster.state.seeded
-        has_waited = is_empty and leading_s >= self._settings.seed_delay_s
-        if not has_waited and not all(peer.connected for peer in peers):
+        state, peers = self._cluster.state, status.voting_peers
+        if state.seeded or state.restoring is not None:
             return
-        others = [decode(peer.tags) for peer in peers if peer.connected]
-        newest = min(tags.reads_format for tags in (self._own, *others))
-        if newest > self._cluster.state.format:
-            await self._cluster.propose(SetFormat(newest), actor=status.node, reason="all voters read it")
-        has_backup = any(tags.restore_format for tags in (self._own, *others))
-        if is_empty and not has_backup and self._cluster.state.restoring is None:
+        if leading_s < self._settings.seed_delay_s and not all(peer.connected for peer in peers):
+            return
+        all_tags = [self._own, *(decode(peer.tags) for peer in peers if peer.connected)]
+        newest = min(tags.reads_format for tags in all_tags)
+        if newest > state.format:
+            command = SetFormat(newest, only_if_empty=True)
+            await self._cluster.propose(command, actor=status.node, reason="first start")
+        has_backup = any(tags.restore_format for tags in all_tags)
+        if self._cluster.state.format >= newest and not has_backup:
             await self._seed_cluster()
 
     async def _seed_cluster(self) -> None:

@@ -6,7 +6,7 @@ Unlike the status over HTTP they need no token, so the cluster's decisions may d
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from node.state.model.command import FORMAT
+from raft.formats import FORMAT
 
 _TAG_CHARACTERS_MAX = 255
 """Other nodes refuse a connection with a longer tag."""

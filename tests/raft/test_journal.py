@@ -391,7 +391,7 @@ def test_newer_format_is_refused(tmp_path: Path) -> None:
     data[8] = 2
     (tmp_path / "journal").write_bytes(data)
     with pytest.raises(
-        RaftError, match=r"has format 2, and this version reads format 1\. Install the version that wrote it"
+        RaftError, match=r"has format 2, and this version reads formats up to 1: install the newer version"
     ) as caught:
         open_journal(tmp_path)
     assert 3 == caught.value.exit_code

@@ -12,7 +12,6 @@ import pytest
 from cryptography import x509
 
 from raft.certificates import create_ca, derive_certificate, read_identity
-from raft.frames import frame
 from raft.identity import NodeIdentity, peer_node
 from raft.secret import derive_key, find_weakness
 from tests.raft.transports import SECRET, TransportNode, closing, until
@@ -157,29 +156,5 @@ def test_wrong_secret_is_logged_once_on_each_side(monkeypatch: pytest.MonkeyPatc
                 ((_, reason),) = node.refusals
                 assert reason.startswith("has a different shared secret")
                 assert [] == node.events
-
-    asyncio.run(run())
-
-
-@BOTH_LOOPS
-def test_version_without_tls_is_refused_in_both_directions() -> None:
-    async def answer_as_version_2(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await reader.read(4096)
-        writer.write(frame(b"\3tls"))
-        writer.close()
-
-    async def run() -> None:
-        accepting, dialling = TransportNode("a"), TransportNode("b")
-        server = await asyncio.start_server(answer_as_version_2, "127.0.0.1", 0)
-        async with server, closing(accepting, dialling):
-            reader, writer = await asyncio.open_connection("127.0.0.1", accepting.port)
-            writer.write(frame(b"\1raftlog\2" + bytes(100)))
-            assert frame(b"\3version") == await reader.read()
-            writer.close()
-            dialling.transport.addNode(peer_node("old", f"127.0.0.1:{server.sockets[0].getsockname()[1]}"))
-            await until(lambda: dialling.refusals)
-            for node in (accepting, dialling):
-                ((_, reason),) = node.refusals
-                assert reason.startswith("uses a different version")
 
     asyncio.run(run())

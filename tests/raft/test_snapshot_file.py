@@ -184,7 +184,7 @@ def test_newer_format_is_refused(tmp_path: Path) -> None:
     data[8] = 9
     (tmp_path / "snapshot").write_bytes(bytes(data))
     with pytest.raises(
-        RaftError, match=r"has format 9, and this version reads format 1\. Install the version that wrote it"
+        RaftError, match=r"has format 9, and this version reads formats up to 1: install the newer version"
     ):
         store(tmp_path).read()
 

@@ -10,8 +10,9 @@ from node.api.dashboard.badges import Badge
 from node.api.dashboard.layout import form, page, redirect_with_message, render_page
 from node.api.http.http_types import Download, Reply, Request, compute_if_large
 from node.api.monitoring.cluster_status import node_rows
-from node.api.monitoring.node_status import NodeStatus, newest_read, nodes_blocking_upgrade
+from node.api.monitoring.node_status import NodeStatus
 from node.api.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
+from node.api.monitoring.upgrade_status import upgrade_status
 from node.api.peers import PeerAnswer
 from node.api.v1.bulk import get_backup
 from node.api.v1.nodes import REPLICATION_HISTORY_PATH, change_nodes, leader_row, merge_histories
@@ -46,15 +47,14 @@ def _nodes_page(
     answers: Mapping[str, PeerAnswer],
     histories: Mapping[str, PeerAnswer],
 ) -> Response:
-    nodes, raft, log_format = node_rows(context, answers), context.cluster.status(), context.state().format
+    nodes, raft = node_rows(context, answers), context.cluster.status()
     leader = next((node for node in nodes if node.name == raft.leader), None)
     badges = {node.name: sync_badge(node, leader) for node in nodes}
     lags, leader_terms = merge_histories(context, histories)
-    newest_format = newest_read(nodes)
     return render_page(
         "nodes.html.j2", context, request, part="nodes", command="qdns node list", nodes=nodes, raft=raft,
-        sync_badges=badges, in_sync=list(badges.values()).count(IN_SYNC), log_format=log_format,
-        upgrade_blockers=nodes_blocking_upgrade(newest_format, nodes) if newest_format > log_format else (),
+        sync_badges=badges, in_sync=list(badges.values()).count(IN_SYNC),
+        upgrade=upgrade_status(context.state().format, nodes),
         lag_series=_lag_series(nodes, lags), step_s=STEP_S, span_min=STEP_S * STEPS // 60,
         leader_terms=[leader_row(term) for term in leader_terms[:LEADER_TERMS_SHOWN]],
     )  # fmt: skip

@@ -25,7 +25,6 @@ from node.api.monitoring.node_problems import (
     find_clock_problems,
     find_config_problems,
     find_fault_problems,
-    find_format_problems,
     find_node_problems,
 )
 from node.api.monitoring.node_status import NodeStatus
@@ -40,6 +39,7 @@ from node.api.monitoring.replication_problems import (
 from node.api.monitoring.service_problems import find_service_problems, unsettled_services
 from node.api.monitoring.signing_problems import find_signing_problems
 from node.api.monitoring.trust_problems import find_token_problems, find_trust_problems
+from node.api.monitoring.upgrade_status import find_upgrade_problems
 from node.api.monitoring.zone_problems import find_record_faults
 from node.api.v1.rows import Row, format_time
 from node.api.v1.service_rows import ServiceSummary, service_row
@@ -104,7 +104,7 @@ def find_problems(
         *member_problems,
         *(_summarize(replica_problems) if is_for_people else replica_problems),
         *fault_problems,
-        *find_format_problems(state, nodes),
+        *find_upgrade_problems(state.format, nodes),
         *find_trust_problems(nodes),
         *find_clock_problems(replica),
         *find_token_problems(state, context.file.tokens, now_ms),

@@ -26,11 +26,10 @@ from node.api.monitoring.node_status import (
     NodeState,
     NodeStatus,
     ProberStatus,
-    newest_read,
-    nodes_blocking_upgrade,
 )
 from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.replica_rows import ReplicaReport, best_reports, report_replicas
+from node.api.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer, announced_url
 from node.api.v1.push import TARGETS
@@ -194,7 +193,7 @@ async def compute_with_status(
 
 
 class LogFormats(Struct):
-    """Log format in use, newest format that a node reads, and nodes that block the upgrade."""
+    """Format of the cluster, newest format that a node reads, and nodes that block the upgrade."""
 
     present: int
     newest: int

@@ -1,4 +1,4 @@
-"""Problems of single nodes: their state, disks, probes, versions and clocks."""
+"""Problems of single nodes: their state, disks, probes and clocks."""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
-from node.api.monitoring.node_status import NodeStatus, ProberStatus, newest_read, nodes_blocking_upgrade
+from node.api.monitoring.node_status import NodeStatus, ProberStatus
 from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.state.state import State
 from node.util.text import describe_halt, pluralize
@@ -101,15 +101,6 @@ def _probe_problems(name: str, probes: ProberStatus) -> Iterator[StatusProblem]:
         why = f": {probes.why_stale}" if probes.why_stale else ""
         text = f"{name} cannot check {pluralize(probes.stale, 'endpoint')} and does not vote on them{why}"
         yield problem_row("probes_stale", "warning", text, "qdns node show", name)
-
-
-def find_format_problems(state: State, nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
-    """Report the voters and learners that must be upgraded before a new log format can be used."""
-    newest = newest_read(nodes)
-    blocking = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
-    if blocking:
-        text = f"log format {newest} is blocked by {', '.join(blocking)}; upgrade these nodes (current format: {state.format})"
-        yield problem_row("format_blocked", "warning", text, "qdns nodes -o wide")
 
 
 def find_clock_problems(status: RaftStatus) -> Iterator[StatusProblem]:

@@ -1,6 +1,5 @@
 """The status of one node, as it tells it to clients and to the other nodes."""
 
-from collections.abc import Iterable
 from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
@@ -117,20 +116,3 @@ class NodeStatus(Struct):
     clock_ms: int | UnsetType = UNSET
     replicas: Annotated[dict[str, ReplicaReport] | UnsetType, doc("by name; only with scope=local")] = UNSET
     since_at: Timestamp = None
-
-
-def newest_read(nodes: Iterable[NodeStatus]) -> int:
-    """Return the newest log format that any voter or learner reads."""
-    return max((node.reads_format or 0 for node in nodes if node.member_role != "replica"), default=0)
-
-
-def nodes_blocking_upgrade(needed: int, nodes: Iterable[NodeStatus]) -> tuple[str, ...]:
-    """Return the voters and learners, as text, that are not known to read the log format."""
-    members = (node for node in nodes if node.member_role != "replica")
-    return tuple(_describe_format(node) for node in members if (node.reads_format or 0) < needed)
-
-
-def _describe_format(node: NodeStatus) -> str:
-    if node.reads_format is not None:
-        return f"{node.name} (version {node.version}, reads format {node.reads_format})"
-    return f"{node.name} ({node.version or 'does not answer'})"

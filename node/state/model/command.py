@@ -3,8 +3,8 @@
 A command states the wanted result, never a difference, so applying it twice changes nothing more. An ``Entry`` adds
 the actor, the reason and the cluster's time as the proposer knew it.
 
-A release that adds a kind of command, or a field that changes what a command does, raises ``FORMAT`` and sets
-``since_format``. Nodes write the new format once all voters and learners read it (``SetFormat``).
+A release that adds a kind of command or a field raises ``raft.formats.FORMAT``, and gives the command that
+``needed_format``. Nodes refuse it until the operator has finished the upgrade (``SetFormat``).
 """
 
 from collections.abc import Iterable
@@ -27,9 +27,8 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name
 from node.zone.rrset import DEFAULT_TTL, RRset
 from node.zone.serial import Policy
+from raft.formats import FORMAT
 
-FORMAT = 1
-"""The newest command format that this version reads."""
 ENTRY_BYTES_MAX = 4 * 1024 * 1024
 
 
@@ -370,12 +369,13 @@ class ClearVotes(BaseCommand, frozen=True):
 
 
 class SetFormat(BaseCommand, frozen=True):
-    """Allow commands up to this format; proposed once every node can read it."""
+    """Raise the format of the cluster: later entries are applied by its rules."""
 
-    is_automatic = True
     works_during_restore = True
 
     format: int
+    only_if_empty: bool = False
+    """The leader proposes it for a new cluster. It must not finish an upgrade if the leader's State was outdated."""
 
 
 class StartRestore(BaseCommand, frozen=True):
@@ -484,7 +484,7 @@ _decoder = msgspec.msgpack.Decoder(Entry)
 def format_of(command: Command) -> int:
     """Return the format that a node must read to understand the command, with all its steps."""
     steps = command.steps if isinstance(command, BatchCommand) else ()
-    return max(part.since_format for part in (command, *steps))
+    return max(part.needed_format() for part in (command, *steps))
 
 
 def encode(entry: Entry) -> bytes:

@@ -10,7 +10,7 @@ import dns.rcode
 import pytest
 import requests
 
-from node.state.model.command import FORMAT
+from raft.formats import FORMAT
 from tests.live.cluster.local_cluster import ANY_HEALTH, LocalCluster
 from tests.support.wait import wait_until
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
 
 VOTER, REPLICA, OTHER_REPLICA = "ns1", "ns2", "ns3"
 ENCRYPTION = '[encryption]\nsecret = "file:secret"\n'
-NEXT_VERSION = "import node.state.model.command; node.state.model.command.FORMAT += 1"
+NEXT_VERSION = "import raft.formats; raft.formats.FORMAT += 1"
 """Makes a node read one more log format."""
 SHORT_LOG = "import raft.compaction; raft.compaction.TRAILING_ENTRIES = 10"
 """Makes a node drop the entries in its snapshot, instead of keeping thousands."""
@@ -142,9 +142,20 @@ def assert_caught_up(cluster: LocalCluster) -> None:
     )
 
 
+def finish_upgrade(cluster: LocalCluster) -> str:
+    wait_state(cluster, VOTER, VOTER, "ready")
+    return cluster.qdns("upgrade", "finish", "--yes", by=VOTER)
+
+
 def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     start_with_record(cluster, REPLICA)
     restart(cluster, VOTER, NEXT_VERSION)
+    wait_state(cluster, VOTER, REPLICA, "connected")
+    assert f"upgrade {REPLICA} next" in cluster.qdns("upgrade", "finish", "--yes", by=VOTER, code=7)
+    cluster.terminate(REPLICA)
+    wait_state(cluster, VOTER, REPLICA, "unreachable")
+    assert f"before they return: {REPLICA}" in finish_upgrade(cluster)
+    cluster.start(REPLICA)
     assert_halted(cluster, "upgrade this node")
     assert {"present": FORMAT + 1, "newest": FORMAT + 1, "blocked_by": []} == cluster.status(VOTER)["format"]
     assert f"{REPLICA} has halted at log index" in cluster.qdns("status", by=VOTER, code=ANY_HEALTH)
@@ -166,7 +177,7 @@ def test_replica_keeps_its_data_if_snapshot_is_unusable(cluster: LocalCluster, r
     if reason == "upgrade this node":
         restart(cluster, VOTER, NEXT_VERSION, SHORT_LOG)
         wait_answer(cluster, VOTER, "before")
-        wait_until(lambda: cluster.status(VOTER)["format"]["present"] > FORMAT, "the new format", PATIENCE_S)
+        finish_upgrade(cluster)
     else:
         restart(cluster, VOTER, SHORT_LOG)
         wait_state(cluster, VOTER, VOTER, "ready")

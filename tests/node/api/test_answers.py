@@ -221,6 +221,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/nodes/{name}/replace", {}),
     ("POST", "/v1/nodes/{name}/transfer-leader", {}),
     ("DELETE", "/v1/nodes/{name}", {}),
+    ("POST", "/v1/upgrade/finish", {}),
     ("POST", "/v1/push/{name}/release", {}),
     ("POST", "/v1/push/{name}/refresh", {}),
     ("POST", "/v1/notify/{name}/test", {}),

@@ -5,12 +5,10 @@ from typing import Any
 
 import pytest
 
-from node.api.monitoring.node_status import NodeStatus, newest_read, nodes_blocking_upgrade
 from node.api.peers import PeerAnswer
 from node.metrics.counters import ProbeSummary
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import TARGET, PushProgress
-from node.state.model.command_formats import unsupported_reason
 from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
 from node.state.state import Receiver
@@ -329,18 +327,3 @@ def test_starting_node_is_live_but_not_ready(cluster: FakeCluster) -> None:
     assert f"[-]store not ok: {reason}\n" in api.get("/readyz").text
     (problem,) = (each for each in api.get("/v1/status").json()["problems"] if each["code"] == "node_starting")
     assert f"ns1 is starting and answers SERVFAIL: {reason}" == problem["text"]
-
-
-class TestBlockingNodes:
-    def test_reason_names_blocking_nodes(self) -> None:
-        rows = [
-            NodeStatus(name="ns1", reads_format=2, version="2.0"),
-            NodeStatus(name="ns2", reads_format=1, version="1.0"),
-            NodeStatus(name="ns3", reads_format=None, version=None),
-            NodeStatus(name="old", member_role="replica", reads_format=1, version="1.0"),
-            NodeStatus(name="new", member_role="replica", reads_format=3, version="3.0"),
-        ]
-        assert 2 == newest_read(rows)
-        holders = nodes_blocking_upgrade(2, rows)
-        assert ("ns2 (version 1.0, reads format 1)", "ns3 (does not answer)") == holders
-        assert "log format 2, but the cluster uses format 1: upgrade ns2" in unsupported_reason(2, 1, holders)

@@ -31,7 +31,6 @@ from node.state.model.class_types import (
     PutClassMap,
 )
 from node.state.model.command import (
-    FORMAT,
     AddressReport,
     BatchCommand,
     CastVotes,
@@ -117,6 +116,7 @@ from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A, RRset
+from raft.formats import FORMAT
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.support.kind_examples import EXAMPLES, put
 

@@ -7,7 +7,6 @@ from hypothesis.strategies import SearchStrategy
 from node.health.flap_damping import Failback, FlapLimit
 from node.state.machine import apply
 from node.state.model.command import (
-    FORMAT,
     CastVotes,
     ClearVotes,
     Command,
@@ -31,6 +30,7 @@ from node.state.model.command_types import (
 )
 from node.state.state import Accepted, Applied, Refused, State
 from node.zone.name import from_text
+from raft.formats import FORMAT
 
 ZONE, WWW, NS = (from_text(each) for each in ("example.org", "www.example.org", "ns.example.org"))
 NODES = ("n1", "n2", "n3")

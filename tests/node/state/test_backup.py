@@ -69,7 +69,7 @@ def test_other_data_is_rejected(data: bytes) -> None:
 def test_newer_formats_are_rejected() -> None:
     data = small_backup()
     with pytest.raises(
-        BadBackup, match="has format 2, and this version reads format 1: use the version that wrote it"
+        BadBackup, match="has format 2, and this version reads formats up to 1: install the newer version"
     ):
         BackupReader(io.BytesIO(data.replace(b"backup 1\n", b"backup 2\n", 1)))
     newer = msgspec.structs.replace(seeded().state, format=7)

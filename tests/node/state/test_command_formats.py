@@ -6,7 +6,6 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from node.cluster.cluster import Cluster, Machine
@@ -19,8 +18,6 @@ from raft.errors import RaftError
 from raft.membership import RaftMember
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.settings import RaftSettings
-from tests.node.api.conftest import SEED as API_SEED
-from tests.node.api.conftest import Api, FakeCluster
 from tests.node.state.conftest import SETTINGS, ZONE
 from tests.raft.nodes import NAMES, SECRET
 from tests.support.cluster.fake_log import LEADER, PEER, Clock, FakeLog
@@ -82,11 +79,11 @@ class TestApply:
 
 
 class TestLeader:
-    """The leader allows a format when all nodes can read it."""
+    """The leader gives a new cluster the newest format that all nodes read."""
 
     @staticmethod
     def do(
-        reads: dict[str, int | None], newest: int = 2, *, is_empty: bool = False, after_s: float = 0
+        reads: dict[str, int | None], newest: int = 2, *, is_empty: bool = True, after_s: float = 0
     ) -> object:
         """Return the formats that the leader proposes. A peer that reads None is not connected."""
         peers = tuple(
@@ -111,23 +108,27 @@ class TestLeader:
         assert [2] == self.do({"ns2": 2, "ns3": 2})
         assert [2] == self.do({"ns2": 2, "ns3": 3, "edge": 2})
 
-    @pytest.mark.parametrize(
-        "reads", [{"ns2": 2, "ns3": 1}, {"ns2": 2, "ns3": None}, {"ns2": 2, "ns3": 2, "edge": 1}]
-    )
+    def test_upgrade_is_left_to_the_operator(self) -> None:
+        assert [] == self.do({"ns2": 2, "ns3": 2}, is_empty=False, after_s=1000)
+
+    def test_leader_with_outdated_state_finishes_no_upgrade(self) -> None:
+        seeded = machine.apply_entry(State(), 1, Entry(SEED, 0)).state
+        entry = Entry(SetFormat(2, only_if_empty=True), 0)
+        assert [2, 1] == [machine.apply_entry(state, 2, entry).state.format for state in (State(), seeded)]
+
+    @pytest.mark.parametrize("reads", [{"ns2": 2, "ns3": 1}, {"ns2": 2, "ns3": 2, "edge": 1}])
     def test_format_unreadable_by_one_node(self, reads: dict[str, int | None]) -> None:
-        """An unreachable node counts as one that cannot read it."""
         assert [] == self.do(reads, after_s=1000)
 
-    @pytest.mark.parametrize("is_empty", [False, True])
     @pytest.mark.parametrize("replica_reads", [1, None])
-    def test_replica_blocks_no_format(self, replica_reads: int | None, *, is_empty: bool) -> None:
-        assert [2] == self.do({"ns2": 2, "ns3": 2, "replica": replica_reads}, is_empty=is_empty)
+    def test_replica_blocks_no_format(self, replica_reads: int | None) -> None:
+        assert [2] == self.do({"ns2": 2, "ns3": 2, "replica": replica_reads})
 
     def test_new_cluster_needs_only_majority(self) -> None:
         """After a short wait for the other nodes."""
-        assert [] == self.do({"ns2": 2, "ns3": None}, is_empty=True)
-        assert [2] == self.do({"ns2": 2, "ns3": None}, is_empty=True, after_s=3)
-        assert [] == self.do({"ns2": 1, "ns3": None}, is_empty=True, after_s=3)
+        assert [] == self.do({"ns2": 2, "ns3": None})
+        assert [2] == self.do({"ns2": 2, "ns3": None}, after_s=3)
+        assert [] == self.do({"ns2": 1, "ns3": None}, after_s=3)
 
     def test_old_leader_proposes_no_format(self) -> None:
         assert [] == self.do({"ns2": 2, "ns3": 2}, newest=1)
@@ -192,7 +193,7 @@ def run_with_timeout(main: Callable[[], Awaitable[None]]) -> None:
 
 
 def test_rolling_upgrade(tmp_path: Path) -> None:
-    """New commands are refused until the third node is upgraded."""
+    """New commands are refused until the upgrade is finished."""
 
     async def main() -> None:
         async with three_nodes(tmp_path, ns1=2, ns2=2, ns3=1) as nodes:
@@ -201,12 +202,13 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
             for name in NAMES:
                 outcome = await nodes.propose(name, PUT_ZONE)
                 assert isinstance(outcome, NotCommitted)
-                assert "needs log format 2, but the cluster uses format 1" in outcome.detail
+                assert "needs format 2, but the cluster has format 1" in outcome.detail
             await nodes.stop("ns3")
             for _ in range(5):
                 await nodes.run_leader_tasks()
             assert {1} == {each.state.format for each in nodes.nodes.values()}
             await nodes.start("ns3", 2)
+            await nodes.propose("ns1", SetFormat(2))
             await nodes.until(lambda: all(each.state.format == 2 for each in nodes.nodes.values()))
             outcome = await nodes.propose("ns3", PUT_ZONE)
             assert isinstance(outcome, Committed)
@@ -232,34 +234,3 @@ def test_downgraded_node_stops(tmp_path: Path) -> None:
             assert isinstance(await nodes.propose("ns1", ClearVotes("ns3")), Committed)
 
     run_with_timeout(main)
-
-
-class TestApi:
-    def test_write_with_new_command_gets_409(self) -> None:
-        cluster = FakeCluster()
-        cluster.do(msgspec.structs.replace(API_SEED, zones=()))
-        api = Api(cluster, reads_format=2, peer_urls={"ns2": "http://127.0.0.1:1", "ns3": "http://127.0.0.1:1"})
-        answer = api.call("PUT", "/v1/zones/new.org", json={"nameservers": ["ns1.new.org"]})
-        assert (409, "conflict") == (answer.status_code, answer.json()["code"])
-        detail = answer.json()["detail"]
-        assert "needs log format 2, but the cluster uses format 1: upgrade" in detail
-        assert "ns2 (does not answer)" in detail
-        assert "ns1" not in detail
-
-    def test_status_has_blocking_nodes(self) -> None:
-        cluster = FakeCluster()
-        cluster.do(API_SEED)
-        api = Api(cluster, reads_format=2, peer_urls={"ns2": "http://127.0.0.1:1"})
-        status = api.get("/v1/status").json()
-        blocked_by = status["format"]["blocked_by"]
-        assert (1, 2) == (status["format"]["present"], status["format"]["newest"])
-        assert "ns2 (does not answer)" in blocked_by
-        (problem,) = (each for each in status["problems"] if each["code"] == "format_blocked")
-        assert problem["text"].startswith("log format 2 is blocked by ns2")
-
-    def test_status_without_newer_node(self) -> None:
-        cluster = FakeCluster()
-        cluster.do(API_SEED)
-        status = Api(cluster, reads_format=1).get("/v1/status").json()
-        assert {"present": 1, "newest": 1, "blocked_by": []} == status["format"]
-        assert not [each for each in status["problems"] if each["code"] == "format_blocked"]

@@ -7,8 +7,9 @@ import msgspec
 
 from node.state import snapshot
 from node.state.machine import apply
-from node.state.model.command import FORMAT, Command, decode, format_of
+from node.state.model.command import Command, decode, format_of
 from node.state.state import State
+from raft.formats import FORMAT
 from tests.node.state.examples import ENTRIES, GOLDEN, GOLDEN_FIELDS, GOLDEN_STATE, KEYRING, command_fields
 
 

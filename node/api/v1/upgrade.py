@@ -1,0 +1,63 @@
+"""/v1/upgrade: the next step of a rolling upgrade, and its end."""
+
+from typing import Annotated
+
+from msgspec import Struct
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.field_types import Index, doc
+from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.routes import Route
+from node.api.monitoring.cluster_status import node_rows
+from node.api.monitoring.upgrade_status import (
+    UpgradeStatus,
+    find_data_conflict,
+    newest_read,
+    nodes_blocking_upgrade,
+    upgrade_status,
+)
+from node.state.model.command import SetFormat
+from node.state.state import Accepted, State
+
+
+@Route("GET", "/v1/upgrade", "read", returns=UpgradeStatus)
+async def get_upgrade(context: ApiContext, _request: Request) -> Response:
+    """Show the versions of the nodes and the next step of an upgrade."""
+    nodes = node_rows(context, await context.peers.ask(), has_digest=False)
+    return json_response(upgrade_status(context.state().format, nodes), context.state().index)
+
+
+class UpgradeFinished(Struct):
+    """Result of finishing an upgrade."""
+
+    index: Index
+    changed: Annotated[bool, doc("false if the cluster had this format already")]
+    format: int
+    absent_replicas: Annotated[list[str], doc("replicas that are away; they halt if they come back too old")]
+
+
+@Route("POST", "/v1/upgrade/finish", "cluster:admin", returns=UpgradeFinished)
+def finish_upgrade(context: ApiContext, _request: Request) -> Proposal:
+    """Raise the format of the cluster to that of its nodes.
+
+    Versions without this format cannot run in the cluster afterwards.
+    """
+    nodes = node_rows(context, {}, has_digest=False)  # the Raft connections tell the versions
+    newest = max(context.state().format, newest_read(nodes))
+    if newest > context.state().format:
+        if blocking := nodes_blocking_upgrade(newest, nodes):
+            detail = (
+                f"the upgrade cannot be finished before these nodes run the new version: {', '.join(blocking)}"
+            )
+            raise Problem("conflict", detail, "qdns upgrade status")
+        if conflict := find_data_conflict(nodes):
+            raise Problem("conflict", f"the upgrade cannot be finished: {conflict}", "qdns status")
+    absent_replicas = [node.name for node in nodes if node.member_role == "replica" and not node.reads_format]
+
+    def answer(state: State, result: Accepted) -> Response:
+        body = UpgradeFinished(result.index, result.changed, state.format, absent_replicas)
+        return json_response(body, headers={"Qdns-Index": str(result.index), "Qdns-Undo": "none"})
+
+    return Proposal(SetFormat(newest), answer)

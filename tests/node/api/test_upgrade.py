@@ -1,0 +1,85 @@
+"""The guidance through a rolling upgrade, and its end."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from node.api.monitoring.node_status import Consistency, NodeStatus
+from node.api.monitoring.upgrade_status import nodes_blocking_upgrade, upgrade_status
+from node.state.model.command import Member, PutZone
+from tests.node.api.conftest import SEED, Api, FakeCluster
+from tests.support.api.pages import text
+
+OLD: dict[str, Any] = {"version": "1.9.0", "reads_format": 1}
+NEW: dict[str, Any] = {"version": "1.10.0", "reads_format": 2}
+PATCHED: dict[str, Any] = {"version": "1.10.0", "reads_format": 1}
+AWAY: dict[str, Any] = {"state": "unreachable"}
+DIFFERING = Consistency({"ns2": 7}, [], False, 0, "", None, None)
+
+
+def rows(*nodes: dict[str, Any]) -> list[NodeStatus]:
+    """Return the rows of ns1, which leads, ns2 and so on."""
+    ready: dict[str, Any] = {"state": "ready", "quorum": True}
+    return [
+        NodeStatus(f"ns{number}", role="leader" if number == 1 else "follower", **(ready | fields))
+        for number, fields in enumerate(nodes, 1)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "step", "next_node", "advice"),
+    [
+        ((OLD, OLD, OLD), "none", "ns2", "begin an upgrade with ns2: it is safe"),
+        ((OLD, OLD, AWAY), "none", None, "do not begin an upgrade now: ns3 is unreachable"),
+        ((OLD, NEW, OLD), "upgrade", "ns3", "1 of 3 nodes run version 1.10.0; upgrade ns3 next: it is safe"),
+        ((OLD, PATCHED, PATCHED), "upgrade", "ns1", "upgrade ns1 next"),
+        ((PATCHED, PATCHED | {"version": "1.10.0rc1"}), "upgrade", "ns2", "changes and failover pause"),
+        ((OLD, NEW, OLD, OLD | {"member_role": "replica"}), "upgrade", "ns4", "upgrade ns4 next"),
+        ((OLD, NEW, AWAY), "wait", "ns1", "do not restart ns1 yet: ns3 is unreachable"),
+        ((OLD, NEW | {"lag_entries": 500}, OLD), "wait", "ns3", "ns2 is 500 changes behind"),
+        ((OLD | {"consistency": DIFFERING}, NEW, OLD), "wait", "ns3", "the data of the nodes differs"),
+        ((NEW, NEW, AWAY), "wait", None, "do not finish the upgrade yet: ns3 is unreachable"),
+        ((NEW, NEW, NEW), "finish", None, "all nodes run version 1.10.0; finish the upgrade"),
+        ((NEW, AWAY | {"member_role": "replica"}), "finish", None, "the nodes that answer run"),
+        ((PATCHED, PATCHED, PATCHED), "none", "ns2", "all nodes run version 1.10.0"),
+    ],
+)
+def test_next_step(nodes: tuple[dict[str, Any], ...], step: str, next_node: str | None, advice: str) -> None:
+    status = upgrade_status(1, rows(*nodes))
+    assert (step, next_node) == (status.step, status.next_node)
+    assert advice in status.text
+
+
+def test_only_absent_replica_does_not_block() -> None:
+    replica = {"member_role": "replica"}
+    blocking = nodes_blocking_upgrade(2, rows(NEW, OLD, AWAY, OLD | replica, AWAY | replica))
+    assert ("ns2 (version 1.9.0)", "ns3 (does not answer)", "ns4 (version 1.9.0)") == blocking
+
+
+def test_finish_is_refused_while_a_voter_is_away() -> None:
+    cluster = FakeCluster()
+    cluster.do(SEED)
+    answer = Api(cluster, reads_format=2).call("POST", "/v1/upgrade/finish")
+    assert (409, 1) == (answer.status_code, cluster.state.format)
+    assert "ns2 (does not answer)" in answer.json()["detail"]
+
+
+def test_finish_permits_new_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(PutZone, "since_format", 2)
+    cluster = FakeCluster()
+    cluster.do(msgspec.structs.replace(SEED, members=(Member("ns1"),), services=()))
+    api = Api(cluster, reads_format=2)
+    refusal = api.call("PUT", "/v1/zones/new.org", json={"nameservers": ["ns1.example.net"]})
+    assert (409, "qdns upgrade status") == (refusal.status_code, refusal.json()["hint"])
+    status = api.get("/v1/status").json()
+    (note,) = (problem for problem in status["problems"] if problem["code"] == "upgrade_unfinished")
+    assert ("note", ["qdns", "upgrade", "finish"]) == (note["severity"], note["next"])
+    assert "finish the upgrade when" in text(api.get("/nodes").text)
+
+    assert api.call("POST", "/v1/upgrade/finish?dry_run=true").json()["changed"]
+    assert 1 == cluster.state.format
+    assert [True, False] == [api.call("POST", "/v1/upgrade/finish").json()["changed"] for _ in range(2)]
+    assert (2, "none") == (cluster.state.format, api.get("/v1/upgrade").json()["step"])
+    assert 1 == sum("format 2" in str(entry) for entry in cluster.state.audit.entries.values())
+    assert "An upgrade is in progress" not in api.get("/nodes").text

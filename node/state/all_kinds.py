@@ -5,6 +5,7 @@ from typing import Any
 
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
+from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
 from node.state.apply.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
@@ -36,6 +37,7 @@ _IN_ORDER: tuple[Kind[Any], ...] = (
     TOKEN,
     USER,
     QUOTA,
+    JOIN_TOKEN,
 )
 KINDS = {kind.name: kind for kind in _IN_ORDER}
 """The kinds by name. Seeds, plans and undo keep this order, so a key is deleted after the target that uses it."""

@@ -17,7 +17,7 @@ from node.health.service import Maintenance, Override, Service, ServiceDefaults,
 from node.health.verdict import HealthVerdict
 from node.state.model.class_types import ClassMap, ClassRRset, ClassState
 from node.state.model.command import Member, ZoneMetadata
-from node.state.model.command_types import ApiToken, RecordFailure, Row, SealedTable, Target
+from node.state.model.command_types import ApiToken, JoinToken, RecordFailure, Row, SealedTable, Target
 from node.state.model.quota_types import Quota, QuotaKind
 from node.state.model.secondary_types import SecondaryState
 from node.state.model.settings_types import ClusterSettings, Oidc
@@ -209,6 +209,14 @@ class TokenState(Row[ApiToken], frozen=True):
 
     used_day: int = 0
     """The last day on which it was used, in days since 1970-01-01 UTC; 0 if unknown."""
+
+
+class JoinTokenState(Row[JoinToken], frozen=True):
+    """A join token in the log. The other fields are those of ``UseJoinToken``, and empty while it is unused."""
+
+    node: str = ""
+    raft: str = ""
+    attempt_sha256: bytes = b""
 
 
 class User(msgspec.Struct, frozen=True):
@@ -648,6 +656,7 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """API tokens by name, without those of users and in configuration files."""
     token_sessions: "Map[bytes, TokenSession]" = Map()
     """Sessions of tokens by the SHA-256 of their secret."""
+    join_tokens: "Map[str, JoinTokenState]" = Map()
     users: "Map[str, UserState]" = Map()
     used_setup_links: "Map[str, str]" = Map()
     """The name of the first account that a link created, by the hash of the link's secret."""

@@ -12,7 +12,7 @@ from node.state.model.class_types import ClientClass
 from node.state.model.command import (
     Command,
 )
-from node.state.model.command_types import ApiToken, PutUser, SealedTable, Target
+from node.state.model.command_types import ApiToken, JoinToken, PutUser, SealedTable, Target
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import SecondaryZone
 from node.state.model.settings_types import ClusterSettings, Oidc, OidcRole
@@ -54,6 +54,12 @@ EXAMPLES = {
         Incident("slow", "Slow", updates=(IncidentUpdate("investigating", "Looking", 1_000),)),
         {"impact": "outage"},
         lacks=("write commands",),  # the options add an update, and cannot give its time
+    ),
+    "join-token": Example(
+        JoinToken("a1b2c3", b"\x03" * 32, 2**50),
+        {"role": "replica"},
+        cannot_undo=("change", "delete"),
+        lacks=BY_HAND,
     ),
     "oidc": Example(
         Oidc("https://id.test", "qdns", (OidcRole("dns", ("read",)),)), {"user_claim": "sub"}, lacks=BY_HAND

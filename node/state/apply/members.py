@@ -4,7 +4,7 @@ from typing import Literal
 
 import msgspec
 
-from node.state.apply import services
+from node.state.apply import join_tokens, services
 from node.state.changes.audit import finish_with_audit
 from node.state.draft import Draft
 from node.state.model.command import Entry, Member, Seed
@@ -102,6 +102,7 @@ def _report_changes(draft: Draft, before: State, nodes: tuple[ClusterNode, ...])
     for name in sorted(roles):
         text, (role, _) = f"{name} left the cluster", roles[name]
         draft.add_event("node.removed", name, text, node=name, before=role)
+        join_tokens.forget_tokens_of(draft, name)
 
 
 def seeded_learners(state: State, planned: tuple[Member, ...]) -> tuple[Learner, ...]:

@@ -70,6 +70,28 @@ class ApiToken(msgspec.Struct, frozen=True, omit_defaults=True):
     """End in milliseconds since 1970 UTC, by the cluster's time; 0 for never."""
 
 
+class JoinToken(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The permission for one machine to join the cluster: a name for events, and the SHA-256 of the secret."""
+
+    name: str
+    sha256: bytes
+    expires_ms: int
+    """End in milliseconds since 1970 UTC, by the cluster's time."""
+    role: Literal["voter", "replica"] = "voter"
+    replaces: str = ""
+    """The lost node whose place the machine takes."""
+
+
+class UseJoinToken(BaseCommand, frozen=True):
+    """Use up a join token for a node with this name and Raft address."""
+
+    sha256: bytes
+    attempt_sha256: bytes
+    """The SHA-256 of a secret that the machine has chosen. With the same one, it can repeat an interrupted join."""
+    node: str
+    raft: str
+
+
 class RecordTokenUses(BaseCommand, frozen=True):
     """Store the day on which tokens were used, if it is later than the known one.
 

@@ -295,6 +295,7 @@ HISTORY: tuple[Command, ...] = (
     PutService(make_alias(from_text("shop", ZONE), ZONE, "lb.example.org", 60)),
     ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8")),)),
     *(put(kind, EXAMPLES[name].spec) for name, kind in KINDS.items()),
+    UseJoinToken(b"\x03" * 32, b"\x04" * 32, "ns9", "192.0.2.9:7300"),
 )
 """A log that leads to a State with something of everything."""
 

@@ -134,6 +134,9 @@ def test_snapshot_backup_and_restore(kind: Kind[Any]) -> None:
     assert kind.rows(state) == kind.rows(snapshot.load(snapshot.dump(state)))
     pieces = tuple(pieces_for_log(snapshot.dump(state)))
     restored = run(State(), StartRestore("sum", MEMBERS, 1, 1_000), RestorePieces("sum", 0, pieces))
+    if kind.name == "join-token":  # one that was used after the backup would work again
+        assert (1, 0) == (len(kind.rows(state)), len(kind.rows(restored)))
+        return
     assert specs(kind, state) == specs(kind, restored)
     assert {restored.index} == {row.index for row in kind.rows(restored).values()}
 

@@ -313,6 +313,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "client_requests",
     }
     not_restored |= {"receivers", "evaluate_from", "older_events", "token_sessions", "stale_services"}
+    not_restored |= {"join_tokens"}
     of_cluster = {"seeded", "members", "restoring", "restored"}
     restored = {
         "zones",

@@ -1,0 +1,100 @@
+"""Join tokens."""
+
+import pytest
+
+from node.state.apply.join_tokens import EXPIRED_KEPT_MS, JOIN_TOKEN, JOIN_TOKENS_MAX, join_actor
+from node.state.apply.members import ClusterNode, MemberNote, change_members, encode_note
+from node.state.machine import apply_entry
+from node.state.model.command import Command, Entry, Member
+from node.state.model.command_types import JoinToken, UseJoinToken
+from node.state.state import Refused, State
+
+EXPIRES_MS = 1_000
+FIRST = ClusterNode("ns1", "192.0.2.1:7300", "voter")
+SECOND = ClusterNode("ns2", "192.0.2.2:7300", "learner")
+
+
+def digest(text: str) -> bytes:
+    return text.encode().ljust(32)
+
+
+class Log:
+    def __init__(self, *tokens: str) -> None:
+        self.state = State(seeded=True, members=(Member(FIRST.name, FIRST.raft),))
+        for name in tokens:
+            assert "" == self.create(name)
+
+    def apply(self, command: Command, at_ms: int = 1) -> str:
+        """Return the refusal, or an empty text."""
+        applied = apply_entry(self.state, self.state.index + 1, Entry(command, at_ms, "admin"))
+        self.state = applied.state
+        return applied.result.detail if isinstance(applied.result, Refused) else ""
+
+    def create(self, name: str, replaces: str = "", at_ms: int = 0) -> str:
+        token = JoinToken(name, digest(name), at_ms + EXPIRES_MS, replaces=replaces)
+        return self.apply(JOIN_TOKEN.put(token), at_ms)
+
+    def use(self, token: str, machine: str, node: str = "ns2", raft: str = SECOND.raft, at_ms: int = 1) -> str:
+        return self.apply(UseJoinToken(digest(token), digest(machine), node, raft), at_ms)
+
+    def set_members(self, *nodes: ClusterNode, actor: str = "admin") -> None:
+        self.state = change_members(self.state, self.state.index + 1, nodes, encode_note(MemberNote(actor)), 1).state
+
+
+def test_token_works_for_one_machine_which_can_repeat_its_join() -> None:
+    log = Log("a")
+    assert "" == log.use("a", "machine")
+    assert "already used by ns2" in log.use("a", "thief")
+    log.set_members(FIRST, SECOND)
+    assert "" == log.use("a", "machine", raft="192.0.2.9:7300")
+    assert "is for the node ns2" in log.use("a", "machine", node="ns3")
+
+
+def test_unknown_expired_and_revoked_tokens() -> None:
+    log = Log("a")
+    assert "does not know" in log.use("b", "machine")
+    assert "expired" in log.use("a", "machine", at_ms=EXPIRES_MS)
+    assert "" == log.apply(JOIN_TOKEN.delete("a"))
+    assert "does not know" in log.use("a", "machine")
+
+
+@pytest.mark.parametrize(
+    ("node", "raft", "refusal"),
+    [
+        ("ns1", "192.0.2.3:7300", "already has a node named ns1"),
+        ("ns3", FIRST.raft, "is the address of the node ns1"),
+        ("ns2", "192.0.2.3:7300", "has begun to join as ns2"),
+        ("ns3", SECOND.raft, "has begun to join as ns2"),
+    ],
+)
+def test_taken_name_or_address_leaves_the_token_unused(node: str, raft: str, refusal: str) -> None:
+    log = Log("a", "b")
+    assert "" == log.use("a", "second")
+    assert refusal in log.use("b", "third", node, raft)
+    assert "" == log.use("b", "fourth", "ns4", "192.0.2.4:7300")
+
+
+def test_replacing_token_is_for_its_node_only() -> None:
+    log = Log()
+    log.create("a", replaces="ns1")
+    assert "is for the node ns1" in log.use("a", "machine")
+    assert "" == log.use("a", "machine", "ns1", FIRST.raft)
+
+
+@pytest.mark.parametrize(("actor", "may_repeat"), [("admin", False), (join_actor("a"), True)])
+def test_removed_node_cannot_repeat_its_join_unless_it_cancelled(actor: str, may_repeat: bool) -> None:
+    log = Log("a")
+    log.use("a", "machine")
+    log.set_members(FIRST, SECOND)
+    log.set_members(FIRST, actor=actor)
+    assert may_repeat == (log.use("a", "machine") == "")
+
+
+def test_expired_tokens_make_room() -> None:
+    log = Log(*map(str, range(JOIN_TOKENS_MAX)))
+    assert "which is the limit" in log.create("a")
+    assert "" == log.create("a", at_ms=EXPIRES_MS)
+    assert "" == log.create("b", at_ms=2 * EXPIRES_MS)
+    assert {"a", "b"} == set(log.state.join_tokens)
+    assert "" == log.create("c", at_ms=2 * EXPIRES_MS + EXPIRED_KEPT_MS)
+    assert {"b", "c"} == set(log.state.join_tokens)

@@ -6,7 +6,7 @@ PYTEST_ARGS ?=
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types arrows test check-live check-deploy faults sim fuzz native openapi bench run wheel clean
+.PHONY: check fmt lint types arrows test check-live check-deploy faults sim fuzz native openapi bench run lock wheel clean
 
 check: lint  ## what must pass before each commit
 	$(MAKE) --no-print-directory -j3 types arrows test
@@ -58,6 +58,13 @@ bench:
 
 run:  ## one node, no configuration, with a demo
 	$(PYTHON) -m node dev --with-demo
+
+COMPILE = $(PYTHON) -m uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate
+
+lock:  ## pin the libraries after a change of pyproject.toml; newer ones: make lock UPGRADE=--upgrade
+	$(COMPILE) pyproject.toml --all-extras --group build $(UPGRADE) -o requirements/test.txt
+	$(COMPILE) pyproject.toml --extra octodns -c requirements/test.txt -o requirements/runtime.txt
+	$(COMPILE) --group build -c requirements/test.txt -o requirements/build.txt
 
 wheel:
 	QDNS_REQUIRE_READER=1 $(PYTHON) -m pip wheel --no-deps --wheel-dir dist .

@@ -142,7 +142,9 @@ def _refuse_taken(draft: Draft, row: JoinTokenState, command: UseJoinToken) -> R
         is_joining = other.node not in members and draft.entry.at_ms < other.spec.expires_ms
         if name != row.spec.name and is_joining and (other.node == command.node or other.raft == command.raft):
             detail = f"another machine has begun to join as {other.node} at {other.raft}"
-            hint = f"choose another --name and --address, or end that join: qdns node join-token --revoke {name}"
+            hint = (
+                f"choose another --name and --address, or end that join: qdns node join-token --revoke {name}"
+            )
             return draft.refused("conflict", detail, hint)
     return None
 

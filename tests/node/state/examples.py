@@ -76,7 +76,6 @@ from node.state.model.command_types import (
     EndHolds,
     EndpointKey,
     EndTokenSession,
-    UseJoinToken,
     HoldPush,
     KeepSignatures,
     LeaseRequest,
@@ -99,6 +98,7 @@ from node.state.model.command_types import (
     Target,
     TryTotpCode,
     UnsignZone,
+    UseJoinToken,
     WithdrawnVote,
     WithdrawVotes,
 )

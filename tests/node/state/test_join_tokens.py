@@ -38,7 +38,9 @@ class Log:
         return self.apply(UseJoinToken(digest(token), digest(machine), node, raft), at_ms)
 
     def set_members(self, *nodes: ClusterNode, actor: str = "admin") -> None:
-        self.state = change_members(self.state, self.state.index + 1, nodes, encode_note(MemberNote(actor)), 1).state
+        self.state = change_members(
+            self.state, self.state.index + 1, nodes, encode_note(MemberNote(actor)), 1
+        ).state
 
 
 def test_token_works_for_one_machine_which_can_repeat_its_join() -> None:

@@ -30,7 +30,7 @@ def get_new_zone(context: ApiContext, request: Request) -> Response:
     """Show the form for a new zone."""
     names = sorted(context.state().zones, key=lambda name: (len(sort_key(name)), sort_key(name)))
     return render_page(
-        "new_zone.html.j2", context, request, part="zones", command="qdns zone create ZONE --ns NAME",
+        "new_zone.html.j2", context, request, part="zones", command="qdns zone create ZONE",
         templates=[plain(name) for name in names[:TEMPLATES_SHOWN]],
     )  # fmt: skip
 
@@ -50,8 +50,6 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
         raise invalid_body([("/file", "paste a zone file, or choose one")])
     if sent.get("start") == "template" and not sent.get("template"):
         raise invalid_body([("/template", "enter the zone to copy")])
-    if not sent.get("nameservers") and not sent.get("template"):
-        raise invalid_body([("/nameservers", "enter at least one name server")])
     proposal = Proposal(BatchCommand(tuple(_plan(context, request, apex))), write_response)
     return redirect_after(proposal, zone_path(apex), f"Zone {plain(apex)} added.")
 
@@ -59,7 +57,7 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
 def _plan(context: ApiContext, request: Request, apex: Name) -> list[Step]:
     """Return the commands for the zone and its service. Raises ``Problem``."""
     template, check, servers, addresses = (request.form.get(key, "") for key in _FIELDS)
-    zone = {"nameservers": split_list(servers), "template": template}
+    zone = {"nameservers": split_list(servers), "template": template, "sign": bool(request.form.get("sign"))}
     service = {"healthcheck": check, "endpoints": split_list(addresses)}
     if addresses and not check:
         raise invalid_body([("/check", "enter a health check, such as http://{}:80/")])

@@ -54,9 +54,13 @@ class UndoBody(Body):
 class ZoneBody(Body):
     """A zone's settings; names may leave out the final dot."""
 
-    nameservers: Annotated[list[str], Meta(examples=[["ns1.example.com", "ns2.example.com"]])] = field(
-        default_factory=list
-    )
+    nameservers: Annotated[
+        list[str],
+        Meta(
+            description="without these and a template, a new zone gets the voters of the cluster and their addresses",
+            examples=[["ns1.example.com", "ns2.example.com"]],
+        ),
+    ] = field(default_factory=list)
     contact: Annotated[str | None, Meta(description="mailbox of the SOA, as a name or an e-mail address")] = (
         None
     )
@@ -73,11 +77,7 @@ class ZoneBody(Body):
         Literal["increment", "unixtime", "date", "keep"] | None,
         Meta(description="how serials are chosen; omitted: unchanged"),
     ] = None
-
-    def problems(self) -> Iterator[tuple[str, str]]:
-        """Require name servers."""
-        if not self.nameservers and not self.template:
-            yield "nameservers", "enter at least one name server, or a template"
+    sign: Annotated[bool, Meta(description="sign a new zone with a new key")] = False
 
 
 ApiUrl = Annotated[

@@ -10,24 +10,26 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.field_types import doc
-from node.api.http.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Proposal, Reply, Request, Written, compute_if_large, json_response
 from node.api.http.json_encoding import as_dict
-from node.api.http.names import named_zone, read_contact, read_host, read_name
-from node.api.http.problem_details import Problem
+from node.api.http.names import default_settings, named_zone, read_contact, read_host, read_name
+from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import filter_by_name, list_response, page_of_names, read_limit
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route, name_parameter
 from node.api.name_order import ROWS_PER_OBJECT
+from node.api.v1.delegation import Delegation, delegation_of, node_name_servers
+from node.api.v1.dnssec import SignBody, sign
 from node.api.v1.models import ZoneBody
-from node.api.v1.responses import live_object_response, propose_write
+from node.api.v1.responses import live_object_response, propose_write, write_response
 from node.api.v1.zone_rows import ZoneRow, zone_row
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.quotas import zone_limits, zone_usage
-from node.state.model.command import DeleteZone, PutZone, ZoneSettings
+from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.state import State
+from node.state.state import Accepted, State
 from node.zone.lease import without_record
-from node.zone.name import BadName, Name, from_labels, from_text, iter_labels, plain, relative_text
+from node.zone.name import BadName, Name, from_text, plain, relative_text
 from node.zone.rrset import (
     NS,
     SOA,
@@ -80,26 +82,48 @@ def get_zone(context: ApiContext, request: Request) -> Response:
     return live_object_response(row, settings_index(zone), state.index)
 
 
-@Route("PUT", "/v1/zones/{zone}", "records:write", ZoneBody)
+class ZoneWritten(Written):
+    """Result of creating or changing a zone."""
+
+    delegation: Annotated[Delegation | None, doc("null unless the zone is new")]
+
+
+@Route("PUT", "/v1/zones/{zone}", "records:write", ZoneBody, returns=ZoneWritten)
 def put_zone(context: ApiContext, request: Request) -> Proposal:
     """Create a zone or change its settings."""
     apex = read_name(request.values["zone"])
     body = read_model(ZoneBody, request)
+    is_new = apex not in context.state().zones or "if-none-match" in request.headers
+    if body.sign and not is_new:
+        raise Problem("conflict", f"{plain(apex)} already exists", f"qdns dnssec sign {plain(apex)}")
     given = {key: getattr(body, key) for key in _TIMES if getattr(body, key) is not None}
-    if body.nameservers:
-        given["nameservers"] = tuple(read_host(server, apex) for server in body.nameservers)
     if body.contact:
         given["contact"] = read_contact(body.contact, apex)
     if body.template:
         settings, rrsets = _copy_template(context.state(), body.template, apex)
     else:
-        settings, rrsets = ZoneSettings((), _hostmaster(apex)), ()
+        settings, rrsets = default_settings(apex), ()
+    if body.nameservers:
+        given["nameservers"] = tuple(read_host(server, apex) for server in body.nameservers)
+    elif not body.template:
+        if not is_new:
+            raise invalid_body([("/nameservers", "enter at least one name server")])
+        given["nameservers"], rrsets = node_name_servers(context, apex)
     command = PutZone(apex, replace(settings, **given), rrsets, serial_policy=body.serial_policy)
     proposal = propose_write(context, request, command, partial(_show, apex))
-    if not body.template:
-        return proposal
-    # A template must not overwrite a zone that another client creates in the meantime.
-    return dataclasses.replace(proposal, command=replace(command, if_index=0))
+    if body.template or body.sign or not body.nameservers:
+        # These are for a new zone, so they must not change one that another client creates in the meantime.
+        if "if-match" in request.headers:
+            raise Problem("precondition", "If-Match failed: the object does not exist")
+        command = replace(command, if_index=0)
+        steps = BatchCommand((command, sign(context, apex, SignBody()))) if body.sign else command
+        proposal = dataclasses.replace(proposal, command=steps)
+
+    def answer(state: State, accepted: Accepted) -> Response:
+        zone = state.zones.get(apex) if is_new else None
+        return write_response(state, accepted, ZoneWritten, delegation=zone and delegation_of(state, zone))
+
+    return dataclasses.replace(proposal, answer=answer)
 
 
 def _copy_template(state: State, text: str, apex: Name) -> tuple[ZoneSettings, tuple[RRset, ...]]:
@@ -156,11 +180,6 @@ def delete_zone(context: ApiContext, request: Request) -> Proposal:
     """Delete a zone with all its records."""
     apex = read_name(request.values["zone"])
     return propose_write(context, request, DeleteZone(apex), partial(_show, apex))
-
-
-def _hostmaster(apex: Name) -> Name:
-    """Return the mailbox that RFC 2142 section 7 reserves."""
-    return from_labels([b"hostmaster", *iter_labels(apex)])
 
 
 def _show(apex: Name, state: State) -> ZoneRow | None:

@@ -1,5 +1,6 @@
 """The command ``qdns zone``."""
 
+import ipaddress
 import re
 import sys
 import time
@@ -258,6 +259,7 @@ def _path(zone: str) -> str:
 
 
 _CREATE = """\
+qdns zone create example.com --sign
 qdns zone create example.org --ns ns1.example.org --ns ns2.example.org
 qdns zone create customer.example --template customer.template"""
 
@@ -380,19 +382,44 @@ def _given_settings(options: Json) -> Json:
     shell_complete=complete_zones,
     help="Zone to copy records and settings from.",
 )
+@click.option("--sign", is_flag=True, help="Sign the zone with DNSSEC.")
 @_settings_options
 @write_options
-def create_zone(session: Session, name: str, **options: Any) -> None:
+def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None:
     """Create a zone with SOA and NS records.
+
+    Without --ns, the name servers are the voters of the cluster: the node ns1 becomes ns1.ZONE, with an address record.
+    The command prints what to enter at the registrar.
 
     With --template, the new zone gets the records and settings of another zone. Names in that zone become names in the new one,
     and {zone} in a record becomes the name of the new zone.
     """
-    if not options["nameservers"] and not options["template"]:
-        raise usage("a zone needs name servers", "add --ns NAME, or --template ZONE")
-    hint = f"qdns zone show {name}"
-    reply = session.client.create(f"zone {name}", _path(name), _given_settings(options), hint=hint)
-    report(session.out, "created", f"zone {name}", reply)
+    body = _given_settings(options) | {"sign": sign}
+    reply = session.client.create(f"zone {name}", _path(name), body, hint=f"qdns zone show {name}")
+    report(session.out, "created and signed" if sign else "created", f"zone {name}", reply)
+    if session.out.is_for_people and reply["delegation"]:
+        _show_delegation(session, name, reply["delegation"])
+
+
+def _show_delegation(session: Session, name: str, delegation: Json) -> None:
+    """Print what the registrar needs, and what is missing for that."""
+    servers = delegation["nameservers"]
+    session.remark("Enter these name servers at your registrar:")
+    width = max(len(server["name"]) for server in servers)
+    for server in servers:
+        session.out.verbatim(f"  {server['name']:<{width}}  {' '.join(server['glue'] or ())}".rstrip())
+    for server in servers:
+        if server["glue"] == []:
+            session.remark(f"{server['name']} needs an address: qdns record set {server['name']} A ADDRESS")
+    addresses = [address for server in servers for address in server["glue"] or ()]
+    if private := [address for address in addresses if not ipaddress.ip_address(address).is_global]:
+        session.remark(
+            f"The Internet cannot reach {', '.join(private)}. For a public zone, set public addresses with qdns record set."
+        )
+    if delegation["ds"]:
+        session.remark(f"Add this DS record when resolvers use them, and qdns dnssec status {name} says so:")
+        for text in delegation["ds"]:
+            session.out.verbatim(f"  {name.removesuffix('.')}. IN DS {text}")
 
 
 @zone.command("set", example="qdns zone set example.org --default-ttl 5m")

@@ -234,7 +234,7 @@ def test_query_page(api: Api) -> None:
         ("/records", {"data": "192.0.2.10", "new_data": "300.1.1.1", "name": "www.*"}, "300.1.1.1 is not"),
         ("/records", {"data": "192.0.2.10", "new_ttl": "long"}, "nter a time such as"),
         ("/new-zone", {"name": "example.org", "nameservers": "ns1"}, "example.org already exists"),
-        ("/new-zone", {"name": "new.example"}, "enter at least one name server"),
+        ("/new-zone", {"name": "2.0.192.in-addr.arpa"}, "enter at least one name server"),
         (
             "/new-zone",
             {"name": "n.example", "nameservers": "ns1", "endpoints": "192.0.2.1"},

@@ -1,10 +1,12 @@
-"""New zones from a template."""
+"""New zones from a template, or with the nodes as name servers."""
 
 import re
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from node.state.model.command import Member
 from tests.node.api.conftest import Api
 from tests.support.api.forms import send
 from tests.support.api.pages import text
@@ -86,7 +88,9 @@ def test_new_zone_in_the_browser(api: Api) -> None:
     ("path", "body", "status", "sentence"),
     [
         (NAME, {"template": "none.template"}, 404, "there is no zone none.template"),
-        (NAME, {}, 422, "enter at least one name server, or a template"),
+        (TEMPLATE, {}, 422, "enter at least one name server"),
+        (TEMPLATE, {"nameservers": ["ns1.example.org"], "sign": True}, 409, "already exists"),
+        ("/v1/zones/2.0.192.in-addr.arpa", {}, 422, "cannot be named after a reverse zone"),
         ("/v1/zones/example.org", {"template": "customer.template"}, 409, "example.org already exists"),
         (f"/v1/zones/{'.'.join(['a' * 60] * 4)}", {"template": "customer.template"}, 422, "does not fit"),
     ],
@@ -111,3 +115,33 @@ def test_links_to_a_name_with_a_slash(api: Api) -> None:
     assert len(links) > 2
     for link in (created.headers["location"], *links):
         assert 200 == api.get(link.replace("&amp;", "&")).status_code, link
+
+
+def set_nodes(api: Api, *addresses: str) -> None:
+    members = tuple(Member(f"NS{number}", address) for number, address in enumerate(addresses, 1))
+    api.cluster.state = replace(api.cluster.state, members=members)
+
+
+def test_nodes_are_the_default_name_servers(api: Api) -> None:
+    set_nodes(api, "192.0.2.1:7300", "[2001:db8::2]:7300", "dns.example.net:7300")
+    assert [
+        {"name": "dns.example.net", "glue": None},
+        {"name": "ns1.new.example", "glue": ["192.0.2.1"]},
+        {"name": "ns2.new.example", "glue": ["2001:db8::2"]},
+    ] == api.put(NAME, json={}).json()["delegation"]["nameservers"]
+    assert ["2001:db8::2"] == api.get(f"{NAME}/rrsets/ns2.new.example/AAAA").json()["rdatas"]
+
+
+@pytest.mark.parametrize("host", ["ns1", "ns1.new.example"])
+def test_node_without_a_usable_address(api: Api, host: str) -> None:
+    set_nodes(api, f"{host}:7300")
+    assert f"the node NS1 has the host name {host}" in api.put(NAME, json={}).json()["detail"]
+    assert 404 == api.get(NAME).status_code
+
+
+def test_form_creates_a_signed_zone_in_one_entry(api: Api) -> None:
+    index = api.cluster.state.index
+    send(api, "/new-zone", name="new.example", sign="on", check="http://{}:80/", endpoints="192.0.2.80")
+    assert index + 1 == api.cluster.state.index
+    assert "signed" == api.get(f"{NAME}/dnssec").json()["step"]
+    assert ["127.0.0.1"] == api.get(f"{NAME}/rrsets/ns1.new.example/A").json()["rdatas"]

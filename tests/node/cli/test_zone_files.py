@@ -103,13 +103,26 @@ def test_undo_of_zone_with_services_names_the_next_step(
     assert (0, False) == (undone.code, from_text("new.example") in cluster.state.zones), undone
 
 
+def test_create_prints_what_the_registrar_needs(run_commands: RunCommands) -> None:
+    created, ds, again, own = run_commands(
+        "zone create new.example --sign",
+        "dnssec ds new.example",
+        "zone create new.example --sign",
+        "zone create own.example --ns a.own.example --ns b.example.net",
+    )
+    assert "  ns1.new.example  127.0.0.1\n  ns2.new.example  127.0.0.2\n" in created.out
+    assert "The Internet cannot reach 127.0.0.1" in created.out
+    assert (0, True) == (ds.code, f"  {ds.out}" in created.out)
+    assert "the zone new.example already exists" in again.err
+    assert "record set a.own.example A ADDRESS" in own.out
+    assert "b.example.net needs" not in own.out
+
+
 def test_create_from_template(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    refused, created, again = run_commands(
-        "zone create new.example",
+    created, again = run_commands(
         "zone create new.example --template example.org",
         "zone create new.example --template example.org",
     )
-    assert (2, True) == (refused.code, "add --ns NAME, or --template ZONE" in refused.err)
     assert (0, 7) == (created.code, again.code)
     assert "new.example already exists" in again.err
     assert (

@@ -1,0 +1,78 @@
+"""The name servers of a new zone: their default, and what its parent zone needs."""
+
+import ipaddress
+from typing import Annotated
+
+from msgspec import Struct
+
+from node.api.context import ApiContext
+from node.api.http.field_types import doc
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.v1.signed_zones import ds_texts
+from node.state.model.zone_settings import zone_settings
+from node.state.state import State
+from node.util.addresses import host_of, is_host_name
+from node.zone.name import BadName, Name, from_text, is_within, plain
+from node.zone.rrset import AAAA, A, RRset, make_rrset, rdata_to_text
+from node.zone.zone import Zone
+
+GLUE_TTL = 300
+"""Seconds. It is short so that resolvers soon find a node that has moved."""
+_ARPA = from_text("arpa")
+
+
+def node_name_servers(context: ApiContext, apex: Name) -> tuple[tuple[Name, ...], tuple[RRset, ...]]:
+    """Return the voters as name servers of a new zone, and their address records. Raises ``Problem``.
+
+    The node ns1 at 192.0.2.1 becomes ``ns1.ZONE`` with an A record. A node with a host name keeps that name.
+    """
+    if context.is_limited:
+        raise _enter_name_servers("only a client of all zones may see the addresses of the nodes")
+    if is_within(apex, _ARPA):
+        raise _enter_name_servers("the nodes cannot be named after a reverse zone")
+    names, glue = [], []
+    for member in context.state().members:
+        host = host_of(member.raft)
+        try:
+            name = from_text(host) if is_host_name(host) else from_text(member.name.lower(), apex)
+        except BadName as error:
+            raise _enter_name_servers(f"the node {member.name} gets no valid name: {error}") from None
+        if not is_host_name(host):
+            address = ipaddress.ip_address(host)
+            glue.append(make_rrset(name, A if address.version == 4 else AAAA, GLUE_TTL, [address.packed]))
+        elif "." not in host or is_within(name, apex):
+            raise _enter_name_servers(f"the node {member.name} has the host name {host}, and no IP address")
+        names.append(name)
+    return tuple(names), tuple(glue)
+
+
+def _enter_name_servers(reason: str) -> Problem:
+    return invalid_body([("/nameservers", f"enter at least one name server: {reason}")])
+
+
+class NameServer(Struct):
+    """A name server of a zone."""
+
+    name: str
+    glue: Annotated[list[str] | None, doc("its addresses in the zone; null if its name is outside the zone")]
+
+
+class Delegation(Struct):
+    """What to enter at the registrar, or in the parent zone."""
+
+    nameservers: list[NameServer]
+    ds: Annotated[list[str], doc("empty unless the cluster signs the zone")]
+
+
+def delegation_of(state: State, zone: Zone) -> Delegation:
+    """Return the name servers of a zone with their glue, and its DS records."""
+    servers = [NameServer(plain(name), _glue_of(zone, name)) for name in zone_settings(zone).nameservers]
+    servers.sort(key=lambda server: server.name)
+    return Delegation(servers, ds_texts(state, zone.name) if zone.name in state.signing else [])
+
+
+def _glue_of(zone: Zone, name: Name) -> list[str] | None:
+    if not is_within(name, zone.name):
+        return None
+    rrsets = (zone.get(name, A), zone.get(name, AAAA))
+    return [rdata_to_text(rrset.type, rdata) for rrset in rrsets if rrset for rdata in rrset.rdatas]

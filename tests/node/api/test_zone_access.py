@@ -280,3 +280,11 @@ def test_a_repeated_request_needs_the_present_scopes(api: Api) -> None:
     for zone, status in (("rival.test", 200), ("example.org", 403)):
         grant(api.cluster, "read", f"write zone={zone}")
         assert status == api.put("/v1/services/www.rival.test", json=CHECK, headers=headers).status_code
+
+
+def test_new_zone_does_not_show_the_addresses_of_the_nodes(api: Api) -> None:
+    grant(api.cluster, "write zone=new.example")
+    refused = api.put("/v1/zones/new.example", json={}, headers=OWN)
+    assert "enter at least one name server" in refused.json()["detail"]
+    created = api.put("/v1/zones/new.example", json={"nameservers": ["ns1.example.net"]}, headers=OWN)
+    assert 200 == created.status_code

@@ -12,7 +12,7 @@ from node.cli.options import CommonOption
 
 KINDS = "zone record service endpoint class catalog push notify user token tsig node".split()  # noqa: SIM905
 ONLY_AT_CREATION = {
-    "zone": {"--template"},  # copies records once
+    "zone": {"--template", "--sign"},  # copies records once; later it is qdns dnssec sign
     "service": {"--replace"},  # takes over existing records
     "node": {"--replica"},  # the role is in the node's certificate
 }

@@ -97,6 +97,7 @@ from node.state.model.command_types import (
     Target,
     TryTotpCode,
     UnsignZone,
+    UseJoinToken,
     WithdrawnVote,
     WithdrawVotes,
 )
@@ -238,6 +239,7 @@ COMMANDS: tuple[Command, ...] = (
     QUOTA.put(Quota("zone", "example.org", (("records", 10),))),
     AddTokenSession(b"\x01" * 32, b"\x02" * 32, 5),
     EndTokenSession(b"\x01" * 32),
+    UseJoinToken(b"\x03" * 32, b"\x04" * 32, "ns9", "192.0.2.9:7300"),
     SetServiceDefaults(ServiceDefaults(ttl=30, interval_ms=10_000)),
     ReportAddresses("ns1", (AddressReport(WWW, "lb.cloud.example", (), "a loop"),)),
     PutUser("alice", totp=b"encrypted", totp_step=7, kept_session="0a1b"),
@@ -293,6 +295,7 @@ HISTORY: tuple[Command, ...] = (
     PutService(make_alias(from_text("shop", ZONE), ZONE, "lb.example.org", 60)),
     ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8")),)),
     *(put(kind, EXAMPLES[name].spec) for name, kind in KINDS.items()),
+    UseJoinToken(b"\x03" * 32, b"\x04" * 32, "ns9", "192.0.2.9:7300"),
 )
 """A log that leads to a State with something of everything."""
 

@@ -101,7 +101,9 @@ class _Attempt:
         self._time = ClusterTime.of(status)
         self._by_member = member_hosts(state)
         self._voter_urls = voter_urls
-        self._data_dir_id = next((member.data_dir_id for member in status.members if member.name == self._name), "")
+        self._data_dir_id = next(
+            (member.data_dir_id for member in status.members if member.name == self._name), ""
+        )
 
     def run(self) -> Iterator[tuple[str, str, str]]:
         """Yield code, key and text of each possible fault; the text is empty if there is none."""
@@ -156,7 +158,9 @@ class _Attempt:
         successor = parse_certificates(content, "the response of the voter")[0]
         is_trusted = any(is_issued_by(successor, ca) for ca in trusted)
         if not is_trusted or successor.public_key() != present.public_key():
-            raise CertificateError(f"the voter's certificate does not fit its key or {self._settings.raft.authority}")
+            raise CertificateError(
+                f"the voter's certificate does not fit its key or {self._settings.raft.authority}"
+            )
         if is_due(successor, self._time):
             raise CertificateError("its clock and that of the voter differ by days; synchronize them with NTP")
         if is_due(present, self._time) or set(hosts_in(successor)) != set(hosts_in(present)):

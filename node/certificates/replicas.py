@@ -5,6 +5,8 @@ certificate. That certificate may have expired. The voter takes name, role and h
 present certificate, never from the request. The result is useless without the replica's key.
 """
 
+from collections.abc import Sequence
+
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 
@@ -13,6 +15,7 @@ from node.certificates.rules import ClusterTime, identity_in, issue_successor, m
 from node.state.state import State
 from raft.certificates import KeyPair, hosts_in, is_issued_by
 from raft.identity import NodeIdentity
+from raft.membership import RaftMember
 from raft.tls import fingerprint
 
 PATH = "/v1/nodes/{name}/renew-certificate"
@@ -40,6 +43,16 @@ def proven_certificate(
     if requested_key(request) != present.public_key():
         raise CertificateError("the certificate signing request is not for the key of the certificate")
     return present
+
+
+def check_membership(members: Sequence[RaftMember], name: str, data_dir_id: str) -> None:
+    """Raise ``CertificateError`` unless this machine is a replica of the cluster."""
+    member = next((member for member in members if member.name == name), None)
+    if member is None or member.role != "replica":
+        raise CertificateError(f"{name} is not a replica of this cluster")
+    # A machine that was replaced still has a key for this name, but never learns the new ID.
+    if member.data_dir_id not in ("", data_dir_id):
+        raise CertificateError(f"another machine has replaced {name}, or it has lost its data")
 
 
 def renew_for_replica(

@@ -74,7 +74,9 @@ def member_hosts(state: State) -> dict[str, list[str]]:
     return {member.name: node_hosts(member.name, member.raft, member.api) for member in members}
 
 
-def next_hosts(present: Sequence[str], own: Sequence[str], by_member: Mapping[str, Collection[str]]) -> set[str]:
+def next_hosts(
+    present: Sequence[str], own: Sequence[str], by_member: Mapping[str, Collection[str]]
+) -> set[str]:
     """Return the hosts for the successor of an API certificate: ``own``, and present ones that no member has."""
     taken = {host for hosts in by_member.values() for host in hosts}
     return {*own, *(host for host in present if host not in taken)}
@@ -92,7 +94,11 @@ def issue_successor(
     authority: KeyPair, certificate: x509.Certificate, node: str, hosts: Collection[str], time: ClusterTime
 ) -> bytes:
     """Return a certificate for the same key, in PEM; only one of the API gets ``hosts``. Raises ``CertificateError``."""
-    identity, key, validity = identity_in(certificate), certificate.public_key(), next_validity(certificate, time)
+    identity, key, validity = (
+        identity_in(certificate),
+        certificate.public_key(),
+        next_validity(certificate, time),
+    )
     if identity is not None:
         return certify_node(authority, identity, key, validity)
     try:

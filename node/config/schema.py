@@ -695,6 +695,10 @@ class ApiTlsTable(CertificateTable):
     ca: Annotated[FilePath | None, Key("CA certificate that signed the nodes' API certificates")] = None
 
 
+class PublicTlsTable(CertificateTable):
+    """``public_tls`` of [api]: PEM files from a public CA, read again when they change."""
+
+
 class ApiTable(Table):
     """[api]: the HTTP API."""
 
@@ -704,8 +708,10 @@ class ApiTable(Table):
     socket: Annotated[FilePath | None, Key("path of a Unix socket"), RESTART] = None
     tls: Annotated[ApiTlsTable | None, Key("certificate of the API"), RESTART] = None
     public_tls: Annotated[
-        CertificateTable | None,
-        Key("[public certificate](operations.md#a-public-certificate-for-the-dashboard) for clients that ask for one of its names"),
+        PublicTlsTable | None,
+        Key(
+            "[public certificate](operations.md#a-public-certificate-for-the-dashboard) for clients that ask for one of its names"
+        ),
         RESTART,
     ] = None
     setup_sha256: Annotated[

@@ -164,7 +164,9 @@ def tls_files(tls: ClusterTlsTable, environ: Mapping[str, str]) -> TlsFiles:
     return TlsFiles(tls.ca, tls.cert, tls.key.file(environ), tls.revoked, is_renewed=tls.ca_key is not None)
 
 
-def _renewal_settings(config: Config, raft: TlsFiles | None, api: CertificateFiles | None) -> RenewalSettings | None:
+def _renewal_settings(
+    config: Config, raft: TlsFiles | None, api: CertificateFiles | None
+) -> RenewalSettings | None:
     tls, node = config.cluster.tls, config.node
     if raft is None or tls is None or tls.ca_key is None:
         return None

@@ -50,7 +50,9 @@ async def renew_certificate(context: ApiContext, request: Request) -> Response:
     _count_request(context, request)
     body, name, settings = read_model(RenewalBody, request), request.values["name"], context.renewal
     if settings is None or settings.identity.role != "voter":
-        raise Problem("conflict", "this node issues no certificates", "ask a voter of a cluster with an online CA")
+        raise Problem(
+            "conflict", "this node issues no certificates", "ask a voter of a cluster with an online CA"
+        )
     try:
         authority = load_authority(settings.raft.authority, settings.ca_key)
         revoked = read_revoked(settings.raft.revoked) if settings.raft.revoked else frozenset()
@@ -62,13 +64,10 @@ async def renew_certificate(context: ApiContext, request: Request) -> Response:
         present = replicas.proven_certificate(
             authority, replica, body.certificate.encode(), body.request.encode(), revoked
         )
-        member = next((member for member in status.members if member.name == name), None)
-        if member is None or member.role != "replica":
-            raise CertificateError(f"{name} is not a replica of this cluster")
-        # A machine that was replaced still has a key for this name, but never learns the new ID.
-        if member.data_dir_id not in ("", body.data_dir_id):
-            raise CertificateError(f"another machine has replaced {name}, or it has lost its data")
-        certificate = replicas.renew_for_replica(authority, present, name, context.state(), ClusterTime.of(status))
+        replicas.check_membership(status.members, name, body.data_dir_id)
+        certificate = replicas.renew_for_replica(
+            authority, present, name, context.state(), ClusterTime.of(status)
+        )
     except CertificateError as error:
         raise Problem("forbidden", str(error)) from None
     logger.info("certificate.issued", replica=name, client=request.client)

@@ -32,7 +32,10 @@ _directory_option = click.option(
     help="Directory of cluster.toml (current, else /etc/quorumdns).",
 )
 _ca_key_option = click.option(
-    "--ca-key", type=click.Path(path_type=Path), metavar="FILE", help=f"Private key of the CA (ca_key, else {CA_KEY})."
+    "--ca-key",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help=f"Private key of the CA (ca_key, else {CA_KEY}).",
 )
 _hosts_option = click.option(
     "--api-host",

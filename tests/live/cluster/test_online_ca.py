@@ -145,7 +145,13 @@ class Machines:
         environ |= {"PYTHONPATH": str(ROOT), "QDNS_API": self.url(name), "QDNS_CA": "tls/ca.pem"}
         command = [sys.executable, "-m", "node", *line.split()]
         done = subprocess.run(
-            command, check=False, capture_output=True, text=True, cwd=self.folder / name, env=environ, timeout=60
+            command,
+            check=False,
+            capture_output=True,
+            text=True,
+            cwd=self.folder / name,
+            env=environ,
+            timeout=60,
         )
         assert code == done.returncode, done.stdout + done.stderr
         return done.stdout + done.stderr
@@ -156,7 +162,9 @@ class Machines:
     def status(self, name: str = "ns1") -> dict[str, Any]:
         """Return the cluster status, verified by the node's CA file; empty without a response."""
         with contextlib.suppress(requests.RequestException):
-            response = requests.get(f"{self.url(name)}/v1/status", verify=str(self.tls(name) / "ca.pem"), timeout=5)
+            response = requests.get(
+                f"{self.url(name)}/v1/status", verify=str(self.tls(name) / "ca.pem"), timeout=5
+            )
             if response.status_code == 200:
                 return dict(response.json())
         return {}
@@ -216,7 +224,7 @@ def test_certificates_renew_themselves(machines: Machines) -> None:
         wait_until(lambda name=name: _is_renewed(machines, name), f"{name} uses new certificates", 60)
     wait_until(lambda: machines.status() and not machines.problems("renewal_failed"), "the problem ends")
 
-    machines.qdns("ns1", "node set r1 --api https://moved.example.org:7380")
+    machines.qdns("ns1", "node set r1 --url https://moved.example.org:7380")
     wait_until(lambda: "moved.example.org" in hosts_in(machines.served("r1")), "r1 has its new name", 60)
 
 
@@ -240,7 +248,9 @@ def _check_public_certificate(machines: Machines) -> None:
 def test_new_ca_after_a_stolen_voter(machines: Machines) -> None:
     page = (ROOT / "docs/operations.md").read_text()
     section = page.partition("### Replace the online CA\n")[2].partition("\n### ")[0]
-    remove, new_ca, issue_for_replica, drop_old_ca = re.findall(r"^\d\..*?`qdns ((?:cert|node) [^`]+)`", section, re.M)
+    remove, new_ca, issue_for_replica, drop_old_ca = re.findall(
+        r"^\d\..*?`qdns ((?:cert|node) [^`]+)`", section, re.MULTILINE
+    )
     remaining = ("ns1", "ns3", "r1")
     machines.start(*ROLES)
     machines.wait_healthy(*ROLES)
@@ -280,7 +290,9 @@ def test_new_ca_after_a_stolen_voter(machines: Machines) -> None:
 
 
 def _is_ready(machines: Machines, name: str) -> bool:
-    return any(row["name"] == name and row["state"] == "ready" for row in machines.status(name).get("nodes", ()))
+    return any(
+        row["name"] == name and row["state"] == "ready" for row in machines.status(name).get("nodes", ())
+    )
 
 
 def _copy(machines: Machines, file: str, *names: str) -> None:

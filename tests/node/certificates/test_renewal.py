@@ -44,7 +44,7 @@ STATE = State(
     learners=(Learner(Member("r1", "192.0.2.9:7300", "https://r1.example.net:7380"), "replica"),),
 )
 MEMBERS = (RaftMember("ns1", "192.0.2.1:7300", "voter"), RaftMember("r1", "192.0.2.9:7300", "replica"))
-STATUS = RaftStatus("ns1", "leader", "ns1", 1, 1, 1, 1, 0, 0, True, True, ("ns1",), (), members=MEMBERS)  # noqa: FBT003
+STATUS = RaftStatus("ns1", "leader", "ns1", 1, 1, 1, 1, 0, 0, True, True, ("ns1",), (), members=MEMBERS)
 
 
 def day(number: int) -> dt.datetime:
@@ -97,7 +97,9 @@ def test_another_node_must_confirm_the_time(clock: ClockStatus, is_confirmed: bo
 
 
 def test_replica_gets_only_its_own_hosts() -> None:
-    pair = issue_server_certificate(CA, "r1", ["192.0.2.1", "extra.example.net"], days=90, now=lambda: day(-200))
+    pair = issue_server_certificate(
+        CA, "r1", ["192.0.2.1", "extra.example.net"], days=90, now=lambda: day(-200)
+    )
     request = request_of(pair, ("ns1", "192.0.2.1", "bank.example"))
     present = proven_certificate(CA, REPLICA, pair.certificate, request, frozenset())
     renewed = parse(renew_for_replica(CA, present, "r1", STATE, ClusterTime(NOW, is_confirmed=True)))

@@ -11,12 +11,11 @@ from node.api.context import ApiContext
 from node.api.http.field_types import doc
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem
-from node.api.http.request_body import read_model
+from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.certificates import replicas
 from node.certificates.authority import CertificateError, load_authority
 from node.certificates.rules import ClusterTime
-from node.util.validation import Model
 from raft.errors import RaftError
 from raft.identity import NodeIdentity
 from raft.tls import read_revoked
@@ -27,7 +26,7 @@ REQUESTS_PER_MINUTE_MAX = 60
 """For each client network. Anybody can send these requests, and each costs about a millisecond."""
 
 
-class RenewalBody(Model):
+class RenewalBody(Body):
     """The request of a replica for a new certificate."""
 
     certificate: Annotated[str, doc("its present Raft or API certificate in PEM; it may have expired")]

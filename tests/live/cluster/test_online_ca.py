@@ -84,7 +84,7 @@ class Machines:
                 (self.tls(name) / "ca.key").unlink()
             self.write_certificates(name, self.ca, age_days=0)
             self.write_public_certificate(name, "*.example.net")
-            (folder / name / "cluster.toml").write_text(f'local_node = "{name}"\n{CONFIG}{nodes}')
+            (folder / name / "cluster.toml").write_text(CONFIG + nodes)
 
     def address(self, name: str) -> str:
         return f"127.{20 + os.getpid() % 200}.251.{list(ROLES).index(name) + 1}"
@@ -127,7 +127,7 @@ class Machines:
                     stdout=log,
                     stderr=log,
                     cwd=self.folder / name,
-                    env={**os.environ, "PYTHONPATH": str(ROOT)},
+                    env={**os.environ, "PYTHONPATH": str(ROOT), "LOCAL_NODE": name},
                 )
 
     def stop(self, *names: str) -> None:
@@ -142,7 +142,12 @@ class Machines:
 
     def qdns(self, name: str, line: str, code: int = 0) -> str:
         environ = {key: value for key, value in os.environ.items() if not key.startswith(("QDNS_", "CONF"))}
-        environ |= {"PYTHONPATH": str(ROOT), "QDNS_API": self.url(name), "QDNS_CA": "tls/ca.pem"}
+        environ |= {
+            "PYTHONPATH": str(ROOT),
+            "QDNS_API": self.url(name),
+            "QDNS_CA": "tls/ca.pem",
+            "LOCAL_NODE": name,
+        }
         command = [sys.executable, "-m", "node", *line.split()]
         done = subprocess.run(
             command,
@@ -174,7 +179,7 @@ class Machines:
 
     def wait_healthy(self, *names: str) -> None:
         for name in names:
-            wait_until(lambda name=name: self.status(name).get("health") == "healthy", f"{name} is healthy", 90)
+            wait_until(lambda name=name: self.status(name).get("health") == "healthy", f"{name} is healthy")
 
     def ask_for_renewal(self, name: str, pair: KeyPair) -> requests.Response:
         key: Any = load_pem_private_key(pair.key, password=None)
@@ -203,16 +208,16 @@ def test_certificates_renew_themselves(machines: Machines) -> None:
     _check_public_certificate(machines)
     assert "certificate.renewed" not in machines.log("ns1")
 
-    # A clock that is wrong at the start: the node renews, and the others still accept it.
+    # With a clock so wrong that it cannot connect, the node renews. The others must accept the result.
     machines.stop("ns3")
-    machines.move_clock("ns3", 70)
+    machines.move_clock("ns3", 95)
     machines.start("ns3")
     wait_until(lambda: machines.log("ns3").count("certificate.renewed") == 2, "ns3 renews both certificates")
     machines.stop("ns3")
     machines.move_clock("ns3", 0)
     machines.start("ns3")
     machines.wait_healthy("ns3", "ns1")
-    assert 2 == machines.log("ns3").count("certificate.renewed")
+    wait_until(lambda: machines.log("ns3").count("certificate.renewed") == 4, "ns3 shortens them again")
 
     # 45 days pass, and one voter has lost the CA key.
     (machines.tls("ns1") / "ca.key").rename(machines.folder / "ca.key")
@@ -281,8 +286,9 @@ def test_new_ca_after_a_stolen_voter(machines: Machines) -> None:
     # The stolen machine trusts the new CA, and has the old one's key. The others refuse it.
     with (machines.tls("ns2") / "ca.pem").open("ab") as file:
         file.write((machines.tls("ns1") / "ca.pem").read_bytes())
+    logged = len(machines.log("ns1"))
     machines.start("ns2")
-    wait_until(lambda: "this cluster's CA did not issue" in machines.log("ns1"), "ns1 refuses the old CA", 60)
+    wait_until(lambda: "CA did not issue" in machines.log("ns1")[logged:], "ns1 refuses the old CA")
     machines.stop("ns2", "r1")
     machines.start("r1")
     wait_until(lambda: _is_ready(machines, "r1"), "the replica connects with its new certificate", 60)

@@ -1,0 +1,62 @@
+"""``qdns cert`` and ``qdns config check`` on a voter of a cluster with an online CA."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from node.cli.errors import ExitCode
+from node.cli.main import main
+from raft.certificates import create_ca, issue
+from raft.identity import NodeIdentity
+
+CONFIG = """
+nodes = [{ name = "ns1", raft = "127.0.0.1:7300" }]
+[cluster]
+name = "lab"
+tls = { ca = "tls/ca.pem", ca_key = "tls/ca.key", cert = "tls/{node}.pem", key = "file:tls/{node}.key" }
+"""
+
+
+@pytest.fixture(autouse=True)
+def _voter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("cluster.toml").write_text(CONFIG)
+    Path("tls").mkdir()
+    ca = create_ca("lab")
+    for name, pair in (("ca", ca), ("ns1", issue(ca, NodeIdentity("lab", "ns1", "voter")))):
+        Path(f"tls/{name}.pem").write_bytes(pair.certificate)
+        Path(f"tls/{name}.key").touch(0o600)
+        Path(f"tls/{name}.key").write_bytes(pair.key)
+
+
+def test_revoke_names_the_steps_that_work(capsys: pytest.CaptureFixture[str]) -> None:
+    assert ExitCode.CONFLICT == main(["cert", "revoke", "ns1"])
+    assert "qdns node remove ns1" in capsys.readouterr().err
+
+
+def test_new_ca_does_not_sign_yet_and_is_not_overwritten() -> None:
+    old_key = Path("tls/ca.key").read_bytes()
+    assert 0 == main(["cert", "new-ca"])
+    new_key = Path("tls/new-ca.key").read_bytes()
+    assert ExitCode.CONFLICT == main(["cert", "new-ca"])
+    assert (old_key, new_key) == (Path("tls/ca.key").read_bytes(), Path("tls/new-ca.key").read_bytes())
+
+
+def test_new_key_belongs_to_the_owner_of_the_folder() -> None:
+    owner = 1234 if os.geteuid() == 0 else os.geteuid()
+    os.chown("tls", owner, -1)
+    assert 0 == main(["cert", "renew", "ns1"])
+    assert owner == Path("tls/ns1.key").stat().st_uid
+
+
+def test_missing_ca_key_is_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("tls/ca.key").unlink()
+    assert 0 == main(["config", "check", "-c", "cluster.toml"])
+    assert "cannot renew certificates" in "".join(capsys.readouterr())
+
+
+def test_public_certificate_needs_the_own_one(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("cluster.toml").write_text(CONFIG + '[api]\npublic_tls = { cert = "a.pem", key = "file:tls/ns1.key" }')
+    assert ExitCode.CONFIG == main(["config", "check", "-c", "cluster.toml"])
+    assert "needs [api] tls" in "".join(capsys.readouterr())

@@ -58,6 +58,7 @@ nav:
           - integrations.md
       - Operate:
           - operations.md
+          - upgrade.md
           - monitoring.md
           - statistics.md
   - Reference:

@@ -73,6 +73,8 @@ class Compaction:
         """When the last entry was applied, or a part of a snapshot received."""
         self._applied_bytes = 0
         """Size of the entries after ``index`` up to ``_counted_index``."""
+        self._obsolete_index = 0
+        """The entries up to this one are to leave the log; see ``compact_through``."""
         self.index = 0
         """Last index in the newest snapshot."""
         self.is_paused = False
@@ -156,7 +158,13 @@ class Compaction:
             self._applied_bytes += len(engine.log[position][0])
         self._counted_index = engine.applied_index
 
+    def compact_through(self, index: int) -> None:
+        """Make a snapshot due that includes this applied entry, and keep no trailing entries before it."""
+        self._obsolete_index = index
+
     def _is_due(self) -> bool:
+        if self.index < self._obsolete_index:
+            return True
         count = self._engine.applied_index - max(self.index, 1)
         is_quiet = now_s() - self._busy_s >= QUIET_S
         bytes_max = QUIET_BYTES if is_quiet else APPLIED_BYTES
@@ -197,7 +205,8 @@ class Compaction:
         """Return the first log position to keep."""
         end = max(0, last - 1 - self._engine.base_index)  # the snapshot's last two entries always stay
         position, size = end, 0
-        while position > 0 and end - position < TRAILING_ENTRIES and size < TRAILING_BYTES:
+        first = max(0, self._obsolete_index - self._engine.base_index)
+        while position > first and end - position < TRAILING_ENTRIES and size < TRAILING_BYTES:
             position -= 1
             size += len(self._engine.log[position][0])
         return min([position, *self._positions_of_followers(position)])

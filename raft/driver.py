@@ -17,7 +17,7 @@ from raft.membership import Membership
 from raft.membership_changes import MembershipChanges
 from raft.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
 from raft.request_dispatcher import RequestDispatcher
-from raft.settings import RaftSettings
+from raft.settings import PROGRAM_TAG, RaftSettings
 from raft.snapshot_file import SnapshotDamaged, SnapshotStore
 from raft.snapshot_sender import SnapshotSender
 from raft.state_comparison import StateComparison
@@ -134,7 +134,10 @@ class Driver:
         self._disk_recovery = DiskRecovery(self.core, self.compaction)
         self._load_commit_index()
         self.comparison = StateComparison(self.core, self._machine, self.wake)
-        self.repair = None if store is None else StateRepair(self.core, self.comparison, self.compaction, store)
+        self.repair = None
+        if store is not None:
+            program = settings.tags.get(PROGRAM_TAG, "")
+            self.repair = StateRepair(self.core, self.comparison, self.compaction, store, program)
         self.changes = MembershipChanges(self.core)
         self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)
         self._is_open = True

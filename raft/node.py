@@ -96,6 +96,10 @@ class RaftNode:
         """Reload certificates and the list of revoked ones; close connections that are no longer trusted."""
         self._call(lambda driver: driver.reload())
 
+    def compact_through(self, index: int) -> None:
+        """Take a snapshot soon, and drop the entries up to this applied one, also those kept for slow followers."""
+        self._call(lambda driver: driver.compaction.compact_through(index))
+
     def status(self) -> RaftStatus:
         driver = self._driver
         return driver.status if driver is not None else _before_start(self._settings)

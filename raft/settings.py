@@ -10,6 +10,9 @@ from raft.identity import is_loopback
 from raft.resolver import Lookup, system_lookup
 from raft.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
 
+PROGRAM_TAG = "program"
+"""The key in ``RaftSettings.tags`` that identifies the rules of the state machine. Repairs need equal values."""
+
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:

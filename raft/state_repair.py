@@ -2,6 +2,9 @@
 
 Only the state and the snapshot file change. Term, vote and log stay, so the node votes and acknowledges entries as
 before. It applies none during the transfer: the snapshot is then at least as new as its state, which never goes back.
+
+The snapshot must come from the same program. If two versions apply an entry differently, the majority is only the
+version that more nodes happen to run, and a repair would silently drop what the other one has acknowledged.
 """
 
 from dataclasses import dataclass
@@ -15,6 +18,7 @@ from raft.core import Core
 from raft.errors import RaftError
 from raft.member_tracker import by_name
 from raft.pysyncobj_adapter import LEADER, Message, Node, now_s
+from raft.settings import PROGRAM_TAG
 from raft.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
 from raft.snapshot_sender import SnapshotSender
 from raft.state_comparison import StateComparison
@@ -47,6 +51,8 @@ class RepairStatus:
     """Why the latest attempt failed."""
     repaired_s: float | None = None
     """Seconds since the latest successful repair; None for never."""
+    is_other_program: bool = False
+    """The node differs from the majority, but is not repaired: all of those nodes run another program."""
 
 
 @dataclass(slots=True)
@@ -63,9 +69,15 @@ class StateRepair:
     """Repairs this node, and sends snapshots to others that repair themselves. Used in the Raft thread only."""
 
     def __init__(
-        self, core: Core, comparison: StateComparison, compaction: Compaction, store: SnapshotStore
+        self,
+        core: Core,
+        comparison: StateComparison,
+        compaction: Compaction,
+        store: SnapshotStore,
+        program: str,
     ) -> None:
         self._core = core
+        self._program = program
         self._comparison = comparison
         self._compaction = compaction
         self._store = store
@@ -94,7 +106,19 @@ class StateRepair:
     def status(self) -> RepairStatus:
         repaired_s = None if self._repaired_s is None else now_s() - self._repaired_s
         next_attempt_s = max(0.0, self._next_attempt_s - now_s())
-        return RepairStatus(self._attempt is not None, next_attempt_s, self._error, repaired_s)
+        is_other_program = self._comparison.is_diverged and bool(self._majority()) and not self._sources()
+        return RepairStatus(
+            self._attempt is not None, next_attempt_s, self._error, repaired_s, is_other_program
+        )
+
+    def _majority(self) -> list[Node]:
+        return [
+            node for node in by_name(self._core.halts.working_peers) if node.id in self._comparison.majority
+        ]
+
+    def _sources(self) -> list[Node]:
+        tags_of = self._core.transport.tags_of
+        return [node for node in self._majority() if tags_of(node).get(PROGRAM_TAG, "") == self._program]
 
     def run(self) -> None:
         """Do what is due. Raises ``RaftError`` if the snapshot file cannot be replaced."""
@@ -136,7 +160,7 @@ class StateRepair:
 
     def _start(self) -> None:
         core = self._core
-        sources = [node for node in by_name(core.halts.working_peers) if node.id in self._comparison.majority]
+        sources = self._sources()
         if not sources or core.engine.role == LEADER:
             return
         if now_s() - self._next_attempt_s > FORGET_S:

@@ -34,7 +34,7 @@ from node.push.settings import PusherSettings, token_key
 from node.state.node_tags import NodeTags
 from node.util.faults import Fault, faults
 from node.util.tls import CertificateFiles
-from node.util.version import version
+from node.util.version import program_id, version
 from node.zone.keys import Keyring
 from raft.identity import NodeIdentity
 from raft.secret import derive_key
@@ -105,6 +105,7 @@ class NodeSettings:
             api_token=token or "",
             secret_id=self.keyring.secret_id,
             api_url=self.api_url,
+            program=program_id(),
         )
 
 

@@ -17,12 +17,14 @@ from pathlib import Path
 
 import structlog
 
+from node.cluster.replay_guard import check_data, has_data
 from node.config.model import Node
 from node.daemon.settings import NodeSettings, StartError
 from node.daemon.systemd import Sockets
 from node.dns.server.component import WORKERS_DIRECTORY, DnsComponent
 from node.dns.sockets import ListenFailed, read_address
 from node.dns.worker.ipc import Directory, peer_credentials
+from raft.errors import RaftError
 
 logger = structlog.get_logger()
 
@@ -151,7 +153,15 @@ def _receive_sockets(link: socket.socket, timeout_s: float) -> Sockets:
 
 
 def take_over_running_node(settings: NodeSettings) -> NodeSettings:
-    """Stop the running process of this node and use its sockets. Raises ``StartError``."""
+    """Stop the running process of this node and use its sockets, if this program can read its data.
+
+    Raises ``StartError`` and ``OSError``.
+    """
+    try:
+        if has_data(settings.raft):
+            check_data(settings.raft, settings.keyring)
+    except RaftError as error:
+        raise StartError(f"{error} The running process was not stopped.", error.exit_code) from None
     logger.info("node.taking_over", node=settings.config.node.name)
     try:
         inherited = take_over(settings.config.data_dir / WORKERS_DIRECTORY)

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from raft.formats import FORMAT
+from raft.settings import PROGRAM_TAG
 
 _TAG_CHARACTERS_MAX = 255
 """Other nodes refuse a connection with a longer tag."""
@@ -27,6 +28,8 @@ class NodeTags:
     """ID of the [encryption] secret; empty if the node cannot sign zones."""
     api_url: str = ""
     """URL of its API, from its own configuration. Nobody has checked it."""
+    program: str = ""
+    """See ``node.util.version.program_id``."""
 
     def encode(self) -> dict[str, str]:
         """Return the tags for ``raft``."""
@@ -37,6 +40,7 @@ class NodeTags:
             "api_token": self.api_token,
             "secret_id": self.secret_id,
             "api_url": self.api_url if len(self.api_url) <= _TAG_CHARACTERS_MAX else "",
+            PROGRAM_TAG: self.program,
         }
 
 
@@ -53,6 +57,7 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
         tags.get("api_token", ""),
         tags.get("secret_id", ""),
         tags.get("api_url", ""),
+        tags.get(PROGRAM_TAG, ""),
     )
 
 

@@ -3,9 +3,12 @@
 import functools
 import importlib.metadata
 import tomllib
+import zlib
 from pathlib import Path
 
-_PROJECT_FILE = Path(__file__).parents[2] / "pyproject.toml"
+_ROOT = Path(__file__).parents[2]
+_PROJECT_FILE = _ROOT / "pyproject.toml"
+_APPLYING_PACKAGES = ("raft", "node/cluster", "node/state", "node/health", "node/zone", "node/util")
 
 
 @functools.cache
@@ -22,3 +25,17 @@ def version() -> str:
         return importlib.metadata.version("quorumdns")
     except importlib.metadata.PackageNotFoundError:
         return "unknown"
+
+
+@functools.cache
+def program_id() -> str:
+    """Return the version and a checksum of the code that applies log entries, such as ``1.0.0+5d964189``.
+
+    Two builds may have the same version and different rules. A node calls this when it starts, before an upgrade
+    can replace its files.
+    """
+    checksum = 0
+    for package in _APPLYING_PACKAGES:
+        for path in sorted((_ROOT / package).rglob("*.py")):
+            checksum = zlib.crc32(path.read_bytes(), checksum)
+    return f"{version()}+{checksum:08x}"

@@ -13,6 +13,7 @@ from node.state.state import Refused
 from raft.errors import DiskFault
 from raft.membership import Change
 from raft.proposal import Committed
+from raft.settings import PROGRAM_TAG
 from raft.snapshot_file import SnapshotStore
 from raft.state_comparison import INTERVAL_S, Divergence
 from raft.state_repair import STALLED_S
@@ -281,3 +282,22 @@ def test_late_digest_of_a_replica_does_not_vouch_for_a_newer_snapshot() -> None:
         with cluster.in_turn(leader):
             driver.on_request(replica, digest)
             assert not driver.comparison.may_send_snapshot(driver.core.engine.applied_index)
+
+
+def test_other_program_is_no_source_of_a_repair() -> None:
+    with cluster_to_damage() as cluster:
+        leader = cluster.find_leader()
+        upgraded = next(name for name in cluster.names if name != leader)
+        old_tags: list[Any] = [
+            cluster.network.transports[name].local.tags for name in cluster.names if name != upgraded
+        ]
+        for tags in old_tags:
+            tags[PROGRAM_TAG] = "old"
+        damage(cluster, upgraded)
+        cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
+        assert [upgraded] == differing(cluster, leader)
+        assert is_damaged(cluster, upgraded)
+        assert cluster.driver(upgraded).status.repair.is_other_program
+        old_tags[0].clear()  # a node of the majority now runs the same program
+        cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
+        assert all_agree(cluster)

@@ -152,6 +152,7 @@ def _consistency_row(status: RaftStatus, skipped_index: int | None) -> Consisten
         repair_error=repair.error,
         repaired_s=None if repair.repaired_s is None else round(repair.repaired_s),
         skipped_index=skipped_index,
+        is_other_program=repair.is_other_program,
     )
 
 

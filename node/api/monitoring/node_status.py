@@ -46,6 +46,7 @@ class Consistency(Struct):
     repair_error: Annotated[str, doc("why the latest repair failed")]
     repaired_s: Annotated[int | None, doc("seconds since the latest repair")]
     skipped_index: Annotated[int | None, doc("a log entry that it could not apply in the last hour")]
+    is_other_program: Annotated[bool, doc("it is not repaired, as the majority runs another version")] = False
 
 
 class NodeStatus(Struct):

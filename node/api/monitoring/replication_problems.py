@@ -29,7 +29,10 @@ def find_digest_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
         if len(digests) > 1:
             sides = " and ".join(", ".join(names) for names in digests.values())
             text = f"the data of {sides} differs; a node that differs from the majority repairs itself"
-            yield problem_row("digest_mismatch", "critical", text, "qdns status -o wide")
+            if _differ_in_version(nodes, list(digests.values())):
+                yield _version_conflict(nodes, list(digests.values()))
+            else:
+                yield problem_row("digest_mismatch", "critical", text, "qdns status -o wide")
 
 
 def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
@@ -41,12 +44,18 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
     for name in sorted(differing):
         if name in reports and name not in reports[name].differing and _is_just_repaired(reports[name]):
             continue  # the others learn of the repair with the next comparison
+        if name in reports and reports[name].is_other_program:
+            majority = [row.name for row in nodes if row.member_role == "voter" and row.name not in differing]
+            yield replace(_version_conflict(nodes, [[name], majority]), subject=name)
+            continue
         text = f"the data of {name} differs from that of the majority, so its answers may be wrong"
         yield problem_row(
             "state_diverged", "critical", text + _repair_text(reports.get(name)), "qdns node show", name
         )
     sides = next((report.sides for report in reports.values() if report.sides), None)
-    if sides:
+    if sides and _differ_in_version(nodes, sides):
+        yield _version_conflict(nodes, sides)
+    elif sides:
         text = (
             f"the data of {' and '.join(', '.join(side) for side in sides)} differs, and no version has a majority, "
             "so no node repairs itself; start all voters, or create a new cluster from a node with the right data"
@@ -65,6 +74,22 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
     for index, names in skipped_by.items():
         text = f"{', '.join(names)} skipped a change (log index {index}) because of an internal error; please report this bug"
         yield problem_row("entry_skipped", "warning", text, "qdns bugreport")
+
+
+def _differ_in_version(nodes: list[NodeStatus], sides: list[list[str]]) -> bool:
+    """Return whether the versions explain the sides: no version is on two of them."""
+    versions = [{row.version for row in nodes if row.name in side and row.version} for side in sides]
+    return all(versions) and sum(map(len, versions)) == len(set().union(*versions))
+
+
+def _version_conflict(nodes: list[NodeStatus], sides: list[list[str]]) -> StatusProblem:
+    versions = {row.name: row.version or "unknown" for row in nodes}
+    groups = " and ".join(", ".join(f"{name} ({versions.get(name)})" for name in side) for side in sides)
+    text = (
+        f"the versions disagree: {groups} have different data after the same changes, and are not repaired; "
+        "stop the upgrade, go back to the old version on the upgraded nodes, and report this bug"
+    )
+    return problem_row("versions_disagree", "critical", text, "qdns upgrade status")
 
 
 def _is_just_repaired(report: Consistency) -> bool:

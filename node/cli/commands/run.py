@@ -65,7 +65,8 @@ def run(session: Session, node: str | None, *, takeover: bool) -> int:
 
     It runs until SIGTERM or Ctrl-C. SIGHUP reloads the configuration.
 
-    With --takeover this process replaces the one that runs this node, for example after an upgrade. The old process
+    With --takeover this process replaces the one that runs this node, for example after an upgrade. It first checks
+    that it can read the data, as qdns upgrade check does. The old process then
     transfers leadership, closes its log and ends. UDP workers keep answering. If no process runs, the node starts normally.
     """
     require_own_packages()

@@ -1,13 +1,18 @@
 """The command ``qdns upgrade``."""
 
+import os
+from dataclasses import asdict
+
 import click
 
-from node.cli.errors import ExitCode, Failure
+from node.cli.api_address import load_config
+from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.main import Group
-from node.cli.options import client_options
+from node.cli.options import CONFIG, client_options, output_options
 from node.cli.output import Column, Json, Printer
 from node.cli.session import Session
 from node.cli.writes import member_write_options
+from node.util.version import program_id
 
 _COLUMNS = (
     Column("NODE", "name"),
@@ -39,6 +44,41 @@ def _show_status(status: Json, out: Printer) -> None:
     out.line(status["text"])
     if status["step"] == "finish":
         out.line(out.commands("next: qdns upgrade finish"))
+
+
+@upgrade.command("check", example="qdns upgrade check -c /etc/quorumdns/cluster.toml")
+@click.option("--node", "name", metavar="NAME", help="Name of this node (LOCAL_NODE, or by address).")
+@CONFIG
+@output_options
+def check(session: Session, name: str | None) -> None:
+    """Check that this version reads a node's data.
+
+    Run it with the new version on the node's machine, before you restart the node. It loads the data, applies the
+    stored changes, and compares the result with that of the version that ran last. It changes nothing, and the node
+    may keep running. It needs as much memory as the node.
+    """
+    from node.cluster.replay_guard import check_data, has_data
+    from node.daemon.settings import StartError, node_settings
+    from raft.errors import RaftError
+
+    try:
+        settings = node_settings(load_config(session.settings.config, os.environ, name))
+        data_dir = settings.raft.data_dir
+        if not has_data(settings.raft):
+            hint = "run this on the machine of a node, with its configuration"
+            raise Failure(f"{data_dir} has no data to check", ExitCode.NOT_FOUND, hint=hint)
+        result = check_data(settings.raft, settings.keyring)
+    except (StartError, RaftError) as error:
+        raise Failure(str(error), ExitCode.CONFIG) from None
+    except OSError as error:
+        message = f"cannot read {error.filename or 'the data'}: {os_reason(error)}"
+        raise Failure(message, ExitCode.CONFIG, hint="run this as root, or as the user of the node") from None
+    text = f"version {program_id()} reads the data in {data_dir} (format {result.format}, log index {result.index})"
+    if result.written_by is None or not result.compared_index:
+        text += "; there is no earlier result to compare with"
+    else:
+        text += f"; it agrees with version {result.written_by} up to index {result.compared_index}"
+    session.out.result(asdict(result), text)
 
 
 @upgrade.command("finish", example="qdns upgrade finish")

@@ -111,6 +111,14 @@ def worker_pids(node: Process) -> list[int]:
     return sorted(row["pid"] for row in rows)
 
 
+RUN_MAIN = "import runpy; runpy.run_module('node', run_name='__main__')"
+REFUSE_SEED = (
+    "from node.state import machine; from node.state.model.command_base import HANDLERS; "
+    "HANDLERS[machine.Seed] = lambda draft, _: draft.refused('invalid', 'a new rule')"
+)
+"""Makes a program refuse an entry that the running one has accepted."""
+
+
 def start_successor(node: Process, *words: str) -> "subprocess.Popen[bytes]":
     """Start another process of the same node and wait until it is ready."""
     command = [sys.executable, "-m", "node", "run", "-c", str(node.folder / "cluster.toml"), *words]
@@ -145,6 +153,35 @@ def test_takeover_loses_no_query(node: Process) -> None:
     assert [] == stream.wrong
     assert before == worker_pids(node)
     assert "node.taken_over" in (node.folder / "log").read_text()
+
+
+def test_version_with_another_rule_leaves_the_node_running(node: Process) -> None:
+    def run_next_version(*arguments: str, rule: str = "pass") -> subprocess.CompletedProcess[str]:
+        script = f"import node.util.version as v; v.version = lambda: '9.0'; {rule}; {RUN_MAIN}"
+        command = [sys.executable, "-c", script, *arguments]
+        environ = os.environ | {"PYTHONPATH": str(Path(__file__).parents[3])}
+        return subprocess.run(
+            [*command, "-c", "cluster.toml"],
+            capture_output=True,
+            text=True,
+            cwd=node.folder,
+            env=environ,
+            timeout=60,
+            check=False,
+        )
+
+    wait_until(lambda: is_answered(node), "the zone exists", timeout_s=30)
+    wait_until(lambda: list(node.folder.rglob("checkpoint")), "a checkpoint", timeout_s=30)
+    assert "it agrees with version" in run_next_version("upgrade", "check").stdout
+    for arguments in (("upgrade", "check"), ("run", "--takeover")):
+        refused = run_next_version(*arguments, rule=REFUSE_SEED)
+        assert (3, True) == (refused.returncode, "differently" in refused.stderr), refused.stderr
+    assert node.process is not None
+    assert node.process.poll() is None
+    node.process.terminate()
+    assert 0 == node.process.wait(20)
+    assert "differently" in run_next_version("run", rule=REFUSE_SEED).stderr
+    node.process = start_successor(node)
 
 
 def test_takeover_without_a_running_node_starts_normally(node: Process) -> None:

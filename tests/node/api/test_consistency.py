@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from node.api.monitoring.node_status import Consistency, NodeStatus
+from node.api.monitoring.replication_problems import find_consistency_problems
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
 from tests.node.api.conftest import Api, FakeCluster
@@ -30,6 +32,22 @@ def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
     assert sentence in text(api.get("/").text)
     statuses = [api.get(path).status_code for path in ("/readyz", "/readyz?noleader", "/health", "/healthz")]
     assert [503, 503, 503, 200] == statuses
+
+
+def test_versions_that_disagree(cluster: FakeCluster) -> None:
+    answers = peers(decided(cluster))
+    repair = RepairStatus(is_other_program=True)
+    cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
+    status = read_status(cluster.context(), answers)
+    assert ("critical", ["versions_disagree"]) == (status["health"], codes(status))
+    assert "go back to the old version" in status["problems"][0]["text"]
+
+
+def test_versions_that_disagree_without_a_majority() -> None:
+    report = Consistency({}, [["ns1"], ["ns2"]], False, 0, "", None, None)
+    nodes = [NodeStatus("ns1", version="1.0.0", consistency=report), NodeStatus("ns2", version="1.1.0")]
+    (problem,) = find_consistency_problems(nodes)
+    assert "the versions disagree: ns1 (1.0.0) and ns2 (1.1.0)" in problem.text
 
 
 def test_no_majority_leaves_all_nodes_ready(api: Api) -> None:

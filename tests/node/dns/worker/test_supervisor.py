@@ -5,6 +5,7 @@ import contextlib
 import gc
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -473,7 +474,8 @@ def test_no_query_is_lost_when_main_process_restarts(tmp_path: Path) -> None:
 
 
 @pytest.mark.live
-def test_workers_of_other_version_are_replaced(tmp_path: Path) -> None:
+@pytest.mark.parametrize("has_other_table", [False, True])
+def test_workers_of_other_version_are_replaced(tmp_path: Path, *, has_other_table: bool) -> None:
     """The new main process takes over their sockets, and no query is lost."""
     address = free_address()
     host, _, port = address.rpartition(":")
@@ -481,6 +483,12 @@ def test_workers_of_other_version_are_replaced(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "node", old / "node")
     with (old / "node/dns/worker/udp_worker.py").open("a") as code:
         code.write("# another version\n")
+    if has_other_table:
+        for module in ("table/layout.py", "worker/ipc.py"):
+            path = old / "node/dns" / module
+            changed, count = re.subn(r"(?m)^FORMAT = \d+$", r"\g<0> - 1", path.read_text())
+            assert 1 == count
+            path.write_text(changed)
     first = start_main_process(directory, address, 120, old)
     clients = [socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(8)]
     for client in clients:

@@ -1,0 +1,170 @@
+"""Keeps another version from replaying the journal with another result.
+
+A changed rule must depend on the format of the cluster. This is the guard for the day when that is forgotten: a node
+notes the digest of its State in the file ``checkpoint``, and another program must reach the same digest at that index
+before it may open the log. Otherwise a write that was acknowledged could be refused in the replay, and vanish.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from node.cluster.cluster import Machine
+from node.state import snapshot
+from node.state.state import State
+from node.util.tasks import start_task
+from node.util.version import program_id
+from node.zone.keys import Keyring
+from raft.errors import EXIT_WRONG_SETUP, RaftError
+from raft.settings import RaftSettings
+from raft.state_comparison import INTERVAL_S, TIME_SHARE_MAX
+from raft.stored_log import open_stored_log
+
+logger = structlog.get_logger()
+
+FILE_NAME = "checkpoint"
+WAIT_S_MAX = 2 * INTERVAL_S
+"""Seconds that a check waits for the running node to note its latest changes."""
+_POLL_S = 0.1
+
+
+class Checkpoint(msgspec.Struct, frozen=True):
+    """The digest that a program had at a log index. Every version reads it, so its fields never change."""
+
+    program: str
+    index: int
+    digest: str
+
+
+def read_checkpoint(data_dir: Path) -> Checkpoint | None:
+    """Return None if the file is missing, or incomplete after a power failure. Raises ``OSError``."""
+    try:
+        return msgspec.json.decode((data_dir / FILE_NAME).read_bytes(), type=Checkpoint)
+    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+        return None
+
+
+class CheckpointWriter:
+    """Notes the digest of the State every few seconds, and when the node has stopped."""
+
+    def __init__(self, data_dir: Path, state: Callable[[], State]) -> None:
+        self._path = data_dir / FILE_NAME
+        self._state = state
+        self._written: int | None = None
+        self._has_failed = False
+        self._is_stopping = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Call it once this process has locked the data directory."""
+        self._task = start_task(self._run(), "notes the digest of the data")
+
+    async def stop(self) -> None:
+        """Write the last checkpoint; call it after the log has stopped."""
+        self._is_stopping.set()
+        if self._task is not None:
+            await asyncio.wait([self._task])
+            await asyncio.to_thread(self._write, self._state())
+
+    async def _run(self) -> None:
+        while not self._is_stopping.is_set():
+            state, work_s = self._state(), 0.0
+            if state.index != self._written:
+                work_s = await asyncio.to_thread(self._write, state)
+            del state  # an old State must not stay in memory during the wait
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._is_stopping.wait(), max(INTERVAL_S, work_s / TIME_SHARE_MAX))
+
+    def _write(self, state: State) -> float:
+        """Return the processor seconds that it took."""
+        if not state.index:
+            return 0.0  # the journal is not replayed yet, and the previous checkpoint is worth more
+        started_s = time.thread_time()
+        checkpoint = Checkpoint(program_id(), state.index, snapshot.digest(state))
+        new = self._path.with_suffix(".new")
+        try:
+            new.touch(0o600)
+            new.write_bytes(msgspec.json.encode(checkpoint) + b"\n")
+            new.replace(self._path)
+        except OSError as error:
+            if not self._has_failed:  # the journal reports the disk to the status
+                logger.warning("checkpoint.failed", file=str(self._path), detail=error.strerror)
+            self._has_failed = True
+        else:
+            self._written, self._has_failed = state.index, False
+        return time.thread_time() - started_s
+
+
+@dataclass(frozen=True, slots=True)
+class DataCheck:
+    """The result of a replay that found nothing wrong."""
+
+    format: int
+    index: int
+    """Log index of the last committed change."""
+    compared_index: int
+    """The data up to this log index is known to be read as the node had it."""
+    written_by: str | None
+    """The program that wrote the checkpoint; None without one."""
+
+
+def guard_start(settings: RaftSettings, keyring: Keyring) -> None:
+    """Compare the replay with the checkpoint, if another program wrote that. Raises ``RaftError`` and ``OSError``."""
+    if settings.data_dir is None or not has_data(settings):
+        return
+    checkpoint = read_checkpoint(settings.data_dir)
+    if checkpoint is not None and checkpoint.program != program_id():
+        # Later entries are left to the log: a replica that cannot apply one must halt and answer, not end.
+        check = _replay(settings, keyring, checkpoint, until_index=checkpoint.index)
+        logger.info("data.checked", written_by=checkpoint.program, index=check.compared_index)
+
+
+def has_data(settings: RaftSettings) -> bool:
+    """Return whether the node has ever run with its data directory."""
+    return settings.data_dir is not None and (settings.data_dir / "journal").exists()
+
+
+def check_data(settings: RaftSettings, keyring: Keyring, wait_s: float = WAIT_S_MAX) -> DataCheck:
+    """Load and replay all data of a node that may be running, and compare. Raises ``RaftError`` and ``OSError``."""
+    assert settings.data_dir is not None
+    checkpoint = read_checkpoint(settings.data_dir)
+    if checkpoint is not None and checkpoint.program != program_id():
+        with open_stored_log(settings) as stored:
+            last_index = stored.last_index
+        until_s = time.monotonic() + wait_s
+        while checkpoint.index < last_index and time.monotonic() < until_s:
+            time.sleep(_POLL_S)
+            checkpoint = read_checkpoint(settings.data_dir) or checkpoint
+    return _replay(settings, keyring, checkpoint)
+
+
+def _replay(
+    settings: RaftSettings, keyring: Keyring, checkpoint: Checkpoint | None, until_index: int | None = None
+) -> DataCheck:
+    machine = Machine(lambda _: None, keyring=keyring)
+    with open_stored_log(settings) as stored:
+        compared_index = stored.snapshot_index  # a snapshot has its own digest, which loading checks
+        for index in stored.replay(machine):
+            if checkpoint is not None and index == checkpoint.index:
+                if snapshot.digest(machine.state) != checkpoint.digest:
+                    raise _differs(settings, checkpoint)
+                compared_index = index
+            if until_index is not None and index >= until_index:
+                break
+    written_by = None if checkpoint is None else checkpoint.program
+    return DataCheck(machine.state.format, stored.last_index, compared_index, written_by)
+
+
+def _differs(settings: RaftSettings, checkpoint: Checkpoint) -> RaftError:
+    return RaftError(
+        f"This version ({program_id()}) reads the data in {settings.data_dir} differently than version "
+        f"{checkpoint.program} did, so confirmed changes could be lost: run that version and report this bug. "
+        f"If qdns status told you to go back to this version, delete {settings.data_dir}/{FILE_NAME} first.",
+        exit_code=EXIT_WRONG_SETUP,
+    )

@@ -25,6 +25,7 @@ from node.state.draft import Draft
 from node.state.model.command import Step
 from node.state.model.command_types import Delete, Put, Row
 from node.state.state import TABLES, Refused, Result, State
+from node.util import stable_msgpack
 from node.zone.name import Name, plain, to_text
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -142,6 +143,7 @@ class BaseKind(ABC, Generic[S]):
 
     def decode_spec(self, data: bytes) -> S:
         """Decode a spec. Raises one of ``DECODING_ERRORS``."""
+        stable_msgpack.require_shallow(data)
         return msgspec.msgpack.decode(data, type=self.spec)
 
     def decode_key(self, data: bytes) -> Any:
@@ -296,7 +298,7 @@ def store_setting(draft: Draft, edit: Edit[Any]) -> None:
     draft.add_event("settings.changed", edit.kind.noun, text)
 
 
-DECODING_ERRORS = (msgspec.DecodeError, ValueError, RecursionError)
+DECODING_ERRORS = (msgspec.DecodeError, ValueError)
 
 
 def key_text(key: Any) -> str:

@@ -23,10 +23,10 @@ def parse_endpoint(text: str, default_port: int | None = None) -> tuple[str, int
     """
     match = _BRACKETED.fullmatch(text) or _PLAIN.fullmatch(text)
     if match is None and default_port is not None and _is_address(text):
-        return str(ipaddress.ip_address(text)), default_port
+        return write_address(ipaddress.ip_address(text)), default_port
     if match is None or not _is_address(match[1]):
         raise ValueError(f'{text!r} is not an address; write "192.0.2.1:53" or "[2001:db8::1]:53"')
-    return str(ipaddress.ip_address(match[1])), _port(text, match, default_port)
+    return write_address(ipaddress.ip_address(match[1])), _port(text, match, default_port)
 
 
 def parse_node_address(text: str, default_port: int | None = None) -> str:
@@ -104,7 +104,7 @@ def parse_url(text: str) -> str:
 
 def is_loopback(host: str) -> bool:
     """Return whether an address, or the name ``localhost``, can be reached from this machine only."""
-    return host == "localhost" or (_is_address(host) and ipaddress.ip_address(host).is_loopback)
+    return host == "localhost" or (_is_address(host) and read_plain(host).is_loopback)
 
 
 def is_host_name(host: str) -> bool:
@@ -114,7 +114,7 @@ def is_host_name(host: str) -> bool:
 
 def is_any(host: str) -> bool:
     """Return whether the address stands for every address of the machine (``0.0.0.0`` or ``::``)."""
-    return _is_address(host) and ipaddress.ip_address(host).is_unspecified
+    return _is_address(host) and read_plain(host).is_unspecified
 
 
 def _is_address(text: str) -> bool:
@@ -134,6 +134,13 @@ def read_plain(address: str | bytes) -> Address:
     if isinstance(parsed, ipaddress.IPv6Address) and parsed.ipv4_mapped is not None:
         return parsed.ipv4_mapped
     return parsed
+
+
+def write_address(address: Address) -> str:
+    """Write an address as RFC 5952 says. Python before 3.13 writes ``::ffff:192.0.2.1`` as ``::ffff:c000:201``."""
+    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
+        return f"::ffff:{address.ipv4_mapped}"
+    return str(address)
 
 
 def is_in(address: str, networks: Iterable[Network]) -> bool:

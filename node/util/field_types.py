@@ -4,6 +4,7 @@ import re
 from typing import Annotated
 
 from node.util.fields import Typed
+from node.util.text import is_printable
 from node.util.validation import Require, Text
 
 WORD = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")
@@ -75,7 +76,7 @@ def _word(text: str) -> None:
 
 
 def _label(text: str) -> None:
-    if len(text) > LABEL_CHARACTERS_MAX or not text.isprintable():
+    if len(text) > LABEL_CHARACTERS_MAX or not is_printable(text):
         raise ValueError(f"must be at most {LABEL_CHARACTERS_MAX} printable characters")
 
 

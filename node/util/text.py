@@ -4,6 +4,16 @@ Patterns are not converted to regular expressions: those may backtrack for a lon
 lock, and their cache would be filled by clients.
 """
 
+import re
+
+_UNPRINTABLE = re.compile(
+    r"[\x00-\x1f\x7f-\xa0\xad\u0600-\u0605\u061c\u06dd\u070f\u0890-\u0891\u08e2\u1680\u180e"
+    r"\u2000-\u200f\u2028-\u202f\u205f-\u2064\u2066-\u206f\u3000\ud800-\uf8ff\ufeff\ufff9-\ufffb\U000110bd"
+    r"\U000110cd\U00013430-\U00013438\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0001"
+    r"\U000e0020-\U000e007f\U000f0000-\U000ffffd\U00100000-\U0010fffd]"
+)
+"""Control, format, surrogate and private characters, and separators other than the space, as of Unicode 14."""
+
 
 def pluralize(count: int, one: str, many: str = "") -> str:
     """Write ``1 node`` and ``2 nodes``."""
@@ -31,9 +41,14 @@ def split_lines(text: str) -> list[str]:
     return [line.strip() for line in text.splitlines() if line.strip()]
 
 
+def is_printable(text: str) -> bool:
+    """Like ``str.isprintable``, but the same in all versions of Python: they disagree about new characters."""
+    return _UNPRINTABLE.search(text) is None
+
+
 def one_line(text: str, characters_max: int | None = None) -> str:
     """Return the text without line breaks, control characters and repeated spaces, for logs and messages."""
-    return " ".join("".join(char if char.isprintable() else " " for char in text).split())[:characters_max]
+    return " ".join(_UNPRINTABLE.sub(" ", text).split())[:characters_max]
 
 
 PATTERN_CHARACTERS_MAX = 255

@@ -105,12 +105,14 @@ def decompress_layer(data: bytes) -> bytes:
     """Return a layer from its zlib form (RFC 1950). Raises ``ValueError`` unless it is safe to search."""
     inflater = zlib.decompressobj()
     try:
-        layer = inflater.decompress(data, LAYER_BYTES_MAX)
+        layer = inflater.decompress(data, LAYER_BYTES_MAX + 1)
     except zlib.error:
         layer = b""
     parts = list(_iter_parts(layer, 0))
     from_zero = all(at < end and not any(layer[at : at + width]) for width, at, _, end in parts)
-    if len(data) > COMPRESSED_BYTES_MAX or not inflater.eof or parts[-1][3] != len(layer) or not from_zero:
+    # Whether ``eof`` is set when the output just fills its limit is up to the library, so the limit is one byte more.
+    is_too_large = len(data) > COMPRESSED_BYTES_MAX or len(layer) > LAYER_BYTES_MAX
+    if is_too_large or not inflater.eof or parts[-1][3] != len(layer) or not from_zero:
         raise ValueError("the map is damaged or too large")
     return layer
 

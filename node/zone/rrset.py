@@ -10,6 +10,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache, partial
+from ipaddress import IPv6Address
 
 import dns.exception
 import dns.name
@@ -21,6 +22,7 @@ import dns.tokenizer
 import dns.ttl
 import msgspec
 
+from node.util.addresses import write_address
 from node.zone import address_hints
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge
@@ -421,25 +423,35 @@ def rdata_problem(type_: int, rdata: bytes, *, is_stored: bool = False) -> str |
 _FIXED_SIZES = {A: 4, AAAA: 16}
 
 
+_TYPE_TABLE = """
+A=1 NS=2 MD=3 MF=4 CNAME=5 SOA=6 MB=7 MG=8 MR=9 NULL=10 WKS=11 PTR=12 HINFO=13 MINFO=14 MX=15 TXT=16 RP=17
+AFSDB=18 X25=19 ISDN=20 RT=21 NSAP=22 NSAP-PTR=23 SIG=24 KEY=25 PX=26 GPOS=27 AAAA=28 LOC=29 NXT=30 SRV=33
+NAPTR=35 KX=36 CERT=37 A6=38 DNAME=39 OPT=41 APL=42 DS=43 SSHFP=44 IPSECKEY=45 RRSIG=46 NSEC=47 DNSKEY=48
+DHCID=49 NSEC3=50 NSEC3PARAM=51 TLSA=52 SMIMEA=53 HIP=55 NINFO=56 CDS=59 CDNSKEY=60 OPENPGPKEY=61 CSYNC=62
+ZONEMD=63 SVCB=64 HTTPS=65 DSYNC=66 HHIT=67 BRID=68 SPF=99 UNSPEC=103 NID=104 L32=105 L64=106 LP=107
+EUI48=108 EUI64=109 NXNAME=128 TKEY=249 TSIG=250 IXFR=251 AXFR=252 MAILB=253 MAILA=254 ANY=255 URI=256
+CAA=257 AVC=258 AMTRELAY=260 RESINFO=261 WALLET=262 TA=32768 DLV=32769 ALIAS=65401
+"""
+"""The mnemonics of types. Scopes and the audit log have them, so they must not depend on the version of dnspython."""
+_TYPE_NUMBERS = {mnemonic: int(number) for mnemonic, number in re.findall(r"(\S+)=(\S+)", _TYPE_TABLE)}
+_TYPE_MNEMONICS = {number: mnemonic for mnemonic, number in _TYPE_NUMBERS.items()}
+_GENERIC_TYPE = re.compile(r"TYPE0*([0-9]{1,5})")
+
+
 def type_from_text(text: str) -> int:
     """Parse a type's mnemonic or ``TYPEnnn`` (RFC 3597 section 5). Raises ``BadRdata``."""
-    if text.upper() == "ALIAS":
-        return ALIAS
-    try:
-        return int(dns.rdatatype.from_text(text))
-    except (dns.rdatatype.UnknownRdatatype, ValueError):
-        raise BadRdata(f"{text!r} is not a record type") from None
+    mnemonic = text.upper().replace("_", "-")
+    if mnemonic in _TYPE_NUMBERS:
+        return _TYPE_NUMBERS[mnemonic]
+    generic = _GENERIC_TYPE.fullmatch(mnemonic)
+    if generic is None or int(generic[1]) > 65_535:
+        raise BadRdata(f"{text!r} is not a record type")
+    return int(generic[1])
 
 
-@lru_cache(maxsize=1024)
 def type_to_text(type_: int) -> str:
     """Write a type as its mnemonic, or as ``TYPEnnn``."""
-    if type_ == ALIAS:
-        return "ALIAS"
-    try:
-        return dns.rdatatype.to_text(dns.rdatatype.RdataType.make(type_))
-    except ValueError:
-        return f"TYPE{type_}"
+    return _TYPE_MNEMONICS.get(type_) or f"TYPE{type_}"
 
 
 _LOC_SEA_LEVEL_CM = 10_000_000
@@ -585,6 +597,8 @@ def rdata_to_text(type_: int, rdata: bytes, origin: Name | None = None) -> str:
     plain = plain_text(type_, rdata, origin)
     if plain is not None:
         return plain
+    if type_ not in _TYPE_MNEMONICS:
+        return _generic_text(rdata)
     if type_ in SVCB_TYPES and address_hints.auto_keys(rdata):
         return address_hints.write_with_auto(rdata, partial(rdata_to_text, type_, origin=origin))
     library_origin = None if origin is None else dnspython_name(origin)
@@ -596,6 +610,13 @@ def rdata_to_text(type_: int, rdata: bytes, origin: Name | None = None) -> str:
     # The last field is empty, as in a TLSA without a digest: dnspython writes that, but cannot read it.
     lacks_field = text.endswith(" ") or (not text and type_ != _APL)
     return _generic_text(rdata) if lacks_field else text
+
+
+def stable_rdata_text(type_: int, rdata: bytes) -> str:
+    """Write record data without dnspython, whose texts change between versions. Rare types get the generic form."""
+    if type_ == AAAA and len(rdata) == _FIXED_SIZES[AAAA]:
+        return write_address(IPv6Address(rdata))
+    return plain_text(type_, rdata, None) or _generic_text(rdata)
 
 
 def _generic_text(rdata: bytes) -> str:

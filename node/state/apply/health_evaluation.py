@@ -87,7 +87,7 @@ def _format_value(value: Any) -> str:
         return " ".join(map(_format_value, value)) or "-"
     if isinstance(value, msgspec.Struct):
         return "/".join(
-            _format_value(field) if isinstance(field, bytes | tuple) else str(field)
+            _format_value(field) if isinstance(field, bytes | tuple | msgspec.Struct) else str(field)
             for field in msgspec.structs.astuple(value)
         )
     return "-" if value is None or value == "" else str(value)

@@ -34,7 +34,7 @@ from node.zone.rrset import (
     charge_comparison,
     comparable_rdatas,
     comparison_steps,
-    rdata_to_text,
+    stable_rdata_text,
     type_to_text,
 )
 from node.zone.signer import signed_names
@@ -61,7 +61,7 @@ def describe_lease(key: LeaseKey) -> str:
     if key.type == SUBTREE:
         return f"everything at and below {to_text(key.name)}"
     charge(2 * len(key.rdata))
-    rdata = f" {rdata_to_text(key.type, key.rdata)}" if key.rdata else ""
+    rdata = f" {stable_rdata_text(key.type, key.rdata)}" if key.rdata else ""
     return f"{to_text(key.name)} {type_to_text(key.type)}{rdata}"
 
 

@@ -9,6 +9,7 @@ from node.state.changes.audit import finish_with_audit
 from node.state.draft import Draft
 from node.state.model.command import Entry, Member, Seed
 from node.state.state import Applied, Learner, State
+from node.util import stable_msgpack
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import ROOT
 
@@ -37,8 +38,9 @@ def encode_note(note: MemberNote) -> bytes:
 def decode_note(data: bytes) -> MemberNote:
     """Decode a note; an invalid one is empty, as the membership change applies anyway."""
     try:
+        stable_msgpack.require_shallow(data)
         return msgspec.msgpack.decode(data, type=MemberNote) if data else MemberNote()
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except (msgspec.DecodeError, ValueError):
         return MemberNote()
 
 

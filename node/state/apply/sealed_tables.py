@@ -7,6 +7,7 @@ from node.state.draft import Draft
 from node.state.kinds import Edit, Kind, store, write_row
 from node.state.model.command_types import SealedKind, SealedTable
 from node.state.state import Refused
+from node.util.text import is_printable
 from node.zone.name import plain
 
 TABLES_MAX = 1_000
@@ -19,7 +20,7 @@ def table_problem(kind: SealedKind, table: SealedTable) -> str | None:
     """Return why the State cannot hold the table among those of this kind, or None; needs no secret."""
     if table.kind != kind:  # nodes decrypt and use a table by its own kind
         return f"its kind is {table.kind}, not {kind}"
-    if not 0 < len(table.name) <= NAME_CHARACTERS_MAX or not table.name.isprintable():
+    if not 0 < len(table.name) <= NAME_CHARACTERS_MAX or not is_printable(table.name):
         return f"a name must have 1 to {NAME_CHARACTERS_MAX} printable characters"
     if not 0 < len(table.sealed) <= SEALED_BYTES_MAX:
         return f"it has {len(table.sealed)} bytes; the limit is {SEALED_BYTES_MAX}"

@@ -34,6 +34,7 @@ from node.state.state import (
     is_read_only,
     record_values,
 )
+from node.util import stable_msgpack
 from node.util.fields import find_problem
 from node.util.text import pluralize
 from node.zone.budget import charge, scan
@@ -57,9 +58,7 @@ CHANGES_CHARACTERS_MAX = 400
 def put_service(draft: Draft, command: PutService) -> Result:
     """Create or replace the service; the state of remaining endpoints is kept."""
     service = command.service
-    charge(
-        _SERVICE_STEPS + _ENDPOINT_STEPS * len(service.endpoints) + len(msgspec.msgpack.encode(service)) // 8
-    )
+    charge(_SERVICE_STEPS + _ENDPOINT_STEPS * len(service.endpoints) + len(stable_msgpack.encode(service)) // 8)
     old = draft.state.services.get(service.fqdn)
     error = check_index(draft, "service", command.if_index, old.index if old else 0) or _service_problem(
         draft, service

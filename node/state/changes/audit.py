@@ -33,6 +33,7 @@ from node.state.state import (
     State,
     is_automatic,
 )
+from node.util import stable_msgpack
 from node.zone.budget import can_afford, try_charge
 from node.zone.name import Name, from_text, is_within, plain, sort_key, to_text
 from node.zone.name_tree import NO_NODE
@@ -102,7 +103,7 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
 _NO_CHANGES = AuditedChanges()
 _summary_of = attrgetter("kind", "subject", "text")
 _zone_of = attrgetter("zone")
-_encode = msgspec.msgpack.Encoder().encode
+_encode = stable_msgpack.encode
 _decode_changes = msgspec.msgpack.Decoder(AuditedChanges).decode
 
 

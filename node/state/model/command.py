@@ -23,6 +23,7 @@ from node.state.model.command_types import (
     Prerequisite,
     Put,
 )
+from node.util import stable_msgpack
 from node.zone.lease import LeaseKey
 from node.zone.name import Name
 from node.zone.rrset import DEFAULT_TTL, RRset
@@ -500,6 +501,8 @@ def decode(data: bytes, newest: int = FORMAT) -> Entry:
             f"the command has {format_text}, and this version reads formats up to {newest}: upgrade this node"
         )
     try:
-        return _decoder.decode(memoryview(data)[1:])
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:  # ValueError: text that is not UTF-8
+        body = data[1:]
+        stable_msgpack.require_shallow(body)
+        return _decoder.decode(body)
+    except (msgspec.DecodeError, ValueError) as error:  # ValueError: too deep, or text that is not UTF-8
         raise BadCommand(f"not a command: {error}") from None

@@ -66,6 +66,9 @@ class ClusterSettings(Spec, frozen=True):
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check that each secondary is valid and listed once."""
+        if not all(entry.isascii() for entry in self.also_notify):  # versions of idna convert names differently
+            yield "also_notify", "must be in ASCII"
+            return
         try:
             addresses = [address for address, _ in self.secondaries]
         except ValueError as error:

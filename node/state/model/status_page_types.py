@@ -6,7 +6,7 @@ from typing import Annotated, Any, ClassVar, Literal, Self
 
 from node.util.field_types import Word
 from node.util.fields import BadKey, Key, Spec, Typed
-from node.util.text import split_lines
+from node.util.text import is_printable, split_lines
 from node.util.validation import Listed, Require, Text
 from node.zone.field_types import DomainName
 
@@ -40,7 +40,7 @@ def _write_time(time_ms: int) -> str | None:
 def _line(text: str) -> None:
     if not text.strip():
         raise ValueError("must not be empty")
-    if not text.isprintable():
+    if not is_printable(text):
         raise ValueError("must be one line of printable characters")
 
 

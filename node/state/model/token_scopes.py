@@ -91,6 +91,8 @@ def read_scope(text: str) -> Scope:
     word, *conditions = words or [""]
     if word not in _INCLUDES:
         raise BadScope(f"{text[:CHARACTERS_MAX]!r} is not a scope; a scope begins with {', '.join(WORDS)}")
+    if not text.isascii():  # versions of idna convert names differently, and all nodes must read a scope alike
+        raise BadScope(f"{text!r}: a scope must be in ASCII; write an international name in its xn-- form")
     given = dict(_condition(word, condition) for condition in conditions)
     if len(given) != len(conditions):
         raise BadScope(f"{text!r} sets the same key twice")

@@ -71,7 +71,7 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     assert (before[0], True) == (pids(cluster)[0], pids(cluster)[1] not in (None, before[1]))
 
     assert 0 == qdns("cluster", "kill", "ns2").code
-    assert ["ns1 runs", "ns2 stopped"] == [
+    assert ["ns1 running", "ns2 stopped"] == [
         f"{line.split()[0]} {line.split()[2]}"
         for line in qdns("cluster", "status", "--no-headers").out.splitlines()
     ]
@@ -185,7 +185,7 @@ def test_signal_stops_all_nodes_in_foreground(
             assert "  ns1 was stopped by SIGKILL\n" == next(lines)
             with cluster.locked():
                 cluster.start([cluster.members[0]])
-            assert "  ns1 runs again\n" == next(lines)
+            assert "  ns1 is running again\n" == next(lines)
             foreground.send_signal(which)
             assert code == foreground.wait(DEADLINE_S)
         finally:

@@ -181,7 +181,7 @@ def test_evicted_result_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     proposer = Proposer(propose, lambda: replica.state.index)
     outcome = asyncio.run(proposer.propose(Entry(put(), 1), 5.0))
     assert isinstance(outcome, Unknown)
-    assert "forgotten" in outcome.detail
+    assert "no longer kept" in outcome.detail
     assert 2 == len(replica.attempts)
 
 

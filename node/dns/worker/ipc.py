@@ -19,7 +19,10 @@ from node.dns.table import layout
 from node.dns.worker.batch import Sender
 
 FORMAT = 10
-"""Version of these messages; increase it with every change."""
+"""Version of these messages; increase it with every change.
+
+``HELLO``, ``PING`` and ``STOP`` must stay as they are: the next version uses them to replace the workers of this one.
+"""
 SOCKET_NAME = "workers.sock"
 MESSAGE_BYTES_MAX = 65_535 + 256
 FDS_MAX = 64

@@ -484,10 +484,14 @@ def test_workers_of_other_version_are_replaced(tmp_path: Path, *, has_other_tabl
     with (old / "node/dns/worker/udp_worker.py").open("a") as code:
         code.write("# another version\n")
     if has_other_table:
-        for module in ("table/layout.py", "worker/ipc.py"):
+        for module, pattern, replacement in (
+            ("table/layout.py", r"(?m)^FORMAT = \d+$", r"\g<0> - 1"),
+            ("worker/ipc.py", r"(?m)^FORMAT = \d+$", r"\g<0> - 1"),
+            ("worker/native.py", r"layout\.FORMAT", r"\g<0> + 1"),  # its compiled reader must still fit
+        ):
             path = old / "node/dns" / module
-            changed, count = re.subn(r"(?m)^FORMAT = \d+$", r"\g<0> - 1", path.read_text())
-            assert 1 == count
+            changed, count = re.subn(pattern, replacement, path.read_text())
+            assert count
             path.write_text(changed)
     first = start_main_process(directory, address, 120, old)
     clients = [socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(8)]

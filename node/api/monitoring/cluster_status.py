@@ -59,6 +59,7 @@ def local_row(context: ApiContext, *, has_digest: bool = True) -> NodeStatus:
         applied, digest = max(context.state().index, replica.applied_index), ""
     return NodeStatus(
         **_member_row(context.state(), replica, context.node, context.api_url),
+        configured_raft=context.configured.get(context.node),
         role=replica.role,
         leader=replica.leader,
         quorum=replica.has_quorum,
@@ -273,7 +274,13 @@ def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
     roles = {voter.name: (voter, "voter") for voter in state.members}
     roles |= {learner.member.name: (learner.member, learner.role) for learner in state.learners}
     member, role = roles.get(name, (Member(name), "replica" if name in status.replica_names else "voter"))
-    return {"name": name, "member_role": role, "site": member.site, "api": url or member.api}
+    return {
+        "name": name,
+        "member_role": role,
+        "site": member.site,
+        "raft": member.raft,
+        "api": url or member.api,
+    }
 
 
 def node_rows(

@@ -9,6 +9,7 @@ from node.api.context import ApiContext
 from node.api.monitoring.node_status import NodeStatus, ProberStatus, newest_read, nodes_blocking_upgrade
 from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.state.state import State
+from node.util.addresses import host_of, is_host_name, port_of
 from node.util.text import describe_halt, pluralize
 from raft.clocks import OFFSET_S_MAX
 from raft.status import RaftStatus
@@ -161,12 +162,20 @@ def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStat
     differences = [
         *(f"{name} is in the file but not a member" for name in context.configured if name not in addresses),
         *(f"{name} is a member but not in the file" for name in voters if name not in context.configured),
-        *(
-            f"{name} is at {addresses[name]}, not at {address} as in the file"
-            for name, address in context.configured.items()
-            if addresses.get(name, "") not in ("", address)
-        ),
     ]
+    # The addresses of other nodes in the file are not used any more, so only the own one matters.
+    listed, configured = addresses.get(context.node), context.configured.get(context.node)
+    if listed and configured and listed != configured:
+        text = f"{context.node} runs at {configured}, but the list of members has {listed}"
+        is_move = port_of(listed) == port_of(configured) and not any(
+            is_host_name(host_of(address)) for address in (listed, configured)
+        )
+        command = (
+            f"move {context.node} {host_of(configured)}"
+            if is_move
+            else f"set {context.node} --raft {configured}"
+        )
+        yield problem_row("config_differs", "warning", text, f"qdns node {command}")
     if differences:
         text = f"the configuration of {context.node} differs from the cluster: {'; '.join(differences)}"
         yield problem_row("config_differs", "warning", text, "qdns node list")

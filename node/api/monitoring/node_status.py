@@ -58,6 +58,8 @@ class NodeStatus(Struct):
     name: str
     member_role: Literal["voter", "learner", "replica"] = "voter"
     site: str = ""
+    raft: Annotated[str, doc("Raft address in the list of members")] = ""
+    configured_raft: Annotated[str | None, doc("Raft address in its own configuration")] = None
     api: str = ""
     role: str | None = None
     leader: str | None = None

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import click
 
 from node.cli.api_address import load_config, segment
+from node.cli.commands.node_move import move_node
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.options import CONFIG, client_options, combine_options, complete_nodes
@@ -47,6 +48,9 @@ POLL_S = 0.1
 @click.group(cls=Group, example="qdns node show ns3")
 def node() -> None:
     """Manage the nodes of the cluster."""
+
+
+node.add_command(move_node)
 
 
 @node.command("list", example="qdns nodes -o wide")
@@ -92,26 +96,31 @@ def create_node(
 ) -> None:
     """Add a node to the cluster.
 
-    It votes after it has caught up with the log. For an existing node this changes its addresses.
+    It votes after it has caught up with the log.
     """
+    if session.client.find(_path(name)) is not None:
+        hint = (
+            f"for a new address: qdns node move {name} ADDRESS; if it lost its data: qdns node replace {name}"
+        )
+        raise Failure(f"{name} is already a node of this cluster", ExitCode.CONFLICT, hint=hint)
     body = {"raft": raft, "api": _api_url(url), "site": site, "role": "replica" if replica else "voter"}
     body = {key: value for key, value in body.items() if value is not None}
     reply = session.client.write_once("PUT", _path(name), body)
-    if not reply["is_new"]:
-        report(session.out, "updated", f"node {name}", reply, note=f"its Raft address is {raft}")
-        return
     session.undo_command = f"qdns node delete {name}"
     note = "start it now" if replica else "start it now; it votes after it has caught up"
     report(session.out, "added", f"node {name}", reply, note=note)
 
 
-@node.command("set", example="qdns node set ns3 --raft 10.0.2.9:7300")
+@node.command("set", example="qdns node set ns3 --site ams")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
 @click.option("--raft", metavar="HOST:PORT", help="Raft address of the node.")
 @_address_options
 @member_write_options
 def set_node(session: Session, name: str, raft: str | None, url: str | None, site: str | None) -> None:
-    """Change the addresses or site of a node."""
+    """Change the addresses or site of a node.
+
+    This changes only the list of members. For a new IP address, use qdns node move.
+    """
     changes = require_changes(given_keys({"raft": raft, "api": _api_url(url), "site": site}))
     report(session.out, "changed", f"node {name}", session.client.write_once("PATCH", _path(name), changes))
 
@@ -282,6 +291,7 @@ def _fields(row: Json, status: Json) -> tuple[tuple[str, object], ...]:
         ("timeouts", _timeouts(row)),
         ("probes", _probes(probes) if probes else None),
         ("DNS", ", ".join(row.get("dns") or ()) or None),
+        ("Raft", row.get("raft") or None),
         ("API", row.get("api") or None),
         ("version", row.get("version")),
         ("format", f"reads {row['reads_format']}" if row.get("reads_format") else None),

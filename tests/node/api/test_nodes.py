@@ -157,4 +157,19 @@ def test_configuration_differs_from_members(cluster: FakeCluster) -> None:
     problems = {each["code"]: each["text"] for each in api.call("GET", "/v1/status").json()["problems"]}
     assert "ns4 is in the file but not a member" in problems["config_differs"]
     assert "ns3 is a member but not in the file" in problems["config_differs"]
-    assert "ns2 is at 127.0.0.2:7300, not at 127.0.0.9:7300 as in the file" in problems["config_differs"]
+
+
+@pytest.mark.parametrize(
+    ("configured", "command"),
+    [
+        ("127.0.0.9:7300", "qdns node move ns1 127.0.0.9"),
+        ("127.0.0.1:7301", "qdns node set ns1 --raft 127.0.0.1:7301"),
+    ],
+)
+def test_node_runs_at_another_address(cluster: FakeCluster, configured: str, command: str) -> None:
+    api = Api(cluster, configured={"ns1": configured, "ns2": "127.0.0.8:7300", "ns3": "127.0.0.3:7300"})
+    status = api.call("GET", "/v1/status").json()
+    (problem,) = [problem for problem in status["problems"] if problem["code"] == "config_differs"]
+    assert f"ns1 runs at {configured}, but the list of members has 127.0.0.1:7300" == problem["text"]
+    assert command.split() == problem["next"]
+    assert ("127.0.0.1:7300", configured) == (status["nodes"][0]["raft"], status["nodes"][0]["configured_raft"])

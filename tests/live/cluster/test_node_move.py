@@ -1,0 +1,193 @@
+"""A node moves to another machine with the steps that ``qdns node move`` prints."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.netns import Lab, why_not
+from tests.support.nodes import ask
+from tests.support.wait import wait_until
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.timeout(240),
+    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+]
+
+ROOT = Path(__file__).parents[3]
+HOME = "/etc/quorumdns"
+OLD_MACHINE, NEW_MACHINE = 3, 4
+OLD, NEW = Lab.address(OLD_MACHINE), Lab.address(NEW_MACHINE)
+FUNCTIONS = f"""
+qdns() {{ {sys.executable} -m node "$@"; }}
+chown() {{ :; }}
+ssh() {{ test "$1" = root@{NEW} && eval "$2"; }}
+"""
+"""There is no user quorumdns here, and the folder of the new machine is reached without ssh."""
+
+
+class Machines:
+    """Four machines. Each has a folder that stands for /etc/quorumdns; the operator works in ``desk``."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.desk = folder / "desk"
+        self.lab = Lab(4)
+        self._processes: dict[int, subprocess.Popen[bytes]] = {}
+
+    def home(self, machine: int) -> Path:
+        return self.folder / f"machine{machine}"
+
+    def _environment(self, machine: int) -> dict[str, str]:
+        kept = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
+        return kept | {
+            "PYTHONPATH": str(ROOT),
+            "STATE_DIRECTORY": str(self.home(machine) / "state"),
+            "QDNS_TOKEN_FILE": str(self.desk / "admin-token"),
+        }
+
+    def shell(self, script: str, *, machine: int = 1, cwd: Path | None = None, code: int | None = 0) -> str:
+        """Run a script on a machine, by default at the desk; return its output."""
+        done = subprocess.run(
+            self.lab.command(machine, "bash", "-eo", "pipefail", "-c", FUNCTIONS + script),
+            check=False,
+            capture_output=True,
+            text=True,
+            cwd=cwd or self.desk,
+            env=self._environment(machine),
+            timeout=120,
+        )
+        assert code in (None, done.returncode), f"{script}\n{done.stdout}{done.stderr}"
+        return done.stdout + done.stderr
+
+    def start(self, machine: int) -> None:
+        with (self.folder / f"machine{machine}.log").open("ab") as log:
+            self._processes[machine] = subprocess.Popen(
+                self.lab.command(machine, sys.executable, "-m", "node", "run"),
+                stdout=log,
+                stderr=log,
+                cwd=self.home(machine),
+                env=self._environment(machine),
+            )
+
+    def reload(self, machine: int) -> None:
+        self._processes[machine].send_signal(signal.SIGHUP)
+
+    def stop(self, machine: int) -> None:
+        process = self._processes.pop(machine)
+        process.terminate()
+        process.wait(60)
+
+    def close(self) -> None:
+        for process in self._processes.values():
+            process.terminate()
+        for process in self._processes.values():
+            process.wait(60)
+        self.lab.stop()
+
+    def wait_for_status(self, text: str, *, machine: int = 1) -> None:
+        """Wait until all three nodes are ready and the status, as a node sees it, has a text."""
+        command = f"qdns status -o json --api https://{Lab.address(machine)}:7380 --ca tls/ca.pem"
+
+        def has_text() -> bool:
+            output = self.shell(command, code=None)
+            states = [row["state"] for row in json.loads(output)["nodes"]] if output.startswith("{") else []
+            return states == ["ready"] * 3 and text in output
+
+        wait_until(has_text, f"the status of machine {machine} has {text}", every_s=0.5)
+
+
+@pytest.fixture(name="machines")
+def _machines(tmp_path: Path) -> Iterator[Machines]:
+    machines = Machines(tmp_path)
+    machines.desk.mkdir()
+    try:
+        machines.lab.start()
+        yield machines
+    finally:
+        machines.close()
+
+
+def create_with_offline_ca(machines: Machines) -> None:
+    nodes = " ".join(f"--node ns{number}={Lab.address(number)}" for number in (1, 2, 3))
+    machines.shell(f"qdns init --cluster prod {nodes} --zone example.org --out .")
+    for machine in (1, 2, 3):
+        shutil.copytree(machines.desk, machines.home(machine), ignore=shutil.ignore_patterns("offline"))
+        machines.start(machine)
+
+
+def read_steps(output: str) -> list[tuple[str, list[str]]]:
+    """Return the text and the commands of each numbered step."""
+    steps: list[tuple[str, list[str]]] = []
+    for line in output.splitlines():
+        if match := re.match(r" ?\d+\. (.*)", line):
+            steps.append((match[1], []))
+        elif line.startswith(" " * 6):
+            steps[-1][1].append(line.strip())
+    return steps
+
+
+def follow_steps(machines: Machines, output: str) -> str:
+    """Do what the steps say; return the output of the last command."""
+    machine, last_output = OLD_MACHINE, ""
+    for text, commands in read_steps(output):
+        if text.startswith(f"Give the machine the address {NEW}."):
+            machines.home(OLD_MACHINE).rename(machines.home(NEW_MACHINE))
+            machine = NEW_MACHINE
+        for command in commands:
+            local_command = command.replace(HOME, str(machines.home(machine)))
+            if command == "systemctl stop quorumdns":
+                machines.stop(machine)
+            elif command == "systemctl start quorumdns":
+                machines.start(machine)
+            elif text.endswith("On its machine:"):
+                machines.shell(local_command, machine=machine, cwd=machines.home(machine))
+            elif text.endswith("On each of them:"):
+                for other in (1, 2):
+                    if command == "systemctl reload quorumdns":
+                        machines.reload(other)
+                    else:
+                        machines.shell(command.replace(HOME, str(machines.home(other))))
+            elif text.endswith("Beside each copy:"):
+                machines.shell(command)
+            elif text.endswith("when ns3 is ready:"):
+                machines.wait_for_status(f"ns3 runs at {NEW}:7300", machine=NEW_MACHINE)
+                assert "would replace" in machines.shell(f"{command} --dry-run", code=12)
+                last_output = machines.shell(command)
+            else:
+                assert text.endswith("Here:"), text
+                machines.shell(local_command)
+    return last_output
+
+
+def test_printed_steps_move_a_node(machines: Machines) -> None:
+    create_with_offline_ca(machines)
+    machines.wait_for_status('"health": "healthy"')
+    machines.shell(f"qdns record set shop.example.org A {OLD}")
+    machines.shell("qdns node transfer-leader ns3")
+    assert "is the address of ns2" in machines.shell(f"qdns node move ns3 {Lab.address(2)}", code=7)
+    assert "qdns node move ns3 ADDRESS" in machines.shell(f"qdns node add ns3 --raft {NEW}:7300", code=7)
+
+    first_output = machines.shell(f"qdns node move ns3 {NEW}", code=12)
+    assert f"allow TCP ports 7300, 7380 in both directions between {NEW} and the other nodes" in first_output
+    assert f"{OLD}:7300" in machines.shell("qdns node show ns3")
+    last_output = follow_steps(machines, first_output)
+    print(first_output, last_output)
+
+    assert f"change the glue records of ns3.example.org to {NEW}" in last_output
+    assert f"still have the address {OLD}: shop.example.org" in last_output
+    for machine in (1, 2, NEW_MACHINE):
+        machines.wait_for_status('"health": "healthy"', machine=machine)
+    assert OLD not in machines.shell("qdns status -o json")
+    with machines.lab.entered():
+        wait_until(lambda: ask(NEW, 53, "ns3.example.org") == {NEW}, "the new address is in the zone")
+        assert {OLD} == ask(NEW, 53, "shop.example.org")
+    assert "already has the address" in machines.shell(f"qdns node move ns3 {NEW}")

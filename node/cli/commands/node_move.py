@@ -153,8 +153,9 @@ def _prepare(session: Session, move: Move, status: Json) -> None:
         ),
     ]
     if others:
-        commands = [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl reload quorumdns"]
-        steps.append(Step("Change the configuration of the other nodes. On each of them:", commands))
+        commands = [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl restart quorumdns"]
+        text = "Change the configuration of the other nodes, one at a time and while all are ready. On each of them:"
+        steps.append(Step(text, commands))
     steps += [
         Step(
             f"If you keep other copies of {CONFIG_NAME}, change them. Beside each copy:",

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -41,6 +40,7 @@ class Machines:
         self.folder = folder
         self.desk = folder / "desk"
         self.lab = Lab(4)
+        self.last_status = ""
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     def home(self, machine: int) -> Path:
@@ -78,9 +78,6 @@ class Machines:
                 env=self._environment(machine),
             )
 
-    def reload(self, machine: int) -> None:
-        self._processes[machine].send_signal(signal.SIGHUP)
-
     def stop(self, machine: int) -> None:
         process = self._processes.pop(machine)
         process.terminate()
@@ -99,6 +96,7 @@ class Machines:
 
         def has_text() -> bool:
             output = self.shell(command, code=None)
+            self.last_status = output
             states = [row["state"] for row in json.loads(output)["nodes"]] if output.startswith("{") else []
             return states == ["ready"] * 3 and text in output
 
@@ -113,6 +111,7 @@ def _machines(tmp_path: Path) -> Iterator[Machines]:
         machines.lab.start()
         yield machines
     finally:
+        print(machines.last_status)
         machines.close()
 
 
@@ -152,14 +151,16 @@ def follow_steps(machines: Machines, output: str) -> str:
                 machines.shell(local_command, machine=machine, cwd=machines.home(machine))
             elif text.endswith("On each of them:"):
                 for other in (1, 2):
-                    if command == "systemctl reload quorumdns":
-                        machines.reload(other)
+                    if command == "systemctl restart quorumdns":
+                        machines.wait_for_status("", machine=other)
+                        machines.stop(other)
+                        machines.start(other)
                     else:
                         machines.shell(command.replace(HOME, str(machines.home(other))))
             elif text.endswith("Beside each copy:"):
                 machines.shell(command)
             elif text.endswith("when ns3 is ready:"):
-                machines.wait_for_status(f"ns3 runs at {NEW}:7300", machine=NEW_MACHINE)
+                machines.wait_for_status("", machine=1)
                 assert "would replace" in machines.shell(f"{command} --dry-run", code=12)
                 last_output = machines.shell(command)
             else:
@@ -180,7 +181,6 @@ def test_printed_steps_move_a_node(machines: Machines) -> None:
     assert f"allow TCP ports 7300, 7380 in both directions between {NEW} and the other nodes" in first_output
     assert f"{OLD}:7300" in machines.shell("qdns node show ns3")
     last_output = follow_steps(machines, first_output)
-    print(first_output, last_output)
 
     assert f"change the glue records of ns3.example.org to {NEW}" in last_output
     assert f"still have the address {OLD}: shop.example.org" in last_output

@@ -16,6 +16,7 @@ import requests
 
 from tests.support.links import Link, Links
 from tests.support.netns import Lab
+from tests.support.repository import ROOT
 from tests.support.secrets import CLUSTER_SECRET
 from tests.support.servers import TSIG_SECRET
 from tests.support.wait import wait_until
@@ -146,18 +147,33 @@ class Nodes:
         )
         (self.folder / "cluster.toml").write_text(text)
 
-    def start(self, *numbers: int, program: Sequence[str] = ("-m", "node")) -> None:
-        """Start some nodes, or all; ``program`` are the arguments of Python that run ``qdns``."""
+    def start(self, *numbers: int, program: Sequence[str] = ("-m", "node"), code: Path = ROOT) -> None:
+        """Start some nodes, or all; ``program`` are the arguments of Python that run ``qdns``, ``code`` is its folder."""
         for number in numbers or self.numbers:
-            log = (self.folder / f"ns{number}.log").open("ab")
-            words = [sys.executable, *program, "run", "-c", str(self.folder / "cluster.toml")]
-            command = [*self._around(number), *self.lab.command(number, *words, "--node", f"ns{number}")]
-            self._processes[number] = subprocess.Popen(
-                command,
+            self._processes[number] = self._run(number, code, *program, "run")
+
+    def take_over(self, number: int, code: Path) -> None:
+        """Replace a running node by the program in a folder, and wait until the old process has ended."""
+        old = self._processes[number]
+        new = self._run(number, code, "-m", "node", "run", "--takeover")
+        try:
+            wait_until(lambda: old.poll() is not None or new.poll() is not None, f"ns{number} is taken over")
+        finally:
+            if old.poll() is None:
+                new.kill()
+            else:
+                self._processes[number] = new
+        assert (0, None) == (old.poll(), new.poll())
+
+    def _run(self, number: int, code: Path, *arguments: str) -> subprocess.Popen[bytes]:
+        words = [sys.executable, *arguments, "-c", str(self.folder / "cluster.toml"), "--node", f"ns{number}"]
+        with (self.folder / f"ns{number}.log").open("ab") as log:
+            return subprocess.Popen(
+                [*self._around(number), *self.lab.command(number, *words)],
                 stdout=log,
                 stderr=log,
                 cwd=self.folder,
-                env={**os.environ, "PYTHONPATH": str(Path.cwd())},
+                env={**os.environ, "PYTHONPATH": str(code)},
             )
 
     def signal(self, number: int, which: signal.Signals) -> None:
@@ -289,6 +305,7 @@ def three_nodes(
     grant: str = "",
     more: str = "",
     link: Link | None = None,
+    code: Path = ROOT,
 ) -> Iterator[Nodes]:
     """Start three nodes and wait until they are ready; ``link`` connects each two. This thread is in the lab's network meanwhile."""
     folder.chmod(0o755)
@@ -301,7 +318,7 @@ def three_nodes(
         links = Links(lab, {} if link is None else dict.fromkeys(((1, 2), (1, 3), (2, 3)), link))
         with links, lab.entered():
             try:
-                nodes.start()
+                nodes.start(code=code)
                 nodes.wait_ready()
                 wait_until(lambda: nodes.everywhere({ENDPOINT}), "the seed is applied everywhere", START_S)
                 yield nodes

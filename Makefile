@@ -3,10 +3,11 @@ PYTHON ?= python3
 SEEDS ?= 200
 WORKERS ?= auto
 PYTEST_ARGS ?=
+DIST ?= dist
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types arrows docs test check-live check-deploy faults sim fuzz native openapi bench run lock wheel clean
+.PHONY: check fmt lint types arrows docs test check-live check-deploy faults sim fuzz native openapi bench run lock dist clean
 
 check: lint  ## what must pass before each commit
 	$(MAKE) --no-print-directory -j3 types arrows docs test
@@ -69,8 +70,8 @@ lock:  ## pin the libraries after a change of pyproject.toml; newer ones: make l
 	$(COMPILE) pyproject.toml --extra octodns -c requirements/test.txt -o requirements/runtime.txt
 	$(COMPILE) --group build -c requirements/test.txt -o requirements/build.txt
 
-wheel:
-	QDNS_REQUIRE_READER=1 $(PYTHON) -m pip wheel --no-deps --wheel-dir dist .
+dist:  ## the files of a release: source archive, wheel, Debian package, checksums
+	$(PYTHON) -m scripts.build_dist --output $(DIST)
 
 clean:
 	rm -rf build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -1,12 +1,8 @@
-"""Build the Debian package: our wheel and its libraries in an environment below /usr/lib/quorumdns.
+"""The Debian package: our wheel and the locked libraries in an environment below /usr/lib/quorumdns.
 
-    python scripts/build_deb.py --output dist
-
-Needs dpkg-deb and the Debian Python that the package is to run with (/usr/bin/python3 and its venv module).
-Libraries come from the package index; with SOURCE_DATE_EPOCH two builds with the same libraries are equal.
+``make dist`` builds it.
 """
 
-import argparse
 import gzip
 import hashlib
 import os
@@ -14,7 +10,6 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 import tomllib
 from pathlib import Path
 
@@ -37,50 +32,40 @@ COPIES = {
 }
 
 
-def main() -> None:
-    """Build the package and print its path."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--output", type=Path, default=Path("dist"), help="folder of the package (dist)")
-    parser.add_argument("--python", default="/usr/bin/python3", help="the Python it is to run with")
-    options = parser.parse_args()
-    options.output.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as folder:
-        print(build(Path(folder), options.output, options.python))
-
-
-def build(work: Path, output: Path, python: str) -> Path:
-    """Stage the files, and pack them."""
+def build_package(wheel: Path, work: Path, python: str) -> Path:
+    """Build the package in the new folder ``work``, for the interpreter at the path ``python``."""
     stage = work / "stage"
-    install(stage / HOME, work, python)
+    install(stage / HOME, wheel, collect_libraries(work, python), python)
     copy(stage)
     documents(stage)
     control(stage, python)
     version = project()["version"]
-    package = output / f"quorumdns_{version}_{architecture()}.deb"
+    package = work / f"quorumdns_{version}_{architecture()}.deb"
     settle(stage)
-    run("dpkg-deb", "--root-owner-group", "-Zxz", "--build", str(stage), str(package))
+    run("dpkg-deb", "--root-owner-group", "-Zzstd", "-z12", "--build", str(stage), str(package))
     return package
 
 
-def install(home: Path, work: Path, python: str) -> None:
-    """Create the virtual environment, with the paths that it will have when installed."""
-    run(python, "-m", "venv", "--without-pip", "--symlinks", str(home))
-    run(
-        "env",
-        "QDNS_REQUIRE_READER=1",
-        sys.executable,
-        "-m",
-        "pip",
-        "wheel",
-        "-q",
-        "--no-deps",
-        "-w",
-        str(work),
-        str(ROOT),
-    )
-    (wheel,) = work.glob("quorumdns-*.whl")
-    pip = (sys.executable, "-m", "pip", "--python", str(home / "bin" / "python3"))
-    run(*pip, "install", "-q", "--no-compile", f"{wheel}[octodns]")
+def collect_libraries(work: Path, python: str) -> list[Path]:
+    """Return the wheels of the locked libraries. Those that come as source are built with the locked tools."""
+    tools, wheels = work / "tools", work / "wheels"
+    pip = create_environment(tools, python)
+    run(*pip, "install", "--no-compile", "--require-hashes", "-r", str(ROOT / "requirements/build.txt"))
+    options = ("--no-build-isolation", "--no-cache-dir", "--require-hashes", f"--wheel-dir={wheels}")
+    run(*pip, "wheel", *options, "-r", str(ROOT / "requirements/runtime.txt"))
+    return sorted(wheels.iterdir())
+
+
+def create_environment(folder: Path, python: str) -> tuple[str, ...]:
+    """Create an empty virtual environment, and return the command of a pip that works on it."""
+    run(python, "-m", "venv", "--without-pip", "--symlinks", str(folder))
+    return (sys.executable, "-m", "pip", "--quiet", "--python", str(folder / "bin/python3"))
+
+
+def install(home: Path, wheel: Path, libraries: list[Path], python: str) -> None:
+    """Create the package's environment, with the paths that it will have when installed."""
+    pip = create_environment(home, python)
+    run(*pip, "install", "--no-compile", "--no-index", f"{wheel}[octodns]", *map(str, libraries))
     for path in (home / "bin").iterdir():
         if path.name not in ("qdns", "python", "python3") and not path.name.startswith("python3."):
             path.unlink()
@@ -91,6 +76,10 @@ def install(home: Path, work: Path, python: str) -> None:
     settings.write_text("\n".join(kept) + "\n")
     for recorded in home.glob("lib/*/site-packages/*.dist-info/direct_url.json"):
         recorded.unlink()  # says in which folder it was built
+    # The lines of the files above have hashes that depend on that folder.
+    for record in home.glob("lib/*/site-packages/*.dist-info/RECORD"):
+        lines = record.read_text().splitlines(keepends=True)
+        record.write_text("".join(line for line in lines if not re.match(r"\.\./|.*/direct_url\.json,", line)))
 
 
 def copy(stage: Path) -> None:
@@ -106,10 +95,11 @@ def copy(stage: Path) -> None:
 
 def documents(stage: Path) -> None:
     """Write the generated files: shell completions, the manual page and the changelog."""
+    python = (str(stage / HOME / "bin/python3"), "-I", "-B")
     for shell, target in SHELLS.items():
         (stage / target).parent.mkdir(parents=True, exist_ok=True)
-        (stage / target).write_text(own("-m", "node", "completion", shell))
-    pages = {"usr/share/man/man1/qdns.1.gz": own("scripts/make_man.py")}
+        (stage / target).write_text(run(*python, "-m", "node", "completion", shell))
+    pages = {"usr/share/man/man1/qdns.1.gz": run(*python, str(ROOT / "scripts/make_man.py"))}
     pages["usr/share/doc/quorumdns/changelog.gz"] = (ROOT / "CHANGELOG.md").read_text()
     for target, text in pages.items():
         (stage / target).parent.mkdir(parents=True, exist_ok=True)
@@ -171,19 +161,11 @@ def own_version(python: str) -> tuple[int, int]:
     return int(major), int(minor)
 
 
-def own(*words: str) -> str:
-    """Run a program of this checkout."""
-    return run(sys.executable, *words, cwd=ROOT)
-
-
-def run(*words: str, cwd: Path | None = None) -> str:
-    """Run a program; exit with its output if it fails."""
-    environ = os.environ | {"PYTHONDONTWRITEBYTECODE": "1"}
-    done = subprocess.run(words, check=False, capture_output=True, text=True, cwd=cwd, env=environ)
+def run(*words: str, cwd: Path | None = None, environ: dict[str, str] | None = None) -> str:
+    """Run a program with these additional variables; exit with its output if it fails."""
+    variables = os.environ | {"PYTHONDONTWRITEBYTECODE": "1"} | (environ or {})
+    variables.pop("PYTHONPATH", None)  # pip would take the libraries there as installed
+    done = subprocess.run(words, check=False, capture_output=True, text=True, cwd=cwd, env=variables)
     if done.returncode != 0:
         sys.exit(f"{' '.join(words)} failed:\n{done.stdout}{done.stderr}")
     return done.stdout
-
-
-if __name__ == "__main__":
-    main()

@@ -17,7 +17,7 @@ from raft.event_loop import EventLoop
 from scripts.build_native import build
 
 pytest.register_assert_rewrite("tests.support")
-pytest_plugins = ["tests.support.forbidden_skips"]
+pytest_plugins = ["tests.support.forbidden_skips", "tests.live.release"]
 
 ALWAYS = settings(deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)
 settings.register_profile("check", ALWAYS, max_examples=30, derandomize=True)

@@ -1,46 +1,50 @@
-"""A minimal Debian for packages and images."""
+"""What the tests of packages and images share."""
 
-import os
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 
 import pytest
 
-MIRROR = "http://deb.debian.org/debian"
+from tests.support.netns import Lab, why_not
+from tests.support.nodes import ask
+from tests.support.wait import wait_until
+
+CLEAN_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
+CHECK_READER = """
+from node.dns.worker.native import rejection_reason
+from node.dns.worker.udp_workers import is_supported
+assert not (is_supported() and rejection_reason()), rejection_reason()
+"""
+"""A program that fails if its installation lacks a usable compiled reader, on a machine that should have one."""
 
 
-def needs_machines(program: str) -> pytest.MarkDecorator:
-    """Skip a test with the mark ``machines`` if the program that boots them is missing."""
+def needs(program: str) -> pytest.MarkDecorator:
+    """Skip a test if a program is missing."""
     return pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
 
 
-def run(*words: object) -> str:
-    """Run a program, require success, and return its output."""
-    done = subprocess.run(
-        [*map(str, words)], check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL
-    )
-    assert 0 == done.returncode, f"{words}\n{done.stdout}{done.stderr}"
-    return done.stdout
+def check_demo(qdns: list[str], folder: Path) -> None:
+    """Run the README's demo with this command, in a network of its own. It must answer, and stop without error."""
+    if reason := why_not():
+        pytest.skip(reason)
+    lab, log = Lab(0), folder / "demo.log"
+    lab.start()
+    try:
+        with lab.entered(), log.open("wb") as output:
+            words = [*qdns, "dev", "--with-demo"]
+            node = subprocess.Popen(words, cwd=folder, env=CLEAN_ENVIRONMENT, stdout=output, stderr=output)
 
+            def is_answering() -> bool:
+                assert node.poll() is None, log.read_text()
+                return bool(ask("127.0.0.1", 9000, "www.demo.test"))
 
-@pytest.fixture(name="debian", scope="session")
-def _debian(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Install it; skip if its mirror is unreachable. Tests change only copies."""
-    if shutil.which("debootstrap") is None or os.geteuid() != 0:
-        pytest.skip("needs debootstrap and root")
-    root = tmp_path_factory.mktemp("debian") / "root"
-    is_booted = any(test.get_closest_marker("machines") for test in request.session.items)
-    more = ",systemd,python3-venv,python-is-python3" if is_booted else ""
-    words = [
-        "debootstrap",
-        "--variant=minbase",
-        f"--include=python3,adduser{more}",
-        "bookworm",
-        str(root),
-        MIRROR,
-    ]
-    done = subprocess.run(words, check=False, capture_output=True, text=True, timeout=900)
-    if done.returncode != 0:
-        pytest.skip(f"debootstrap: {(done.stdout + done.stderr).strip().splitlines()[-1]}")
-    return root
+            try:
+                wait_until(is_answering, "the demo answers", 120)
+            finally:
+                node.send_signal(signal.SIGTERM)
+                exit_code = node.wait(60)
+    finally:
+        lab.stop()
+    assert 0 == exit_code, log.read_text()

@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.live.deploy.conftest import run
+from tests.live.release import run
 from tests.support.netns import Lab
 from tests.support.wait import wait_until
 

@@ -1,24 +1,21 @@
 """The Debian package: build, install, run, remove."""
 
 import contextlib
+import re
 import shlex
 import shutil
-import signal
 import subprocess
-import sys
-import time
 from pathlib import Path
 
-import dns.message
-import dns.query
 import pytest
 
+from node.util.version import version
 from tests.docs.commands import QDNS
-from tests.live.deploy.conftest import needs_machines, run
+from tests.live.deploy.conftest import CHECK_READER, check_demo, needs
 from tests.live.deploy.machines import boot
+from tests.live.release import run
 from tests.support.netns import Lab
 from tests.support.nodes import ask
-from tests.support.ports import free_port
 from tests.support.wait import wait_until
 
 ROOT = Path(__file__).parent.parent.parent.parent
@@ -26,26 +23,14 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.timeout(1800),  # with the fixtures, which build the package and install Debian
     pytest.mark.xdist_group("package"),
-    pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="dpkg-deb is missing: this is no Debian"),
-    pytest.mark.skipif(not Path("/usr/bin/python3").exists(), reason="/usr/bin/python3 is missing"),
 ]
-
-
-@pytest.fixture(name="package", scope="module")
-def _package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    words = [sys.executable, "scripts/build_deb.py", "--output", str(tmp_path_factory.mktemp("package"))]
-    done = subprocess.run(words, check=False, capture_output=True, text=True, cwd=ROOT)
-    if "No matching distribution" in done.stderr or "Could not find a version" in done.stderr:
-        pytest.skip("the package index is out of reach")
-    assert 0 == done.returncode, done.stderr
-    return Path(done.stdout.strip())
 
 
 def inside(root: Path, *words: str, code: int = 0) -> str:
     """Run a program in the new root."""
     environ = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/", "DEBIAN_FRONTEND": "noninteractive"}
     done = subprocess.run(
-        ["chroot", str(root), *words], check=False, capture_output=True, text=True, env=environ, timeout=120
+        ["chroot", str(root), *words], check=False, capture_output=True, text=True, env=environ, timeout=600
     )
     assert code == done.returncode, (words, done.stdout, done.stderr)
     return done.stdout
@@ -62,6 +47,12 @@ def test_package_contents(package: Path, tmp_path: Path) -> None:
     assert all("root/root" in line for line in listed.splitlines())
     stage = tmp_path / "stage"
     subprocess.run(["dpkg-deb", "-R", str(package), str(stage)], check=True)
+    installed = {
+        folder.name.lower() for folder in stage.glob("usr/lib/quorumdns/lib/*/site-packages/*.dist-info")
+    }
+    pins = re.findall(r"^([\w-]+)==(\S+)", (ROOT / "requirements/runtime.txt").read_text(), re.MULTILINE)
+    locked = {f"{name.replace('-', '_')}-{pinned}.dist-info" for name, pinned in pins}
+    assert {f"quorumdns-{version()}.dist-info"} == installed - locked
     traces = subprocess.run(
         ["grep", "-rlF", str(ROOT), str(stage)], check=False, capture_output=True, text=True
     ).stdout.splitlines()
@@ -78,7 +69,9 @@ def test_install_and_remove(package: Path, debian: Path, tmp_path: Path) -> None
     assert "quorumdns" in inside(root, "qdns", "version")
     assert "700 quorumdns" == inside(root, "stat", "-c", "%a %U", "/var/lib/quorumdns").strip()
     assert list(root.glob("usr/lib/quorumdns/lib/*/site-packages/node/daemon/__pycache__/run.*.pyc"))
-    answers(root)
+    inside(root, "/usr/lib/quorumdns/bin/python3", "-I", "-c", CHECK_READER)
+    mounts = f"mount -t proc proc {root}/proc && mount -t tmpfs tmpfs {root}/dev/shm"
+    check_demo(["unshare", "--mount", "sh", "-c", f'{mounts} && exec chroot {root} qdns "$@"', "-"], tmp_path)
     (root / "var/lib/quorumdns/journal").write_text("data")
     inside(root, "dpkg", "--purge", "quorumdns")
     assert (root / "var/lib/quorumdns/journal").exists()
@@ -87,7 +80,7 @@ def test_install_and_remove(package: Path, debian: Path, tmp_path: Path) -> None
 
 
 @pytest.mark.machines
-@needs_machines("systemd-nspawn")
+@needs("systemd-nspawn")
 def test_cluster_under_systemd(package: Path, debian: Path, tmp_path: Path) -> None:
     """The commands that ``qdns init`` prints start a cluster, which survives a crash and an upgrade."""
     lab, machines = Lab(3), []
@@ -118,26 +111,3 @@ def test_cluster_under_systemd(package: Path, debian: Path, tmp_path: Path) -> N
         assert ".qdns" in run(*ssh, "systemctl start quorumdns-backup; ls /var/backups/quorumdns")
         assert "Result=success\n" == run(*ssh, "systemctl stop quorumdns; systemctl show -p Result quorumdns")
         assert ask(Lab.address(1), 53, "zone0.test", "NS") is None
-
-
-def answers(root: Path) -> None:
-    """Run a node in the new root and query it."""
-    port, api = free_port(), free_port()
-    mounts = f"mount -t proc proc {root}/proc && mount -t tmpfs tmpfs {root}/dev/shm"
-    program = f"chroot {root} qdns dev --dns-port {port} --api-port {api}"
-    words = ["unshare", "--mount", "sh", "-c", f"{mounts} && exec {program}"]
-    environ = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
-    with (root / "log").open("wb") as log:
-        node = subprocess.Popen(words, env=environ, stdout=log, stderr=log)
-    try:
-        ends = time.monotonic() + 60
-        question = dns.message.make_query("nowhere.test", "SOA")
-        while True:
-            try:
-                dns.query.udp(question, "127.0.0.1", port=port, timeout=1)
-                break
-            except (OSError, dns.exception.Timeout):
-                assert time.monotonic() < ends, (root / "log").read_text()
-    finally:
-        node.send_signal(signal.SIGTERM)
-        assert 0 == node.wait(30)

@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 import requests
 
-from tests.live.deploy.conftest import needs_machines, run
+from tests.live.deploy.conftest import needs
+from tests.live.release import run
 from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
 from tests.support.netns import Lab
 from tests.support.nodes import ask
@@ -24,7 +25,7 @@ pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.xdist_group("package"),
     pytest.mark.machines,
-    needs_machines("podman"),
+    needs("podman"),
 ]
 NUMBERS = (1, 2, 3)
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"

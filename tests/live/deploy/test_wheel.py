@@ -61,8 +61,8 @@ def test_wheel_for_others_needs_the_compiled_reader(tmp_path: Path, monkeypatch:
     monkeypatch.setenv("CC", "/bin/false")
     assert build_wheel(ROOT, tmp_path).name.endswith("-py3-none-any.whl")
     if is_supported():
-        words = ["make", "wheel", f"PYTHON={sys.executable}"]
-        environ = os.environ | {"PIP_NO_BUILD_ISOLATION": "0"}  # pip reads 0 as "no isolation"
-        done = subprocess.run(words, cwd=ROOT, check=False, capture_output=True, text=True, env=environ)
+        words = ["make", "dist", f"PYTHON={sys.executable}", f"DIST={tmp_path}/dist"]
+        done = subprocess.run(words, cwd=ROOT, check=False, capture_output=True, text=True)
         assert done.returncode
+        assert not (tmp_path / "dist").exists()
         assert "the compiled reader was not built" in done.stderr

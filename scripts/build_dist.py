@@ -1,0 +1,75 @@
+"""Build the files of a release: the source archive, the wheel, the Debian package and their checksums.
+
+    pip install -r requirements/build.txt
+    python -m scripts.build_dist --output dist
+
+Each file is built from the one before, so a file that the archive or the wheel lacks cannot go unnoticed.
+The package needs dpkg-deb and the Python that it is to run with. With SOURCE_DATE_EPOCH, two builds are equal.
+"""
+
+import argparse
+import hashlib
+import platform
+import shutil
+import sys
+import sysconfig
+import tempfile
+from pathlib import Path
+
+from scripts.build_deb import ROOT, build_package, run
+from scripts.build_native import is_supported
+
+MANYLINUX = "manylinux_2_17"
+"""The wheel runs with this version of glibc and later ones. auditwheel fails if the compiled reader needs more."""
+
+
+def main() -> None:
+    """Build all files and print their paths. If one fails, the output folder stays as it was."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--output", type=Path, default=Path("dist"), help="folder of the files (dist)")
+    parser.add_argument("--python", default="/usr/bin/python3", help="Python of the package (/usr/bin/python3)")
+    options = parser.parse_args()
+    for program in ("dpkg-deb", options.python):
+        if shutil.which(program) is None:
+            sys.exit(f"{program} is missing: build the release on Debian, with the package python3")
+    with tempfile.TemporaryDirectory() as folder:
+        work = Path(folder)
+        archive = build_archive(work / "archive")
+        wheel = build_wheel(archive, work / "wheel")
+        package = build_package(wheel, work / "package", options.python)
+        files = [archive, wheel, package]
+        checksums = work / "SHA256SUMS"
+        checksums.write_text("".join(map(format_checksum, files)))
+        options.output.mkdir(parents=True, exist_ok=True)
+        for file in (*files, checksums):
+            print(shutil.copy(file, options.output))
+
+
+def build_archive(folder: Path) -> Path:
+    """Build the source archive in a new folder."""
+    run(sys.executable, "-m", "hatchling", "build", "--target=sdist", f"--directory={folder}", cwd=ROOT)
+    (archive,) = folder.iterdir()
+    return archive
+
+
+def build_wheel(archive: Path, folder: Path) -> Path:
+    """Build the wheel in a new folder. On the machines that the compiled reader is for, it must be included."""
+    pip = (sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation", "--no-cache-dir")
+    run(*pip, f"--wheel-dir={folder}", str(archive), environ={"QDNS_REQUIRE_READER": "1"})
+    (wheel,) = folder.iterdir()
+    if not is_supported():
+        return wheel
+    auditwheel = (sys.executable, "-m", "auditwheel", "repair", f"--plat={MANYLINUX}_{platform.machine()}")
+    path_of_patchelf = {"PATH": f"{sysconfig.get_path('scripts')}:/usr/bin:/bin"}
+    run(*auditwheel, f"--wheel-dir={folder / 'audited'}", str(wheel), environ=path_of_patchelf)
+    (audited,) = (folder / "audited").iterdir()
+    return audited
+
+
+def format_checksum(file: Path) -> str:
+    """Return the line of a file for ``sha256sum --check``."""
+    return f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n"
+
+
+if __name__ == "__main__":
+    main()

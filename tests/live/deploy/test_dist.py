@@ -1,0 +1,50 @@
+"""The source archive, the wheel and the checksums of ``make dist``. The package has its own tests."""
+
+import re
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from node.util.version import version
+from scripts.build_native import is_supported
+from tests.live.deploy.conftest import CHECK_READER, check_demo
+from tests.live.release import run
+from tests.support.repository import ROOT, list_files
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(1800), pytest.mark.xdist_group("package")]
+
+
+def test_checksums_cover_all_files(dist: Path) -> None:
+    checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=dist, text=True)
+    names = re.findall(r"^(.+): OK$", checked, re.MULTILINE)
+    assert [".gz", ".whl", ".deb"] == [Path(name).suffix for name in names]
+    assert {*names, "SHA256SUMS"} == {file.name for file in dist.iterdir()}
+
+
+def test_archive_has_all_files_of_the_repository(dist: Path) -> None:
+    with tarfile.open(dist / f"quorumdns-{version()}.tar.gz") as archive:
+        names = {name.partition("/")[2] for name in archive.getnames()}
+    assert set() == set(list_files()) - names
+    assert "node/dns/worker/libnative.so" not in names
+
+
+def test_wheel_has_a_portable_tag(dist: Path) -> None:
+    (wheel,) = dist.glob("*.whl")
+    assert ("manylinux_2_17_x86_64" if is_supported() else "py3-none-any") in wheel.name
+
+
+@pytest.mark.parametrize("pattern", ["*.tar.gz", "*.whl"])
+def test_installation_in_a_new_environment_answers(dist: Path, tmp_path: Path, pattern: str) -> None:
+    (artefact,) = dist.glob(pattern)
+    python = tmp_path / "venv/bin/python"
+    run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "venv")
+    uv = (sys.executable, "-m", "uv", "pip")
+    run(*uv, "install", "--python", python, "--require-hashes", "-r", ROOT / "requirements/runtime.txt")
+    pip = ("env", "-u", "PYTHONPATH", sys.executable, "-m", "pip", "--python", python)
+    run(*pip, "install", "--no-deps", "--no-compile", "--no-cache-dir", artefact)
+    run(*uv, "check", "--python", python)
+    run(python, "-I", "-c", CHECK_READER)
+    check_demo([str(python.with_name("qdns"))], tmp_path)

@@ -1,0 +1,74 @@
+"""Fixtures with the files of a release and a minimal Debian. Each is made once, for all processes of a test run."""
+
+import fcntl
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.support.repository import ROOT
+
+MIRROR = "http://deb.debian.org/debian"
+
+
+def run(*words: object) -> str:
+    """Run a program, require success, and return its output."""
+    done = subprocess.run(
+        [*map(str, words)], check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL
+    )
+    assert 0 == done.returncode, f"{words}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def _make_once(factory: pytest.TempPathFactory, name: str, make: Callable[[Path], object]) -> Path:
+    """Return a shared folder. The first process that asks for it calls ``make``, and the others wait."""
+    shared = factory.getbasetemp()
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        shared = shared.parent
+    folder, unfinished = shared / name, shared / f"{name}.unfinished"
+    with (shared / f"{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not folder.exists():
+            shutil.rmtree(unfinished, ignore_errors=True)
+            make(unfinished)
+            unfinished.rename(folder)
+    return folder
+
+
+@pytest.fixture(name="dist", scope="session")
+def _dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder that ``make dist`` fills."""
+    if shutil.which("dpkg-deb") is None or not Path("/usr/bin/python3").exists():
+        pytest.skip("needs Debian with the package python3")
+
+    def make(folder: Path) -> None:
+        run("make", "-C", ROOT, "dist", f"PYTHON={sys.executable}", f"DIST={folder}")
+
+    return _make_once(tmp_path_factory, "dist", make)
+
+
+@pytest.fixture(name="package", scope="session")
+def _package(dist: Path) -> Path:
+    """The Debian package."""
+    (package,) = dist.glob("*.deb")
+    return package
+
+
+@pytest.fixture(name="debian", scope="session")
+def _debian(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The root of a Debian with only what the package depends on. Tests change only copies."""
+    if shutil.which("debootstrap") is None or os.geteuid() != 0:
+        pytest.skip("needs debootstrap and root")
+    is_booted = any(test.get_closest_marker("machines") for test in request.session.items)
+    packages = "python3,adduser,systemd" if is_booted else "python3,adduser"
+
+    def make(root: Path) -> None:
+        run("debootstrap", "--variant=minbase", f"--include={packages}", "bookworm", root, MIRROR)
+        for download in root.glob("var/cache/apt/archives/*.deb"):
+            download.unlink()
+
+    return _make_once(tmp_path_factory, "debian", make)

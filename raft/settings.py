@@ -41,6 +41,8 @@ class RaftSettings:
     """The same on every node; see ``raft.secret``. Without secret and ``tls``, all addresses must be on loopback."""
     replicas: frozenset[str] = frozenset()
     """Members that hold the log but never vote."""
+    may_bootstrap: bool = True
+    """Whether ``members`` may create a cluster. If not, they only lead this node to an existing one."""
     tls: TlsFiles | None = None
     """Certificates; if given, the secret is not used."""
     proposals_max: int = 10_000

@@ -31,6 +31,7 @@ from node.api.peers import PeerDirectory, Peers
 from node.api.record_index import RecordIndexes
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
+from node.config.model import Config
 from node.dns.server.component import DnsComponent
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.notify.alarms import Alarms
@@ -138,6 +139,8 @@ class FileSettings:
     """The CA certificates of the API."""
     setup_sha256: str = ""
     """Hash of the secret of the link that creates the first account, in lower case; empty without a link."""
+    config: Config | None = field(default=None, repr=False)
+    """The whole configuration, of which machines that join get a copy."""
 
 
 @dataclass(slots=True)

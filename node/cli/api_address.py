@@ -55,7 +55,7 @@ def urls_with_login(
     """Like ``api_urls``, for a user who has logged in at ``login_urls``. Raises ``Failure``.
 
     A configuration that the user names or has in the current directory has priority, unless it is that of the same
-    cluster. Otherwise ``qdns init --yes`` in a new directory would be followed by experiments on the real cluster. For
+    cluster. Otherwise ``qdns init --node`` in a new directory would be followed by experiments on the real cluster. For
     the same reason, the user must name the cluster while ``qdns dev`` runs.
     """
     if flag is not None or environ.get("QDNS_API") or not login_urls:
@@ -81,10 +81,11 @@ def shown(url: str) -> str:
 
 def _socket_urls(path: Path) -> tuple[str, ...]:
     """Return the URL of a Unix socket if it exists and is writable."""
-    return (_unix_url(str(path)),) if path.is_socket() and os.access(path, os.W_OK) else ()
+    return (unix_url(str(path)),) if path.is_socket() and os.access(path, os.W_OK) else ()
 
 
-def _unix_url(path: str) -> str:
+def unix_url(path: str) -> str:
+    """Return the base URL of a Unix socket."""
     return f"{UNIX_SCHEME}{quote(path, safe='')}"
 
 
@@ -140,7 +141,7 @@ def _ca_of_config(path: Path) -> str | None:
 def _url(text: str) -> str:
     """Parse an API address: a URL, ``ns1:7380`` or ``unix:PATH``."""
     if text.startswith((_UNIX, UNIX_SCHEME)):
-        return text if text.startswith(UNIX_SCHEME) else _unix_url(text.removeprefix(_UNIX))
+        return text if text.startswith(UNIX_SCHEME) else unix_url(text.removeprefix(_UNIX))
     url = text if "://" in text else f"http://{text}"
     if not url.startswith(("http://", "https://")) or not url.partition("://")[2]:
         raise usage(f'"{text}" is not an API URL', f"example: {DEFAULT_URL}")
@@ -168,7 +169,7 @@ def _config_urls(path: Path, environ: Mapping[str, str]) -> tuple[str, ...]:
         listed = data.get("nodes")
         return tuple(f"{scheme}://{address}" for address in listed) if isinstance(listed, list) else ()
     nodes = _tables(data, "nodes")
-    own = environ.get("LOCAL_NODE")
+    own = environ.get("LOCAL_NODE") or _table(data, "cluster").get("node")
     # The local node comes first, because False sorts before True. The others keep the order of the file.
     nodes.sort(key=lambda node: own not in (node.get("name"), node.get("raft")))
     scheme = "https" if _table(data, "api").get("tls") else "http"

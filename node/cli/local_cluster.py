@@ -264,7 +264,7 @@ class LocalCluster:
         """Start nodes. Raises ``Failure`` if an address is in use."""
         unavailable: list[str] = []
         for member in members:
-            unavailable += _unavailable_addresses(member)
+            unavailable += unavailable_addresses(member.name, member.listens)
         if unavailable:
             raise Failure(
                 "the nodes cannot start: some addresses cannot be used",
@@ -298,7 +298,7 @@ class LocalCluster:
         raise Failure(
             f"not ready after {timeout_s:g} s: {names}",
             ExitCode.UNREACHABLE,
-            facts=_log_facts(waiting or members),
+            facts=log_facts(waiting or members),
             hint="qdns cluster logs",
         )
 
@@ -307,7 +307,7 @@ class LocalCluster:
         dead = [member for member in members if member.program.pid() is None]
         if dead:
             names = ", ".join(member.name for member in dead)
-            raise Failure(f"{names} stopped right after starting", ExitCode.UNREACHABLE, facts=_log_facts(dead))
+            raise Failure(f"{names} stopped right after starting", ExitCode.UNREACHABLE, facts=log_facts(dead))
 
     def stop(self, members: Sequence[Member] | None = None) -> list[Member]:
         """Stop nodes, all by default; return those that were running."""
@@ -366,7 +366,8 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
     config_file = config_file.absolute()
     config = load_config(config_file, environ, None, needs_node=False)
     directory = config.data_dir.absolute().parent
-    members = [_member(node, config_file, directory, command, environ) for node in config.nodes]
+    local_nodes = config.nodes if config.cluster.node is None else (config.node,)
+    members = [_member(node, config_file, directory, command, environ) for node in local_nodes]
     tls = config.api.tls
     return LocalCluster(members, directory, environ, tls.ca if tls is not None else None)
 
@@ -388,9 +389,9 @@ def _code_directory() -> Path:
     return Path(__file__).parents[2]
 
 
-def _unavailable_addresses(member: Member) -> Iterator[str]:
+def unavailable_addresses(name: str, listens: Sequence[tuple[str, str]]) -> Iterator[str]:
     """Yield the addresses that a node cannot bind, with the reason."""
-    for protocol, address in member.listens:
+    for protocol, address in listens:
         host, _, port = address.rpartition(":")
         host = host.strip("[]")
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -403,7 +404,7 @@ def _unavailable_addresses(member: Member) -> Iterator[str]:
                     trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
                 trial.bind((host, int(port)))
         except OSError as error:
-            yield f"{member.name}  {protocol} {address}  {_bind_reason(error)}"
+            yield f"{name}  {protocol} {address}  {_bind_reason(error)}"
 
 
 def _bind_reason(error: OSError) -> str:
@@ -450,7 +451,8 @@ def _leader(members: Sequence[Member], api_token: str | None, ca: Path | None) -
     return "" if is_refused else None
 
 
-def _log_facts(members: Sequence[Member]) -> list[str]:
+def log_facts(members: Sequence[Member]) -> list[str]:
+    """Return the path and the last lines of each log, for an error."""
     facts = []
     for member in members:
         facts.append(f"{member.name}: {member.program.log_path}")

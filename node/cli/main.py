@@ -196,7 +196,8 @@ SECTIONS: Mapping[str, CommandModules] = {
         "quota": (f"{_PACKAGE}.quota:quota", "Manage quotas of zones and clients."),
     },
     "Cluster": {
-        "init": (f"{_PACKAGE}.init:init", "Create the files of a new cluster."),
+        "init": (f"{_PACKAGE}.init:init", "Create a new cluster."),
+        "join": (f"{_PACKAGE}.join:join", "Make this machine a node of a cluster."),
         "run": (f"{_PACKAGE}.run:run", "Run a node."),
         "dev": (f"{_PACKAGE}.run:dev", "Run a single node without a configuration."),
         "cluster": (f"{_PACKAGE}.cluster:cluster", "Run all nodes on this machine for testing."),

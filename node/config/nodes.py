@@ -173,7 +173,7 @@ def check_nodes(draft: Draft, nodes: Sequence[Node]) -> None:
         draft.check_unique(f"another node has this {key}", "nodes", key=key)
     draft.check_unique("another token has this name", "api", "tokens")
     count = len(draft.root.nodes)
-    if count and count % 2 == 0 and draft.is_whole("nodes"):
+    if count and count % 2 == 0 and draft.root.cluster.node is None and draft.is_whole("nodes"):
         draft.warning(
             ("nodes", count - 1),
             f"{count} nodes tolerate {(count - 1) // 2} failures, the same as {count - 1}",

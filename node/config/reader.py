@@ -60,7 +60,8 @@ def load_source(
     written = draft.root  # with ``{node}`` and relative paths, for ``Config.tables_of``
     members = build_nodes(written)
     check_nodes(draft, members)
-    own, node_source = _choose(draft, source, members, node, environ, file.local_node, needs_node=needs_node)
+    in_file = file.local_node or written.cluster.node or ""
+    own, node_source = _choose(draft, source, members, node, environ, in_file, needs_node=needs_node)
     rules.check_shared_paths(draft)
     root = draft.root = _with_environment(draft, localized(written, source.base, own.name), environ)
     if file.credentials is not None:
@@ -226,12 +227,14 @@ def _located(draft: Draft, source: Source) -> list[Diagnostic]:
 def shared_hashes(config: Config) -> dict[str, str]:
     """Return a short hash of each setting that must be the same on all nodes, by its name in the file.
 
-    A replica has to be in its own file only, and every node announces its API URL, so neither counts.
+    A replica has to be in its own file only, and every node announces its API URL, so neither counts. Nor do
+    the nodes in the file of one machine.
     """
     dns = config.dns
+    voters = [(node.name, node.raft, node.site) for node in config.nodes if node.role != "replica"]
     shared = {
         "cluster.name": config.cluster.name,
-        "[[nodes]]": [(node.name, node.raft, node.site) for node in config.nodes if node.role != "replica"],
+        "[[nodes]]": voters if config.cluster.node is None else None,
         "dns.default_ttl": dns.default_ttl,
         "dns.cookies": dns.cookies,
         "dns.allow_transfer": [rule.text for rule in dns.allow_transfer],

@@ -259,6 +259,12 @@ class ClusterTable(Table):
             "secret shared by all nodes: 32 random bytes, as from `openssl rand -hex 32`; required outside loopback without `tls`"
         ),
     ] = None
+    node: Annotated[
+        Word | None,
+        Key(
+            "the node of this machine, set by `qdns init` and `qdns join`; `[[nodes]]` then only says where it finds the cluster at its first start"
+        ),
+    ] = None
     tls: Annotated[ClusterTlsTable | None, Key("certificates of the nodes, created by `qdns init`")] = None
 
 

@@ -7,7 +7,7 @@ show. It expects valid text; at a syntax error it stops and keeps the positions 
 import bisect
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Mapping, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -200,6 +200,20 @@ def toml_value(value: Any) -> str:
         pairs = ", ".join(f"{toml_key(key)} = {toml_value(inner)}" for key, inner in value.items())
         return f"{{ {pairs} }}" if pairs else "{}"
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
+
+
+def toml_document(tables: Mapping[str, Any], path: str = "") -> str:
+    """Return the text of a TOML file; ``path`` is the header of the enclosing table, with a final dot."""
+    lines, sections = [], []
+    for key, value in tables.items():
+        header = path + toml_key(key)
+        if isinstance(value, dict):
+            sections.append(f"\n[{header}]\n{toml_document(value, f'{header}.')}")
+        elif isinstance(value, list) and value and all(isinstance(item, dict) for item in value):
+            sections += (f"\n[[{header}]]\n{toml_document(item, f'{header}.')}" for item in value)
+        else:
+            lines.append(f"{toml_key(key)} = {toml_value(value)}\n")
+    return "".join(lines + sections)
 
 
 def toml_key(key: str) -> str:

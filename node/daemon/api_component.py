@@ -80,6 +80,7 @@ class ApiComponent:
         """Use other tokens and another certificate; the listening addresses stay."""
         file = self._context.file
         file.tokens = secrets.api.tokens
+        file.config = secrets.api.config
         file.ca = secrets.api.ca
         file.setup_sha256 = secrets.api.setup_sha256
         file.config_hashes = secrets.api.config_hashes

@@ -147,6 +147,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
         secret=node_secrets.cluster_secret,
         tls=tls,
         snapshot_entries=config.raft.snapshot_every,
+        may_bootstrap=config.cluster.node is None or len(config.nodes) == 1,
         address_hints=config.node_addresses(),
     )
     node_token = _node_token(config.cluster.name, node_secrets.cluster_secret)
@@ -230,7 +231,7 @@ def _api_settings(config: Config, environ: Mapping[str, str]) -> FileSettings:
         Token(table.name, _token_sha256(table, environ), tuple(table.scopes)) for table in api.tokens
     )
     return FileSettings(
-        tokens, config.shared_hashes, api.tls.ca if api.tls else None, (api.setup_sha256 or "").lower()
+        tokens, config.shared_hashes, api.tls.ca if api.tls else None, (api.setup_sha256 or "").lower(), config=config
     )
 
 

@@ -31,7 +31,7 @@ from node.state.model.command import Member
 from node.state.state import State
 from node.util import logs
 from node.util.addresses import parse_node_address
-from raft.proposal import Committed, NotCommitted
+from raft.proposal import Committed, NotCommitted, Outcome
 
 NAME_CHARACTERS_MAX = 63
 logger = structlog.get_logger()
@@ -210,7 +210,7 @@ async def put_node(context: ApiContext, request: Request) -> Response:
     )
     role: Literal["learner", "replica"] = "replica" if body.role == "replica" else "learner"
     is_new = present not in _members(context.state())
-    raft = _raft_address(body.raft)
+    raft = read_raft_address(body.raft)
     if request.is_dry_run:
         return _preview(context, request, f"would have the Raft address {raft}", must_exist=False)
     index = await change_nodes(context, request, "add", raft=raft, role=role, member=member)
@@ -226,7 +226,7 @@ async def patch_node(context: ApiContext, request: Request) -> Response:
         api=body.api if body.api is not None else present.api,
         site=body.site if body.site is not None else present.site,
     )
-    raft = _raft_address(body.raft) if body.raft else present.raft
+    raft = read_raft_address(body.raft) if body.raft else present.raft
     if request.is_dry_run:
         text = (
             f"would have the Raft address {raft}, the API {member.api or '-'} and the site {member.site or '-'}"
@@ -253,7 +253,7 @@ async def replace_node(context: ApiContext, request: Request) -> Response:
     body = read_model(ReplaceBody, request) if request.body else ReplaceBody()
     present = _named_member(context.state(), request)
     member = Member(present.name, api=body.api if body.api is not None else present.api, site=present.site)
-    raft = _raft_address(body.raft) if body.raft else ""
+    raft = read_raft_address(body.raft) if body.raft else ""
     if request.is_dry_run:
         return _preview(context, request, "would be replaced by a node with an empty data directory")
     return _response(
@@ -294,6 +294,11 @@ async def change_nodes(
     outcome = await context.cluster.change_nodes(
         kind, name, raft=raft, role=role, member=member, actor=request.identity.name, reason=request.reason
     )
+    return require_changed(outcome)
+
+
+def require_changed(outcome: Outcome) -> int:
+    """Return the log index of a change of the members. Raises ``Problem`` unless it was committed."""
     if isinstance(outcome, Committed):
         return outcome.index
     if isinstance(outcome, NotCommitted) and outcome.reason == "refused":
@@ -304,13 +309,18 @@ async def change_nodes(
 def _named_member(state: State, request: Request) -> Member:
     """Return the member that the path names, or a new one. Raises ``Problem``."""
     name = request.values["name"]
+    check_node_name(name)
+    return next((member for member in _members(state) if member.name == name), Member(name))
+
+
+def check_node_name(name: str) -> None:
+    """Raise ``Problem`` if a node cannot have this name."""
     is_word = name.replace("-", "").replace("_", "").isalnum() and name.isascii()
     if not is_word or len(name) > NAME_CHARACTERS_MAX:
         detail = (
             f"{name!r} is not a valid node name: use up to {NAME_CHARACTERS_MAX} letters, digits, '-' and '_'"
         )
         raise Problem("invalid", detail)
-    return next((member for member in _members(state) if member.name == name), Member(name))
 
 
 def _existing_member(state: State, request: Request) -> Member:
@@ -325,7 +335,7 @@ def _members(state: State) -> tuple[Member, ...]:
     return (*state.members, *(learner.member for learner in state.learners))
 
 
-def _raft_address(text: str) -> str:
+def read_raft_address(text: str) -> str:
     """Return the address as the configuration would have it, so that the two can be compared. Raises ``Problem``."""
     try:
         return parse_node_address(text)

@@ -3,7 +3,9 @@
 import hashlib
 import secrets
 import shlex
-import sys
+import ipaddress
+from typing import Any
+import tomli
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,11 +15,19 @@ import click
 from node.cli import times
 from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.ca import CA_KEY, REVOKED_HEAD
-from node.cli.errors import ConfigFailure, usage
+from node.cli.errors import Failure, usage
 from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE
 from node.cli.session import Session
-from node.cli.writes import yes_option
+from node.certificates.authority import issue_certificates, node_hosts
+from node.cli.installation import CONFIG_NAME, HOME, Installation, MachineOptions, check_config, machine_options, own_certificate_files, parse_name, source_address
+from node.cli.join_token import create_join_token, join_command
+from node.config.machine import CREATED_MARK, Machine, for_machine
+from node.config.model import Config
+from node.config.nodes import DNS_PORT
+from node.util.addresses import port_of
+from raft.certificates import create_ca, create_key, issue, issue_server_certificate, key_pem
+from raft.identity import NodeIdentity
 from node.config.nodes import API_PORT, RAFT_PORT
 from node.config.toml import toml_value
 from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address
@@ -63,13 +73,6 @@ class NewCluster:
     def is_local(self) -> bool:
         """Whether all nodes are on this machine."""
         return all(is_loopback(node.host) for node in self.nodes)
-
-
-def parse_name(text: str, where: str) -> str:
-    """Check the name of a node or cluster; ``where`` is the option. Raises ``Failure``."""
-    if not WORD.fullmatch(text):
-        raise usage(f"{where}: {text!r} is not a valid name; use up to 63 letters, digits, dots and hyphens")
-    return text
 
 
 def parse_node(text: str) -> InitialNode:
@@ -132,13 +135,18 @@ def _duplicate(key: str, value: str, first: str, second: str) -> Exception:
 
 def cluster_toml(new: NewCluster, admin_token: str, setup_code: str) -> str:
     """Return the text of cluster.toml, with examples as comments."""
-    parts = [_head(new), _cluster(new), *map(_node, new.nodes), _listeners(new)]
+    parts = [_head(new), _cluster(new.cluster), *map(_node, new.nodes), _listeners(new)]
     parts += [_zone(new, zone) for zone in new.zones] or [_ZONE_EXAMPLE]
     parts.append(_SERVICE_EXAMPLE.replace("example.com", new.zones[0] if new.zones else "example.com"))
-    if not new.is_local:
-        parts.append(f"{_API_SECTION}setup_sha256 = {_toml_hash(setup_code)}\n")
-        parts.append(f"{_TOKEN_SECTION}sha256 = {_toml_hash(admin_token)}\n")
+    parts.append(_api(admin_token, setup_code, _LOCAL_SOCKET if new.is_local else ""))
     return "\n".join(parts)
+
+
+def _api(admin_token: str, setup_code: str, more_keys: str = "") -> str:
+    return (
+        f"{_API_SECTION}setup_sha256 = {_toml_hash(setup_code)}\n{more_keys}\n"
+        f"{_TOKEN_SECTION}sha256 = {_toml_hash(admin_token)}\n"
+    )
 
 
 def _toml_hash(secret: str) -> str:
@@ -155,8 +163,8 @@ def _head(new: NewCluster) -> str:
     )
 
 
-def _cluster(new: NewCluster) -> str:
-    return f"[cluster]\nname = {toml_value(new.cluster)}\n{_CLUSTER_KEYS}"
+def _cluster(name: str) -> str:
+    return f"[cluster]\nname = {toml_value(name)}\n{_CLUSTER_KEYS}"
 
 
 _CLUSTER_KEYS = """secret = "file:secrets/nodes"    # the nodes' token for each other's HTTP API
@@ -219,90 +227,172 @@ _API_SECTION = f"""# The HTTP API of each node uses port 7380 and HTTPS, with ce
 tls = {{ cert = "{API_FOLDER}/{{node}}.pem", key = "file:{API_FOLDER}/{{node}}.key", ca = "tls/ca.pem" }}
 # Hash of the link that creates the first account. It works once within {_SETUP_LINK_DAYS} days, while there is no user.
 """
+_LOCAL_SOCKET = 'socket = "data/{node}.sock"   # qdns needs no token here\n'
 _TOKEN_SECTION = f"""# Nodes need only the hash of the token. The token itself is in the file {ADMIN_TOKEN} that qdns init created.
 [[api.tokens]]
 name   = "admin"
 """
 
-CONFIG_NAME = "cluster.toml"
-HOME = "/etc/quorumdns"
 _DEFAULT_CLUSTER = "prod"
-_DEFAULT_NODES = ("ns1=127.0.0.1", "ns2=127.0.0.2", "ns3=127.0.0.3")
+_FIRST_TOKENS = 2
+"""With this many more machines, the cluster survives the loss of one."""
 
 
 @click.command(
     cls=Command,
     example=(
-        "qdns init --cluster prod --node ns1=192.0.2.1 --node ns2=192.0.2.2 --node ns3=192.0.2.3 --zone example.com\n"
-        "qdns init --yes && qdns cluster up        (three nodes on this machine)"
+        "qdns init --address 192.0.2.1\n"
+        "qdns init --node ns1=192.0.2.1 --node ns2=192.0.2.2 --node ns3=192.0.2.3 --zone example.com"
     ),
 )
-@click.option("--cluster", metavar="NAME", help="Name of the cluster.")
+@click.option("--cluster", default=_DEFAULT_CLUSTER, metavar="NAME", help=f"Name of the cluster ({_DEFAULT_CLUSTER}).")
+@machine_options
 @click.option(
-    "--node", "nodes", multiple=True, metavar="NAME=HOST[:PORT]", help="Node name and address; repeatable."
+    "--node", "nodes", multiple=True, metavar="NAME=HOST[:PORT]", help="Node with an offline CA; repeatable."
 )
-@click.option("--zone", "zones", multiple=True, metavar="ZONE", help="Zone to create; repeatable.")
+@click.option("--zone", "zones", multiple=True, metavar="ZONE", help="With --node: zone to create; repeatable.")
 @click.option(
     "--out",
     type=click.Path(path_type=Path, file_okay=False),
-    default=Path(),
     metavar="DIR",
-    help="Directory (current directory).",
+    help=f"Directory ({HOME}; with --node the current one).",
 )
-@yes_option
 @NO_COLOR
 @VERBOSE
 @click.pass_obj
 def init(
-    session: Session, cluster: str | None, nodes: tuple[str, ...], zones: tuple[str, ...], out: Path
+    session: Session, cluster: str, nodes: tuple[str, ...], zones: tuple[str, ...], out: Path | None, **values: Any
 ) -> None:
-    """Create the files of a new cluster.
+    """Create a new cluster.
 
-    Writes cluster.toml, a certificate authority (CA), a certificate and key for each node and its API, and secrets.
-    Existing files are not overwritten. qdns cert manages the certificates afterwards.
+    Sets up the first node on this machine, starts it, and prints the commands with which two more machines join. The
+    certificates renew themselves.
+
+    With --node, it only writes the files of all nodes, for you to copy. The key of the certificate authority (CA) then stays
+    offline, and you renew the certificates with qdns cert. Existing files are never overwritten.
     """
-    _create_cluster(session, _cluster_options(cluster, nodes, zones, may_ask=not session.settings.yes), out)
+    options, cluster = MachineOptions(**values), parse_name(cluster, "--cluster")
+    if not nodes:
+        if zones:
+            raise usage("--zone needs --node", f"create the zone when the nodes have joined: qdns zone create {zones[0]}")
+        _create_first_node(session, cluster, options, Installation(out, session.environ))
+        return
+    if given := [f"--{key.replace('_', '-')}" for key, value in values.items() if value]:
+        raise usage(f"{given[0]} is for the node of this machine, and cannot be combined with --node")
+    _create_cluster(session, new_cluster(cluster, [parse_node(text) for text in nodes], zones), out or Path())
 
 
-def _cluster_options(
-    cluster: str | None, nodes: Sequence[str], zones: Sequence[str], *, may_ask: bool
-) -> NewCluster:
-    """Return the new cluster from the options, prompts or defaults."""
-    if may_ask and not (cluster and nodes):
-        if not (sys.stdin.isatty() and sys.stdout.isatty()):
-            missing = "--cluster NAME" if not cluster else "--node NAME=HOST for each node"
-            raise usage(
-                f"missing option: {missing}",
-                "qdns init --yes creates three nodes on this machine",
-            )
-        return _prompt(cluster or "", nodes, zones)
-    parsed = [parse_node(text) for text in nodes or _DEFAULT_NODES]
-    return new_cluster(parse_name(cluster or _DEFAULT_CLUSTER, "--cluster"), parsed, zones)
+def _new_admin_token() -> str:
+    return f"qdns_{secrets.token_hex(32)}"
 
 
-def _prompt(cluster: str, nodes: Sequence[str], zones: Sequence[str]) -> NewCluster:
-    name = parse_name(cluster or click.prompt("Name of the cluster", default=_DEFAULT_CLUSTER), "--cluster")
-    parsed = [parse_node(text) for text in nodes]
-    if not parsed:
-        click.echo(
-            "Enter the nodes, one per line, such as ns1=192.0.2.1. End with an empty line. Default: three nodes on this machine."
+def _new_setup_code() -> str:
+    return f"{secrets.token_hex(16)}_{int(times.now_s()) + _SETUP_LINK_DAYS * 86_400}"
+
+
+def _secret_files(out: Path) -> dict[Path, NewFile]:
+    return {
+        out / "secrets" / name: NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
+        for name in ("nodes", "encryption")
+    }
+
+
+def _only_address() -> str:
+    """Return the address of this machine's default route. Raises ``Failure`` unless that is a safe guess."""
+    address = source_address("192.0.2.1") or source_address("2001:db8::1")
+    if address is None:
+        raise usage("this machine has no default route, so its address is unknown", "use --address IP")
+    if not ipaddress.ip_address(address).is_global:
+        raise usage(
+            f"this machine has the private address {address}, which other machines may not reach",
+            f"if they do, use --address {address}; behind NAT, use --address PUBLIC-IP --bind {address}",
         )
-        while text := click.prompt(f"Node {len(parsed) + 1}", default="", show_default=False).strip():
-            parsed.append(parse_node(text))
-    if not zones:
-        zone = click.prompt("First zone (empty: none)", default="", show_default=False).strip()
-        zones = (zone,) if zone else ()
-    return new_cluster(name, parsed or [parse_node(text) for text in _DEFAULT_NODES], zones)
+    return address
+
+
+def _create_first_node(session: Session, cluster: str, options: MachineOptions, installation: Installation) -> None:
+    machine, dns_port = installation.machine(options, _only_address), options.dns_port or DNS_PORT
+    installation.require_unused(machine)
+    if not options.no_start:
+        installation.require_free_ports(machine, dns_port)
+    admin_token, setup_code = _new_admin_token(), _new_setup_code()
+    tables = tomli.loads(_cluster(cluster) + _api(admin_token, setup_code))
+    tables["cluster"]["tls"]["ca_key"] = "tls/ca.key"
+    text = for_machine(tables, machine, dns_port, "voter", ())
+    files = _first_node_files(check_config(text, installation.directory))
+    files[installation.directory / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
+    files[installation.config_path] = NewFile(text.encode())
+    installation.write(files)
+
+    say = session.out.line
+    if options.no_start:
+        say(f"Created the cluster {cluster} in {installation.directory}.")
+        say(f"Start {machine.name}: {installation.start_command}")
+        say(f"Then get the command for each further machine: qdns node join-token{installation.config_option}")
+    else:
+        try:
+            installation.start()
+            installation.wait_ready(machine.name)
+            tokens = [create_join_token(installation.client(machine.name), {})[0] for _ in range(_FIRST_TOKENS)]
+        except (Failure, KeyboardInterrupt):
+            installation.remove(machine.name, files)
+            raise
+        write_new({installation.directory / CREATED_MARK: NewFile(_CREATED_TEXT)})
+        say(f"Created the cluster {cluster}. {machine.name} answers DNS at {join(machine.host, dns_port)}.")
+        say(installation.describe_control())
+        say("")
+        say("Run one of these commands on each further machine. Keep them secret. Each works once within 24 hours:")
+        for number, token in enumerate(tokens, 2):
+            say(f"  {join_command(machine.api, token)}{_rehearsal_options(machine, installation, number)}")
+    say("")
+    _show_setup_link(session, installation.directory, machine.api, setup_code)
+    say(f"Keep a copy of {installation.directory / 'secrets/encryption'} with your backups.")
+
+
+_CREATED_TEXT = b"This node has created its cluster. While this file exists, it does not start without its data.\n"
+
+
+def _rehearsal_options(machine: Machine, installation: Installation, number: int) -> str:
+    """Return the options with which a further node runs on the next loopback address of this machine."""
+    if not machine.host.startswith("127.") or is_host_name(machine.host):
+        return ""
+    address = join(str(ipaddress.ip_address(machine.host) + number - 1), port_of(machine.raft))
+    name = f"{machine.name.rstrip('0123456789')}{number}"
+    name = f"{machine.name}-{number}" if name == machine.name else name
+    out = shlex.quote(str(installation.directory.with_name(f"{installation.directory.name.removesuffix(machine.name)}{name}")))
+    return f" --name {name} --address {address.removesuffix(f':{RAFT_PORT}')} --out {out}"
+
+
+def _first_node_files(config: Config) -> dict[Path, NewFile]:
+    """Return the CA, the secrets and the certificates at the paths of the configuration."""
+    tls, node = config.cluster.tls, config.node
+    assert tls is not None
+    assert tls.ca_key is not None
+    assert tls.revoked is not None
+    ca, raft_key, api_key = create_ca(config.cluster.name), create_key(), create_key()
+    identity = NodeIdentity(config.cluster.name, node.name, "voter")
+    hosts = node_hosts(node.name, node.raft, node.api)
+    issued = issue_certificates(ca, identity, hosts, raft_key.public_key(), api_key.public_key())
+    return {
+        tls.ca: NewFile(ca.certificate),
+        tls.ca_key: NewFile(ca.key, PRIVATE),
+        tls.revoked: NewFile(REVOKED_HEAD),
+        **own_certificate_files(config, (issued.raft, key_pem(raft_key)), (issued.api, key_pem(api_key))),
+        **_secret_files(config.base),
+    }
+
+
+def _show_setup_link(session: Session, out: Path, api_url: str, setup_code: str) -> None:
+    say = session.out.line
+    say(f"Import {out / 'tls/ca.pem'} into your browser. Then create the first account with this link.")
+    say(f"Keep it secret. It works once within {_SETUP_LINK_DAYS} days, and is not shown again:")
+    say(f"  {api_url}/setup#{setup_code}")
 
 
 def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
-    from raft.certificates import create_ca, issue, issue_server_certificate
-    from raft.identity import NodeIdentity
-
-    admin_token = f"qdns_{secrets.token_hex(32)}"
-    setup_code = f"{secrets.token_hex(16)}_{int(times.now_s()) + _SETUP_LINK_DAYS * 86_400}"
+    admin_token, setup_code = _new_admin_token(), _new_setup_code()
     text = cluster_toml(new, admin_token, setup_code)
-    _check(text, out)
+    check_config(text, out)
     ca = create_ca(new.cluster)
     files = {
         out / CONFIG_NAME: NewFile(text.encode()),
@@ -314,28 +404,13 @@ def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
         pair = issue(ca, NodeIdentity(new.cluster, node.name, "voter"))
         files[out / f"tls/{node.name}.pem"] = NewFile(pair.certificate)
         files[out / f"tls/{node.name}.key"] = NewFile(pair.key, PRIVATE)
-        if not new.is_local:
-            pair = issue_server_certificate(ca, node.name, tuple(dict.fromkeys((node.host, node.name))))
-            files[out / f"{API_FOLDER}/{node.name}.pem"] = NewFile(pair.certificate)
-            files[out / f"{API_FOLDER}/{node.name}.key"] = NewFile(pair.key, PRIVATE)
-    files[out / "secrets/nodes"] = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
-    files[out / "secrets/encryption"] = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
-    if not new.is_local:
-        files[out / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
+        pair = issue_server_certificate(ca, node.name, tuple(dict.fromkeys((node.host, node.name))))
+        files[out / f"{API_FOLDER}/{node.name}.pem"] = NewFile(pair.certificate)
+        files[out / f"{API_FOLDER}/{node.name}.key"] = NewFile(pair.key, PRIVATE)
+    files |= _secret_files(out)
+    files[out / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
     write_new(files)
     _show_created(session, new, out, list(files), setup_code)
-
-
-def _check(text: str, out: Path) -> None:
-    """Check the configuration before files are written. Raises ``ConfigFailure``."""
-    from node.config.errors import ConfigError
-    from node.config.parse import Source
-    from node.config.reader import load_source
-
-    try:
-        load_source(Source(CONFIG_NAME, text, out.absolute()), {}, None, needs_node=False)
-    except ConfigError as error:
-        raise ConfigFailure(error.render()) from None
 
 
 def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[Path], setup_code: str) -> None:
@@ -348,7 +423,8 @@ def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[
     if new.is_local:
         _show_next_local(session, new, out)
     else:
-        _show_next_remote(session, new, out, setup_code)
+        _show_next_remote(session, new, out)
+    _show_setup_link(session, out, f"https://{new.nodes[0].api_authority}", setup_code)
     say(f"Store {out / CA_KEY} offline: it can create certificates for new nodes.")
     say("You need it for qdns cert issue, renew and new-ca.")
 
@@ -360,10 +436,9 @@ def _show_next_local(session: Session, new: NewCluster, out: Path) -> None:
     say(f"  qdns cluster up{option}")
     if new.zones:
         say(f"  dig SOA {new.zones[0]} @{new.nodes[0].host} -p {LOOPBACK_DNS_PORT}")
-    say(f"On this machine, the dashboard needs no account: http://{new.nodes[0].api_authority}/")
 
 
-def _show_next_remote(session: Session, new: NewCluster, out: Path, setup_code: str) -> None:
+def _show_next_remote(session: Session, new: NewCluster, out: Path) -> None:
     say = session.out.line
     say("Next, copy each node's files to its machine:")
     for node in new.nodes:
@@ -375,9 +450,6 @@ def _show_next_remote(session: Session, new: NewCluster, out: Path, setup_code: 
     say(f"Keep {out / ADMIN_TOKEN} on this machine: the nodes have only its hash. Show the state from here:")
     options = f"--api https://{new.nodes[0].api_authority} --ca {shlex.quote(str(out / 'tls/ca.pem'))}"
     say(f"  QDNS_TOKEN_FILE={shlex.quote(str(out / ADMIN_TOKEN))} qdns status {options}")
-    say(f"Import {out / 'tls/ca.pem'} into your browser. Then create the first account with this link.")
-    say(f"Keep it secret. It works once within {_SETUP_LINK_DAYS} days, and is not shown again:")
-    say(f"  https://{new.nodes[0].api_authority}/setup#{setup_code}")
 
 
 def _copy(node: InitialNode, out: Path) -> str:

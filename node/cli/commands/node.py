@@ -10,8 +10,8 @@ import click
 from node.cli.api_address import load_config, segment
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
-from node.cli.options import CONFIG, client_options, combine_options, complete_nodes
-from node.cli.output import Json, report
+from node.cli.options import CONFIG, Duration, client_options, combine_options, complete_nodes
+from node.cli.output import Column, Json, age_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import given_keys, require_changes
 from node.cli.status_view import NODE_STATES, node_columns
@@ -139,6 +139,60 @@ def replace_node(session: Session, name: str, raft: str | None, url: str | None)
     reply = session.client.write_once("POST", f"{_path(name)}/replace", body)
     note = "start it with an empty data directory; it votes after it has caught up"
     report(session.out, "replaced", f"node {name}", reply, note=note)
+
+
+JOIN_TOKEN_COLUMNS = (
+    Column("NAME", "name"),
+    Column("FOR", lambda row: f"replacing {row['replaces']}" if row["replaces"] else f"a {row['role']}"),
+    Column("STATE", lambda row: f"used by {row['used_by']}" if row["used_by"] else row["state"]),
+    age_column("CREATED", "created_at"),
+    Column("BY", "created_by"),
+    Column("EXPIRES", lambda row: clock(row["expires_at"]), raw=lambda row: row["expires_at"]),
+)
+
+
+@node.command("join-token", example="qdns node join-token\nqdns node join-token --replace ns3 --for 1h")
+@click.option("--replica", is_flag=True, help="For a node that never votes.")
+@click.option("--replace", "replaces", metavar="NODE", help="For the machine that replaces a lost node.")
+@click.option("--for", "for_s", type=Duration(), metavar="TIME", help="Time until it expires (24h).")
+@click.option("--list", "is_list", is_flag=True, help="List the tokens instead.")
+@click.option("--revoke", metavar="NAME", help="Revoke a token instead.")
+@member_write_options
+def join_token(
+    session: Session, replaces: str | None, for_s: float | None, revoke: str | None, *, replica: bool, is_list: bool
+) -> None:
+    """Create a token for qdns join.
+
+    Prints the command for the new machine. The token works once, and gives that machine the secrets of the cluster.
+    """
+    from node.cli.join_token import create_join_token, join_command
+
+    actions = {"--replica": replica, "--replace": replaces, "--list": is_list, "--revoke": revoke}
+    given = [option for option, value in actions.items() if value]
+    if for_s is not None and (is_list or revoke):
+        given.append("--for")
+    if len(given) > 1:
+        raise usage(f"{' and '.join(given)} cannot be combined")
+    if is_list:
+        session.show_list("/v1/join-tokens", JOIN_TOKEN_COLUMNS, "name")
+        return
+    if revoke:
+        reply = session.client.write("DELETE", f"/v1/join-tokens/{segment(revoke)}")
+        report(session.out, "revoked", f"join token {revoke}", reply)
+        return
+    options: Json = {"role": "replica" if replica else "voter", "replaces": replaces}
+    if for_s is not None:
+        options["expires_in_s"] = max(1, round(for_s))
+    own_status = session.client.get("/v1/status", scope="local")
+    token, reply = create_join_token(session.client, options)
+    command = join_command(own_status["api"], token) + (f" --name {replaces}" if replaces else "")
+    if not session.out.is_for_people:
+        session.out.document({"name": token.name, "token": token.text, "command": command, **reply})
+        return
+    session.prints_secret = True
+    session.undo_command = f"qdns node join-token --revoke {token.name}"
+    write_stderr("Run this as root on the new machine. Keep it secret; it works once.")
+    session.out.line(command)
 
 
 @node.command("transfer-leader", example="qdns node transfer-leader ns2")

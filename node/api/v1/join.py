@@ -1,0 +1,258 @@
+"""/v1/join: how a machine with a join token becomes a node.
+
+These routes need no API token. ``GET`` shows only the certificate of the CA, which the machine compares with the hash in
+its join token before it sends that token. A token that this node does not accept costs no log entry.
+"""
+
+import base64
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+from starlette.responses import Response
+
+from node.api.auth.authentication import BadToken
+from node.api.auth.token_sessions import hash_secret
+from node.api.context import ApiContext
+from node.api.http.field_types import doc
+from node.api.http.http_types import Request, json_response
+from node.api.http.problem_details import Problem, outcome_problem, refusal_problem
+from node.api.http.request_body import Body, read_model
+from node.api.http.routes import Route
+from node.api.v1.nodes import NodesChanged, check_node_name, read_raft_address, require_changed
+from node.certificates.authority import (
+    CertificateError,
+    NodeCertificates,
+    issue_certificates,
+    load_authority,
+    node_hosts,
+    requested_key,
+)
+from node.config.machine import shared_files
+from node.config.model import Config
+from node.config.nodes import DNS_PORT
+from node.state.apply.join_tokens import NEW_TOKEN_HINT, find_join_token, join_actor, token_refusal
+from node.state.model.command import Member
+from node.state.model.command_types import UseJoinToken
+from node.state.state import JoinTokenState, Refused
+from node.util.addresses import host_of, is_loopback, parse_api_url, port_of
+from raft.identity import NodeIdentity
+from raft.proposal import Committed
+
+CLOCK_OFFSET_S_MAX = 60
+FILE_BYTES_MAX = 1024 * 1024
+"""Larger files, such as GeoIP databases, are not sent."""
+_Text = Annotated[str, Meta(max_length=300)]
+
+
+class JoinSecrets(Body):
+    """What shows that a machine may join."""
+
+    token: Annotated[_Text, doc("the secret of the join token")]
+    attempt: Annotated[_Text, doc("a secret of the machine; with the same one, it can repeat its join")]
+
+
+class JoinBody(JoinSecrets):
+    """A machine that wants to join."""
+
+    name: _Text
+    raft: Annotated[_Text, doc("HOST:PORT")]
+    api: Annotated[_Text, doc("URL")]
+    raft_request: Annotated[str, doc("certificate signing request in PEM")]
+    api_request: Annotated[str, doc("certificate signing request in PEM")]
+    oldest_format: int
+    newest_format: int
+    now_ms: Annotated[int, Meta(ge=0, lt=2**53), doc("its clock, in milliseconds since 1970 UTC")]
+    site: Annotated[str, Meta(max_length=63)] = ""
+
+
+class JoinInfo(Struct):
+    """What a machine needs before it joins."""
+
+    ca: Annotated[str, doc("the certificates of the cluster's CA in PEM")]
+    dns_port: int
+
+
+class Admission(Struct):
+    """What a new node needs to start."""
+
+    role: Literal["voter", "replica"]
+    site: str
+    nodes: Annotated[list[dict[str, str]], doc("name, raft and api of the other voters")]
+    configuration: Annotated[str, doc("cluster.toml of the node that answers")]
+    files: Annotated[dict[str, str], doc("secrets and other files in Base64, by relative path")]
+    raft_certificate: str
+    api_certificate: str
+
+
+@Route("GET", "/v1/join", None, returns=JoinInfo, answers_early=True)
+def get_join_info(context: ApiContext, _request: Request) -> Response:
+    """Show the CA that join tokens pin."""
+    config = _joinable_config(context)
+    assert config.cluster.tls is not None
+    dns_port = port_of(config.node.dns[0]) if config.node.dns else DNS_PORT
+    return json_response(JoinInfo(ca=config.cluster.tls.ca.read_text("ascii"), dns_port=dns_port))
+
+
+@Route("POST", "/v1/join", None, JoinBody, returns=Admission, has_secrets=True)
+async def join_cluster(context: ApiContext, request: Request) -> Response:
+    """Make a machine a node with a join token."""
+    body, config = read_model(JoinBody, request), _joinable_config(context)
+    token = _accepted_token(context, body).spec
+    # Whatever can fail comes before the token is used up.
+    member = _new_member(context, body)
+    _require_compatible(context, config, body, member)
+    if token.replaces and _is_running(context, token.replaces):
+        raise Problem("conflict", f"{token.replaces} is still running, so it cannot be replaced", "stop it first")
+    certificates = _issue(config, body, NodeIdentity(config.cluster.name, member.name, token.role), member)
+    files = _read_shared_files(config, token.role)
+
+    actor = join_actor(token.name)
+    command = UseJoinToken(token.sha256, hash_secret(body.attempt), member.name, member.raft)
+    outcome = await context.cluster.propose(command, actor=actor, reason=f"from {request.client}")
+    if not isinstance(outcome, Committed):
+        raise outcome_problem(outcome)
+    if isinstance(outcome.result, Refused):
+        raise refusal_problem(outcome.result)
+    # The machine has no data. So a member of this name, lost or from an earlier attempt, must lose its vote.
+    outcome = await context.cluster.change_nodes(
+        "replace" if member.name in _members(context) else "add",
+        member.name,
+        raft=member.raft,
+        role="replica" if token.role == "replica" else "learner",
+        member=member,
+        actor=actor,
+    )
+    try:
+        require_changed(outcome)
+    except Problem as problem:
+        problem.members["is_token_used"] = True
+        raise
+
+    replicas = context.cluster.status().replica_names
+    admission = Admission(
+        role=token.role,
+        site=member.site,
+        nodes=[
+            {"name": name, "raft": other.raft} | ({"api": other.api} if other.api else {})
+            for name, other in _members(context).items()
+            if name != member.name and name not in replicas
+        ],
+        configuration=next(iter(config.sources.values())),
+        files=files,
+        raft_certificate=certificates.raft.decode(),
+        api_certificate=certificates.api.decode(),
+    )
+    return json_response(admission, headers={"Cache-Control": "no-store"})
+
+
+@Route("POST", "/v1/join/cancel", None, JoinSecrets, returns=NodesChanged, has_secrets=True)
+async def cancel_join(context: ApiContext, request: Request) -> Response:
+    """Remove a node whose join has failed.
+
+    A node that was to replace a lost one stays, as that one did.
+    """
+    row, state = _accepted_token(context, read_model(JoinSecrets, request)), context.state()
+    if any(member.name == row.node for member in state.members):
+        raise Problem("conflict", f"{row.node} is already a voter", f"qdns node remove {row.node}")
+    if row.spec.replaces or row.node not in _members(context):
+        return json_response(NodesChanged(state.index, changed=False))
+    outcome = await context.cluster.change_nodes(
+        "remove", row.node, actor=join_actor(row.spec.name), reason="the join has failed"
+    )
+    return json_response(NodesChanged(require_changed(outcome), changed=True))
+
+
+def _joinable_config(context: ApiContext) -> Config:
+    """Return the configuration of this node. Raises ``Problem`` if it cannot admit machines."""
+    config = context.file.config
+    if config is None or config.cluster.node is None or not (config.cluster.tls and config.cluster.tls.ca_key):
+        raise Problem(
+            "conflict",
+            "this cluster lists its nodes in cluster.toml or has no online CA, so machines cannot join it with a token",
+            "add a node with qdns cert issue and qdns node add",
+        )
+    if config.node.role == "replica":
+        raise Problem("conflict", f"{context.node} is a replica, and only voters admit machines", "use a voter")
+    return config
+
+
+def _accepted_token(context: ApiContext, secrets: JoinSecrets) -> JoinTokenState:
+    """Return the join token if this machine may use it. Raises ``Problem``."""
+    status = context.cluster.status()
+    if not status.ready or not status.has_quorum:  # it may not know the token yet
+        raise Problem(
+            "no_quorum", f"{context.node} has no contact with a majority of the voters", "run qdns status there"
+        )
+    row = find_join_token(context.state(), hash_secret(secrets.token))
+    if reason := token_refusal(row, hash_secret(secrets.attempt), context.cluster.now_ms()):
+        raise BadToken("forbidden", reason, NEW_TOKEN_HINT)
+    assert row is not None
+    return row
+
+
+def _members(context: ApiContext) -> dict[str, Member]:
+    state = context.state()
+    return {member.name: member for member in (*state.members, *(learner.member for learner in state.learners))}
+
+
+def _is_running(context: ApiContext, name: str) -> bool:
+    status = context.cluster.status()
+    return name == context.node or any(
+        peer.name == name and peer.connected for peer in (*status.peers, *status.learners)
+    )
+
+
+def _new_member(context: ApiContext, body: JoinBody) -> Member:
+    check_node_name(body.name)
+    try:
+        api = parse_api_url(body.api, None)
+    except ValueError as error:
+        raise Problem("invalid", f"api: {error}") from None
+    former = _members(context).get(body.name, Member(body.name))
+    return Member(body.name, read_raft_address(body.raft), api, body.site or former.site)
+
+
+def _require_compatible(context: ApiContext, config: Config, body: JoinBody, member: Member) -> None:
+    """Refuse a machine of another version, with a wrong clock, or that the nodes cannot reach. Raises ``Problem``."""
+    format_ = context.state().format
+    if not body.oldest_format <= format_ <= body.newest_format:
+        raise Problem(
+            "conflict",
+            f"the cluster has format {format_}, and the new machine's version works with formats {body.oldest_format} to {body.newest_format}",
+            f"install version {context.version} on it, which {context.node} runs",
+        )
+    offset_s = (body.now_ms - context.cluster.now_ms()) / 1000
+    if abs(offset_s) > CLOCK_OFFSET_S_MAX:
+        direction = "ahead of" if offset_s > 0 else "behind"
+        detail = f"the clock of the new machine is {abs(offset_s):.0f} s {direction} that of the cluster"
+        raise Problem("conflict", detail, "synchronize the clocks with NTP")
+    if is_loopback(host_of(member.raft)) != is_loopback(host_of(config.node.raft)):
+        detail = f"{member.raft} and {config.node.raft} cannot be in one cluster, as only one is on loopback"
+        raise Problem("conflict", detail, "choose another address with --address")
+
+
+def _issue(config: Config, body: JoinBody, identity: NodeIdentity, member: Member) -> NodeCertificates:
+    tls = config.cluster.tls
+    assert tls is not None
+    assert tls.ca_key is not None
+    try:
+        authority = load_authority(tls.ca, tls.ca_key)
+    except CertificateError as error:
+        raise Problem("conflict", f"{config.node.name} {error}", "join through another voter") from None
+    try:
+        keys = requested_key(body.raft_request.encode()), requested_key(body.api_request.encode())
+        return issue_certificates(authority, identity, node_hosts(member.name, member.raft, member.api), *keys)
+    except CertificateError as error:
+        raise Problem("invalid", str(error)) from None
+
+
+def _read_shared_files(config: Config, role: str) -> dict[str, str]:
+    try:
+        return {
+            str(path.relative_to(config.base)): base64.b64encode(path.read_bytes()).decode()
+            for path in shared_files(config, role)
+            if path.stat().st_size <= FILE_BYTES_MAX
+        }
+    except OSError as error:
+        detail = f"{config.node.name} cannot read {error.filename}: {error.strerror}"
+        raise Problem("conflict", detail, "correct its permissions, or join through another voter") from None

@@ -1,0 +1,267 @@
+"""The command ``qdns join``.
+
+The machine chooses a secret for its attempt, and keeps it in a file until it has joined. The cluster binds the token to
+that secret. So the token works for one machine only, which can repeat a join that was interrupted at any point.
+"""
+
+import base64
+import dataclasses
+import secrets
+import ssl
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import click
+import tomli
+
+from node.cli.api_errors import EXIT_CODES
+from node.cli.atomic_files import PRIVATE, PUBLIC, NewFile, write_new
+from node.cli.errors import ExitCode, Failure, usage
+from node.cli.installation import (
+    HOME,
+    Installation,
+    MachineOptions,
+    check_config,
+    machine_options,
+    own_certificate_files,
+    source_address,
+)
+from node.cli.join_token import JoinTokenText, ca_certificates, parse_join_token, pin_of
+from node.cli.main import Command
+from node.cli.options import NO_COLOR, VERBOSE
+from node.cli.output import Json, write_stderr
+from node.cli.session import Session
+from node.config.machine import Machine, for_machine
+from node.config.nodes import API_PORT, is_own_host
+from node.util.addresses import host_of, parse_node_address, port_of
+from node.util.http_client import HttpError, Limits, fetch
+from node.util.text import pluralize
+from raft.certificates import create_key, key_pem, signing_request
+from raft.formats import FORMAT, OLDEST_FORMAT
+
+TOKEN_VARIABLE = "QDNS_JOIN_TOKEN"  # noqa: S105 - the name of a variable
+ATTEMPT_NAME = "join-attempt"
+HEALTHY_TIMEOUT_S = 15.0
+_LIMITS = Limits(deadline_s=60.0, body_bytes=32 * 1024 * 1024)
+_REPEAT = "run the same command again"
+
+
+class JoinRefused(Failure):
+    """The cluster has refused a request, and has not used up the token for it."""
+
+
+class Voter:
+    """The node through which this machine joins. It has proved that it belongs to the CA of the token."""
+
+    def __init__(self, address: str, token: JoinTokenText) -> None:
+        """Raises ``Failure``."""
+        try:
+            self.address = parse_node_address(address.removeprefix("https://").rstrip("/"), API_PORT)
+        except ValueError as error:
+            raise usage(f"ADDRESS: {error}", "qdns join ADDRESS TOKEN") from None
+        # The first request has no secret, and the pin authenticates its response.
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls.check_hostname = False
+        self._tls.verify_mode = ssl.CERT_NONE
+        try:
+            certificates = ca_certificates(self.request("GET", "/v1/join")["ca"])
+        except (KeyError, TypeError, ValueError):
+            raise self._not_a_node() from None
+        if pin_of(certificates) != token.pin:
+            raise Failure(
+                f"{self.address} has another CA than the token: it belongs to another cluster, or its CA was replaced",
+                ExitCode.FORBIDDEN,
+                hint="check the address, and get a new token there: qdns node join-token",
+            )
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls.load_verify_locations(cadata=certificates)
+        self.dns_port = int(self.request("GET", "/v1/join")["dns_port"])
+
+    def request(self, method: str, path: str, body: Json | None = None) -> Json:
+        """Return the JSON object of a successful response. Raises ``Failure``."""
+        try:
+            response = fetch(method, f"https://{self.address}{path}", _LIMITS, json=body, tls=self._tls)
+            value = response.json()
+        except HttpError as error:
+            hint = f"check the address, and that the firewall lets this machine reach port {port_of(self.address)}"
+            if error.kind == "certificate":
+                hint = "check the clock of this machine, and use the address that qdns node join-token prints"
+            raise Failure(f"cannot join through {self.address}: {error}", ExitCode.UNREACHABLE, hint=hint) from None
+        except ValueError:
+            raise self._not_a_node() from None
+        if not isinstance(value, dict) or not (response.ok or "detail" in value):
+            raise self._not_a_node()
+        if response.ok:
+            return value
+        is_final = response.status_code < 500 and not value.get("is_token_used")
+        code = EXIT_CODES.get(str(value.get("code")), ExitCode.UNREACHABLE)
+        raise (JoinRefused if is_final else Failure)(_printable(value["detail"]), code, hint=_printable(value.get("hint", "")))
+
+    def own_address(self) -> str:
+        """Return the address from which this machine reaches the voter. Raises ``Failure``."""
+        host = host_of(self.address)
+        address = source_address(host)
+        if address is None or is_own_host(host):
+            raise usage(f"{host} is this machine, so the new node needs an address of its own", "use --address")
+        return address
+
+    def _not_a_node(self) -> Failure:
+        return Failure(f"{self.address} is not the API of a quorumdns node", ExitCode.UNREACHABLE, hint="check the address")
+
+
+def _printable(text: object) -> str:
+    """The first response is not authenticated, so it must not control the terminal."""
+    return "".join(filter(str.isprintable, str(text)[:500]))
+
+
+@click.command(cls=Command, example="qdns join 192.0.2.1 TOKEN\nqdns join 192.0.2.1 - --name ns2 < token")
+@click.argument("voter_address", metavar="ADDRESS")
+@click.argument("token_text", metavar="[TOKEN]", required=False)
+@machine_options
+@click.option("--out", type=click.Path(path_type=Path, file_okay=False), metavar="DIR", help=f"Directory ({HOME}).")
+@NO_COLOR
+@VERBOSE
+@click.pass_obj
+def join(session: Session, voter_address: str, token_text: str | None, out: Path | None, **values: Any) -> None:
+    """Make this machine a node of a cluster.
+
+    ADDRESS is that of any voter. TOKEN comes from qdns init or qdns node join-token, and works once. With -, it is read from
+    standard input; without it, from QDNS_JOIN_TOKEN. The command starts the node, and waits until it has caught up. If it
+    fails or is interrupted, run it again.
+    """
+    options, token = MachineOptions(**values), _read_token(session, token_text)
+    installation = Installation(out, session.environ)
+    attempt_path = installation.directory / ATTEMPT_NAME
+    if attempt_path.exists() and installation.config_path.exists():
+        # The configuration is written last. The cluster is not asked again: this node may be needed for its majority.
+        name = check_config(installation.config_path.read_text(), installation.directory).node.name
+        if not options.no_start:
+            installation.start()
+            installation.wait_ready(name)
+    else:
+        name = _join(installation, Voter(voter_address, token), token, options)
+    attempt_path.unlink()
+    if options.no_start:
+        session.out.line(f"{name} was added to the cluster. Start it: {installation.start_command}")
+    else:
+        _show_joined(session, installation, name)
+
+
+def _read_token(session: Session, text: str | None) -> JoinTokenText:
+    if text == "-":
+        text = sys.stdin.readline()
+    text = text or session.environ.get(TOKEN_VARIABLE)
+    if not text:
+        raise usage("the join token is missing", "create one on a node of the cluster: qdns node join-token")
+    return parse_join_token(text)
+
+
+def _join(installation: Installation, voter: Voter, token: JoinTokenText, options: MachineOptions) -> str:
+    """Become a member, write the files and start the node; return its name. Raises ``Failure``."""
+    machine = installation.machine(options, voter.own_address)
+    dns_port = options.dns_port or voter.dns_port
+    installation.require_unused(machine)
+    if not options.no_start:
+        installation.require_free_ports(machine, dns_port)
+
+    attempt_path = installation.directory / ATTEMPT_NAME
+    is_repeated = attempt_path.exists()
+    if not is_repeated:
+        write_new({attempt_path: NewFile(secrets.token_hex(32).encode(), PRIVATE)})
+    credentials = {"token": token.secret, "attempt": attempt_path.read_text("ascii")}
+    raft_key, api_key = create_key(), create_key()
+    requests = {
+        "raft_request": signing_request(raft_key, machine.name).decode(),
+        "api_request": signing_request(api_key, machine.name).decode(),
+    }
+    try:
+        admission = voter.request("POST", "/v1/join", credentials | requests | _describe(machine))
+    except JoinRefused:
+        if not is_repeated:
+            attempt_path.unlink()
+        raise
+
+    written: dict[Path, NewFile] = {}
+    try:
+        files = _files(installation, machine, dns_port, admission, key_pem(raft_key), key_pem(api_key))
+        if is_repeated:  # an interrupted attempt may have written some
+            for path in files:
+                path.unlink(missing_ok=True)
+        installation.write(files)
+        written = files
+        if not options.no_start:
+            installation.start()
+            installation.wait_ready(machine.name)
+    except (Failure, KeyboardInterrupt):
+        write_stderr(_cancel(installation, voter, credentials, machine, written))
+        raise
+    return machine.name
+
+
+def _describe(machine: Machine) -> Json:
+    return {
+        "name": machine.name,
+        "raft": machine.raft,
+        "api": machine.api,
+        "site": machine.site,
+        "oldest_format": OLDEST_FORMAT,
+        "newest_format": FORMAT,
+        "now_ms": time.time_ns() // 1_000_000,
+    }
+
+
+def _files(
+    installation: Installation, machine: Machine, dns_port: int, admission: Json, raft_key: bytes, api_key: bytes
+) -> dict[Path, NewFile]:
+    """Return the files of the new node, with the configuration as the last. Raises ``Failure``."""
+    machine = dataclasses.replace(machine, site=admission["site"])
+    text = for_machine(tomli.loads(admission["configuration"]), machine, dns_port, admission["role"], admission["nodes"])
+    config = check_config(text, installation.directory)
+    assert config.cluster.tls is not None
+    files = {}
+    for name, content in admission["files"].items():
+        path = installation.directory / name
+        if installation.directory not in path.parents or ".." in Path(name).parts:
+            raise Failure(f"the cluster sent the file {name!r}, which is outside {installation.directory}", ExitCode.CONFLICT)
+        is_public = path in (config.cluster.tls.ca, config.cluster.tls.revoked)
+        files[path] = NewFile(base64.b64decode(content), PUBLIC if is_public else PRIVATE)
+    raft_pair = admission["raft_certificate"].encode(), raft_key
+    api_pair = admission["api_certificate"].encode(), api_key
+    return files | own_certificate_files(config, raft_pair, api_pair) | {installation.config_path: NewFile(text.encode())}
+
+
+def _cancel(
+    installation: Installation, voter: Voter, credentials: Json, machine: Machine, files: dict[Path, NewFile]
+) -> str:
+    """Undo a join that has failed, if the cluster agrees; return what the operator can do next."""
+    try:
+        voter.request("POST", "/v1/join/cancel", credentials)
+    except Failure as failure:
+        return f"The join is not complete, and cannot be undone ({failure.message}). To complete it, {_REPEAT}."
+    installation.remove(machine.name, files)
+    return (
+        f"The join was undone. Correct the error below, and {_REPEAT}. "
+        f"The nodes must reach each other on the Raft port, here {machine.raft}."
+    )
+
+
+def _show_joined(session: Session, installation: Installation, name: str) -> None:
+    """Print the result, with the problems that the cluster still has after it had time to settle."""
+    client, deadline_s = installation.client(name), time.monotonic() + HEALTHY_TIMEOUT_S
+    status = client.get("/v1/status")
+    while status["health"] != "healthy" and time.monotonic() < deadline_s:
+        time.sleep(0.5)
+        status = client.get("/v1/status")
+    roles = {row["name"]: row["member_role"] for row in status["nodes"]}
+    voters = list(roles.values()).count("voter")
+    session.out.line(
+        f"{name} has joined the cluster {status['cluster']} as a {roles[name]}. "
+        f"The cluster has {pluralize(voters, 'voter')} and is {status['health']}."
+    )
+    session.out.line(installation.describe_control())
+    if voters == 2:
+        session.out.line("Join a third machine next: while one of two voters is down, nothing can be changed.")
+    if status["health"] != "healthy":
+        session.out.line(f"See why: qdns status{installation.config_option}")

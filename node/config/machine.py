@@ -1,0 +1,106 @@
+"""The configuration of one machine, as ``qdns init`` and ``qdns join`` write it.
+
+A machine that joins gets the configuration of the voter that admits it, and the files that it refers to. Only the keys
+that ``for_machine`` sets differ.
+"""
+
+import copy
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from node.config.fields import ADDRESS_PLACEHOLDER
+from node.config.model import Config
+from node.config.schema import LOCAL_TABLES
+from node.config.secret import NODE_PLACEHOLDER, Secret
+from node.config.toml import toml_document
+from node.util.addresses import host_of, join, port_of
+
+CREATED_MARK: Final = "cluster-created"
+"""A file beside the first node's configuration. From then on, an empty data directory means that data was lost."""
+_HEAD = """\
+# The configuration of this machine. Check it with: qdns config check
+# The cluster keeps its own list of members: [[nodes]] only says where this node finds it at its first start.
+# Machines that join through this one get a copy of this file.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """What is special about the node of one machine."""
+
+    name: str
+    raft: str
+    """``HOST:PORT`` at which the other nodes reach it."""
+    api_port: int
+    bind: str | None
+    """The IP address to listen on, if that is not the host of ``raft``."""
+    site: str
+    data_root: Path
+    """The directory that holds the data directory."""
+    has_runtime_directory: bool
+    """Whether systemd gives it a directory for the Unix socket of the API."""
+
+    @property
+    def host(self) -> str:
+        """The IP address or host name at which others reach it."""
+        return host_of(self.raft).removesuffix(".")
+
+    @property
+    def api(self) -> str:
+        """The URL of its API."""
+        return f"https://{join(self.host, self.api_port)}"
+
+
+def for_machine(
+    tables: Mapping[str, Any], machine: Machine, dns_port: int, role: str, others: Sequence[Mapping[str, str]]
+) -> str:
+    """Return the text of cluster.toml for a machine; ``others`` are the ``[[nodes]]`` through which it finds its cluster."""
+    data = copy.deepcopy(dict(tables))
+    own = {"name": machine.name, "raft": machine.raft, "api": machine.api}
+    if machine.site:
+        own["site"] = machine.site
+    if role != "voter":
+        own["role"] = role
+    api = data.setdefault("api", {})
+    api.pop("listen", None)
+    api.pop("socket", None)
+    if not machine.has_runtime_directory:
+        api["socket"] = str(machine.data_root / f"{NODE_PLACEHOLDER}.sock")
+    dns_address = f"{ADDRESS_PLACEHOLDER}:{dns_port}"
+    if machine.bind is not None:
+        own["bind"] = join(machine.bind, port_of(machine.raft))
+        api["listen"] = join(machine.bind, machine.api_port)
+        dns_address = join(machine.bind, dns_port)
+    data["cluster"]["node"] = machine.name
+    data["nodes"] = [own, *others]
+    data.setdefault("raft", {})["data_dir"] = str(machine.data_root / NODE_PLACEHOLDER)
+    data.setdefault("dns", {})["listen"] = [dns_address]
+    return _HEAD + toml_document(data)
+
+
+def shared_files(config: Config, role: str) -> list[Path]:
+    """Return the existing files below the configuration's directory that a new node with this role needs.
+
+    Files with ``{node}`` in their paths belong to one node. A replica never gets the key of the CA.
+    """
+    tables = config.tables_of(NODE_PLACEHOLDER)
+    paths = set(_iter_paths(tables))
+    if role != "voter" and tables.cluster.tls is not None:
+        paths -= {tables.cluster.tls.ca_key}
+    below = (path for path in paths if path.is_relative_to(config.base) and ".." not in path.relative_to(config.base).parts)
+    return sorted(path for path in below if path.is_file())
+
+
+def _iter_paths(value: object) -> Iterator[Path]:
+    if isinstance(value, Path):
+        yield value
+    elif isinstance(value, Secret) and value.reference.startswith("file:"):
+        yield value.file()
+    elif isinstance(value, LOCAL_TABLES):
+        for key in value.__struct_fields__:
+            yield from _iter_paths(getattr(value, key))
+    elif isinstance(value, list | tuple | dict):
+        for inner in value.values() if isinstance(value, dict) else value:
+            yield from _iter_paths(inner)

@@ -23,7 +23,7 @@ from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.client import Client
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
 from node.cli.options import combine_options
-from node.cli.output import Json
+from node.cli.output import Json, Printer
 from node.config.errors import ConfigError
 from node.config.machine import Machine
 from node.config.model import Config
@@ -96,7 +96,9 @@ def check_config(text: str, directory: Path) -> Config:
         raise ConfigFailure(error.render()) from None
 
 
-def own_certificate_files(config: Config, raft: tuple[bytes, bytes], api: tuple[bytes, bytes]) -> dict[Path, NewFile]:
+def own_certificate_files(
+    config: Config, raft: tuple[bytes, bytes], api: tuple[bytes, bytes]
+) -> dict[Path, NewFile]:
     """Return the files for a node's two pairs of certificate and key, at the paths of its configuration."""
     files = {}
     for table, (certificate, key) in ((config.cluster.tls, raft), (config.api.tls, api)):
@@ -119,7 +121,9 @@ class Installation:
         self.is_system_wide = self.directory == HOME
         self.data_root = DATA_HOME if self.is_system_wide else self.directory / "data"
         self.uses_systemd = (
-            self.is_system_wide and Path("/run/systemd/system").is_dir() and _systemctl("cat", SERVICE).returncode == 0
+            self.is_system_wide
+            and Path("/run/systemd/system").is_dir()
+            and _systemctl("cat", SERVICE).returncode == 0
         )
         self._environ = {name: value for name, value in environ.items() if name not in ("CONF", "LOCAL_NODE")}
         if self.is_system_wide and os.geteuid() != 0:
@@ -137,20 +141,22 @@ class Installation:
             return f"systemctl enable --now {SERVICE}"
         return f"qdns cluster up --detach{self.config_option}"
 
-    def describe_control(self) -> str:
-        """Return how the running node is stopped and started."""
+    def show_control(self, out: Printer) -> None:
+        """Print how the running node is stopped and started."""
         if self.uses_systemd:
-            return f"It runs under systemd: systemctl status {SERVICE}"
-        return (
-            "It runs in the background, and does not start again after a reboot.\n"
-            f"  stop:  qdns cluster down{self.config_option}\n  start: {self.start_command}"
-        )
+            out.line(f"It runs under systemd: systemctl status {SERVICE}")
+            return
+        out.line("It runs in the background, and does not start again after a reboot.")
+        out.line(f"  stop:  qdns cluster down{self.config_option}")
+        out.line(f"  start: {self.start_command}")
 
     def machine(self, options: MachineOptions, detect_address: Callable[[], str]) -> Machine:
         """Return the node that the options describe. Raises ``Failure``."""
         name = options.name or socket.gethostname().partition(".")[0].lower()
         if not WORD.fullmatch(name) or "." in name:
-            raise usage(f"{name!r} is not a valid node name", "use --name with up to 63 letters, digits and hyphens")
+            raise usage(
+                f"{name!r} is not a valid node name", "use --name with up to 63 letters, digits and hyphens"
+            )
         try:
             raft = parse_node_address(options.address or join(detect_address(), RAFT_PORT), RAFT_PORT)
         except ValueError as error:
@@ -162,7 +168,9 @@ class Installation:
         host = host_of(raft)
         if bind is None and not is_host_name(host) and not is_own_address(host):
             own = source_address(host) or "IP"
-            raise usage(f"{host} is not an address of this machine", f"correct --address; behind NAT, add --bind {own}")
+            raise usage(
+                f"{host} is not an address of this machine", f"correct --address; behind NAT, add --bind {own}"
+            )
         api_port = options.api_port or API_PORT
         return Machine(name, raft, api_port, bind, options.site or "", self.data_root, self.uses_systemd)
 
@@ -178,7 +186,9 @@ class Installation:
         if data_dir.is_dir() and any(data_dir.iterdir()):
             raise Failure(f"{data_dir} has the data of an earlier node", ExitCode.CONFLICT, hint="move it away")
         if len(bytes(self._socket(machine.name))) > _SOCKET_PATH_BYTES_MAX:
-            raise usage(f"the path {self._socket(machine.name)} is too long for a Unix socket", "use a shorter --out")
+            raise usage(
+                f"the path {self._socket(machine.name)} is too long for a Unix socket", "use a shorter --out"
+            )
 
     def require_free_ports(self, machine: Machine, dns_port: int) -> None:
         """Refuse addresses on which the node could not listen. Raises ``Failure``.
@@ -188,13 +198,20 @@ class Installation:
         host = machine.bind or machine.host
         if is_host_name(host):
             host = "127.0.0.1" if is_loopback(host) else "0.0.0.0"  # noqa: S104
-        ports = (("tcp", port_of(machine.raft)), ("tcp", machine.api_port), ("udp", dns_port), ("tcp", dns_port))
+        ports = (
+            ("tcp", port_of(machine.raft)),
+            ("tcp", machine.api_port),
+            ("udp", dns_port),
+            ("tcp", dns_port),
+        )
         listens = [(protocol, join(host, port)) for protocol, port in ports]
         if unavailable := list(local_cluster.unavailable_addresses(machine.name, listens)):
             hint = "stop the program that uses the port, or choose with --address, --bind, --dns-port or --api-port"
             if host in ("0.0.0.0", "::"):  # noqa: S104
                 hint = "listen on one address with --bind IP: a resolver such as systemd-resolved has port 53 on another"
-            raise Failure("the node cannot listen on these addresses", ExitCode.CONFLICT, facts=unavailable, hint=hint)
+            raise Failure(
+                "the node cannot listen on these addresses", ExitCode.CONFLICT, facts=unavailable, hint=hint
+            )
 
     def write(self, files: Mapping[Path, NewFile]) -> None:
         """Create the node's files, all or none; the service's user owns them. Raises ``Failure``."""
@@ -243,7 +260,10 @@ class Installation:
                     deadline_s, reason = time.monotonic() + CATCH_UP_TIMEOUT_S, "the node did not catch up"
                     has_met_leader = True
                 elif not has_answered:
-                    deadline_s, reason = time.monotonic() + LEADER_TIMEOUT_S, "the node has no contact with the leader"
+                    deadline_s, reason = (
+                        time.monotonic() + LEADER_TIMEOUT_S,
+                        "the node has no contact with the leader",
+                    )
                 has_answered = True
             time.sleep(POLL_S)
         raise self._start_failure(reason)
@@ -278,4 +298,6 @@ class Installation:
     def _start_failure(self, message: str) -> Failure:
         if self.uses_systemd:
             return Failure(message, ExitCode.UNREACHABLE, facts=[f"its log: journalctl -u {SERVICE}"])
-        return Failure(message, ExitCode.UNREACHABLE, facts=local_cluster.log_facts(self._local_cluster.members))
+        return Failure(
+            message, ExitCode.UNREACHABLE, facts=local_cluster.log_facts(self._local_cluster.members)
+        )

@@ -89,7 +89,11 @@ def shared_files(config: Config, role: str) -> list[Path]:
     paths = set(_iter_paths(tables))
     if role != "voter" and tables.cluster.tls is not None:
         paths -= {tables.cluster.tls.ca_key}
-    below = (path for path in paths if path.is_relative_to(config.base) and ".." not in path.relative_to(config.base).parts)
+    below = (
+        path
+        for path in paths
+        if path.is_relative_to(config.base) and ".." not in path.relative_to(config.base).parts
+    )
     return sorted(path for path in below if path.is_file())
 
 

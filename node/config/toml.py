@@ -7,7 +7,7 @@ show. It expects valid text; at a syntax error it stops and keeps the positions 
 import bisect
 import json
 import re
-from collections.abc import Mapping, Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 

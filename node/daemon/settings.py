@@ -231,7 +231,11 @@ def _api_settings(config: Config, environ: Mapping[str, str]) -> FileSettings:
         Token(table.name, _token_sha256(table, environ), tuple(table.scopes)) for table in api.tokens
     )
     return FileSettings(
-        tokens, config.shared_hashes, api.tls.ca if api.tls else None, (api.setup_sha256 or "").lower(), config=config
+        tokens,
+        config.shared_hashes,
+        api.tls.ca if api.tls else None,
+        (api.setup_sha256 or "").lower(),
+        config=config,
     )
 
 

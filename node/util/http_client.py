@@ -222,6 +222,7 @@ class ConnectionPool(HTTPAdapter):
         host, options = super().build_connection_pool_key_attributes(request, True, cert)
         if isinstance(verify, ssl.SSLContext):
             options["ssl_context"] = verify
+            options["cert_reqs"] = verify.verify_mode  # urllib3 would overwrite it
         return host, options
 
     def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:

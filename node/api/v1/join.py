@@ -102,7 +102,9 @@ async def join_cluster(context: ApiContext, request: Request) -> Response:
     member = _new_member(context, body)
     _require_compatible(context, config, body, member)
     if token.replaces and _is_running(context, token.replaces):
-        raise Problem("conflict", f"{token.replaces} is still running, so it cannot be replaced", "stop it first")
+        raise Problem(
+            "conflict", f"{token.replaces} is still running, so it cannot be replaced", "stop it first"
+        )
     certificates = _issue(config, body, NodeIdentity(config.cluster.name, member.name, token.role), member)
     files = _read_shared_files(config, token.role)
 

@@ -1,38 +1,45 @@
 """The command ``qdns init``."""
 
 import hashlib
+import ipaddress
 import secrets
 import shlex
-import ipaddress
-from typing import Any
-import tomli
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import click
+import tomli
 
+from node.certificates.authority import issue_certificates, node_hosts
 from node.cli import times
 from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.ca import CA_KEY, REVOKED_HEAD
 from node.cli.errors import Failure, usage
+from node.cli.installation import (
+    CONFIG_NAME,
+    HOME,
+    Installation,
+    MachineOptions,
+    check_config,
+    machine_options,
+    own_certificate_files,
+    parse_name,
+    source_address,
+)
+from node.cli.join_token import create_join_token, join_command
 from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE
 from node.cli.session import Session
-from node.certificates.authority import issue_certificates, node_hosts
-from node.cli.installation import CONFIG_NAME, HOME, Installation, MachineOptions, check_config, machine_options, own_certificate_files, parse_name, source_address
-from node.cli.join_token import create_join_token, join_command
 from node.config.machine import CREATED_MARK, Machine, for_machine
 from node.config.model import Config
-from node.config.nodes import DNS_PORT
-from node.util.addresses import port_of
+from node.config.nodes import API_PORT, DNS_PORT, RAFT_PORT
+from node.config.toml import toml_value
+from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address, port_of
+from node.util.text import pluralize
 from raft.certificates import create_ca, create_key, issue, issue_server_certificate, key_pem
 from raft.identity import NodeIdentity
-from node.config.nodes import API_PORT, RAFT_PORT
-from node.config.toml import toml_value
-from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address
-from node.util.field_types import WORD
-from node.util.text import pluralize
 
 LOOPBACK_DNS_PORT = 9000
 ADMIN_TOKEN = "admin-token"  # noqa: S105 - a file name
@@ -245,7 +252,9 @@ _FIRST_TOKENS = 2
         "qdns init --node ns1=192.0.2.1 --node ns2=192.0.2.2 --node ns3=192.0.2.3 --zone example.com"
     ),
 )
-@click.option("--cluster", default=_DEFAULT_CLUSTER, metavar="NAME", help=f"Name of the cluster ({_DEFAULT_CLUSTER}).")
+@click.option(
+    "--cluster", default=_DEFAULT_CLUSTER, metavar="NAME", help=f"Name of the cluster ({_DEFAULT_CLUSTER})."
+)
 @machine_options
 @click.option(
     "--node", "nodes", multiple=True, metavar="NAME=HOST[:PORT]", help="Node with an offline CA; repeatable."
@@ -261,7 +270,13 @@ _FIRST_TOKENS = 2
 @VERBOSE
 @click.pass_obj
 def init(
-    session: Session, cluster: str, nodes: tuple[str, ...], zones: tuple[str, ...], out: Path | None, **values: Any
+    session: Session,
+    /,
+    cluster: str,
+    nodes: tuple[str, ...],
+    zones: tuple[str, ...],
+    out: Path | None,
+    **values: Any,
 ) -> None:
     """Create a new cluster.
 
@@ -274,7 +289,10 @@ def init(
     options, cluster = MachineOptions(**values), parse_name(cluster, "--cluster")
     if not nodes:
         if zones:
-            raise usage("--zone needs --node", f"create the zone when the nodes have joined: qdns zone create {zones[0]}")
+            raise usage(
+                "--zone needs --node",
+                f"create the zone when the nodes have joined: qdns zone create {zones[0]}",
+            )
         _create_first_node(session, cluster, options, Installation(out, session.environ))
         return
     if given := [f"--{key.replace('_', '-')}" for key, value in values.items() if value]:
@@ -310,7 +328,9 @@ def _only_address() -> str:
     return address
 
 
-def _create_first_node(session: Session, cluster: str, options: MachineOptions, installation: Installation) -> None:
+def _create_first_node(
+    session: Session, cluster: str, options: MachineOptions, installation: Installation
+) -> None:
     machine, dns_port = installation.machine(options, _only_address), options.dns_port or DNS_PORT
     installation.require_unused(machine)
     if not options.no_start:
@@ -339,9 +359,11 @@ def _create_first_node(session: Session, cluster: str, options: MachineOptions, 
             raise
         write_new({installation.directory / CREATED_MARK: NewFile(_CREATED_TEXT)})
         say(f"Created the cluster {cluster}. {machine.name} answers DNS at {join(machine.host, dns_port)}.")
-        say(installation.describe_control())
+        installation.show_control(session.out)
         say("")
-        say("Run one of these commands on each further machine. Keep them secret. Each works once within 24 hours:")
+        say(
+            "Run one of these commands on each further machine. Keep them secret. Each works once within 24 hours:"
+        )
         for number, token in enumerate(tokens, 2):
             say(f"  {join_command(machine.api, token)}{_rehearsal_options(machine, installation, number)}")
     say("")
@@ -349,7 +371,9 @@ def _create_first_node(session: Session, cluster: str, options: MachineOptions, 
     say(f"Keep a copy of {installation.directory / 'secrets/encryption'} with your backups.")
 
 
-_CREATED_TEXT = b"This node has created its cluster. While this file exists, it does not start without its data.\n"
+_CREATED_TEXT = (
+    b"This node has created its cluster. While this file exists, it does not start without its data.\n"
+)
 
 
 def _rehearsal_options(machine: Machine, installation: Installation, number: int) -> str:
@@ -359,7 +383,9 @@ def _rehearsal_options(machine: Machine, installation: Installation, number: int
     address = join(str(ipaddress.ip_address(machine.host) + number - 1), port_of(machine.raft))
     name = f"{machine.name.rstrip('0123456789')}{number}"
     name = f"{machine.name}-{number}" if name == machine.name else name
-    out = shlex.quote(str(installation.directory.with_name(f"{installation.directory.name.removesuffix(machine.name)}{name}")))
+    out = shlex.quote(
+        str(installation.directory.with_name(f"{installation.directory.name.removesuffix(machine.name)}{name}"))
+    )
     return f" --name {name} --address {address.removesuffix(f':{RAFT_PORT}')} --out {out}"
 
 

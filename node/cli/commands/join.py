@@ -10,11 +10,13 @@ import secrets
 import ssl
 import sys
 import time
+import warnings
 from pathlib import Path
 from typing import Any
 
 import click
 import tomli
+from urllib3.exceptions import InsecureRequestWarning
 
 from node.cli.api_errors import EXIT_CODES
 from node.cli.atomic_files import PRIVATE, PUBLIC, NewFile, write_new
@@ -66,7 +68,8 @@ class Voter:
         self._tls.check_hostname = False
         self._tls.verify_mode = ssl.CERT_NONE
         try:
-            certificates = ca_certificates(self.request("GET", "/v1/join")["ca"])
+            with warnings.catch_warnings(action="ignore", category=InsecureRequestWarning):
+                certificates = ca_certificates(self.request("GET", "/v1/join")["ca"])
         except (KeyError, TypeError, ValueError):
             raise self._not_a_node() from None
         if pin_of(certificates) != token.pin:
@@ -85,10 +88,14 @@ class Voter:
             response = fetch(method, f"https://{self.address}{path}", _LIMITS, json=body, tls=self._tls)
             value = response.json()
         except HttpError as error:
-            hint = f"check the address, and that the firewall lets this machine reach port {port_of(self.address)}"
+            hint = (
+                f"check the address, and that the firewall lets this machine reach port {port_of(self.address)}"
+            )
             if error.kind == "certificate":
                 hint = "check the clock of this machine, and use the address that qdns node join-token prints"
-            raise Failure(f"cannot join through {self.address}: {error}", ExitCode.UNREACHABLE, hint=hint) from None
+            raise Failure(
+                f"cannot join through {self.address}: {error}", ExitCode.UNREACHABLE, hint=hint
+            ) from None
         except ValueError:
             raise self._not_a_node() from None
         if not isinstance(value, dict) or not (response.ok or "detail" in value):
@@ -97,7 +104,9 @@ class Voter:
             return value
         is_final = response.status_code < 500 and not value.get("is_token_used")
         code = EXIT_CODES.get(str(value.get("code")), ExitCode.UNREACHABLE)
-        raise (JoinRefused if is_final else Failure)(_printable(value["detail"]), code, hint=_printable(value.get("hint", "")))
+        raise (JoinRefused if is_final else Failure)(
+            _printable(value["detail"]), code, hint=_printable(value.get("hint", ""))
+        )
 
     def own_address(self) -> str:
         """Return the address from which this machine reaches the voter. Raises ``Failure``."""
@@ -108,7 +117,9 @@ class Voter:
         return address
 
     def _not_a_node(self) -> Failure:
-        return Failure(f"{self.address} is not the API of a quorumdns node", ExitCode.UNREACHABLE, hint="check the address")
+        return Failure(
+            f"{self.address} is not the API of a quorumdns node", ExitCode.UNREACHABLE, hint="check the address"
+        )
 
 
 def _printable(text: object) -> str:
@@ -120,11 +131,15 @@ def _printable(text: object) -> str:
 @click.argument("voter_address", metavar="ADDRESS")
 @click.argument("token_text", metavar="[TOKEN]", required=False)
 @machine_options
-@click.option("--out", type=click.Path(path_type=Path, file_okay=False), metavar="DIR", help=f"Directory ({HOME}).")
+@click.option(
+    "--out", type=click.Path(path_type=Path, file_okay=False), metavar="DIR", help=f"Directory ({HOME})."
+)
 @NO_COLOR
 @VERBOSE
 @click.pass_obj
-def join(session: Session, voter_address: str, token_text: str | None, out: Path | None, **values: Any) -> None:
+def join(
+    session: Session, /, voter_address: str, token_text: str | None, out: Path | None, **values: Any
+) -> None:
     """Make this machine a node of a cluster.
 
     ADDRESS is that of any voter. TOKEN comes from qdns init or qdns node join-token, and works once. With -, it is read from
@@ -213,23 +228,37 @@ def _describe(machine: Machine) -> Json:
 
 
 def _files(
-    installation: Installation, machine: Machine, dns_port: int, admission: Json, raft_key: bytes, api_key: bytes
+    installation: Installation,
+    machine: Machine,
+    dns_port: int,
+    admission: Json,
+    raft_key: bytes,
+    api_key: bytes,
 ) -> dict[Path, NewFile]:
     """Return the files of the new node, with the configuration as the last. Raises ``Failure``."""
     machine = dataclasses.replace(machine, site=admission["site"])
-    text = for_machine(tomli.loads(admission["configuration"]), machine, dns_port, admission["role"], admission["nodes"])
+    text = for_machine(
+        tomli.loads(admission["configuration"]), machine, dns_port, admission["role"], admission["nodes"]
+    )
     config = check_config(text, installation.directory)
     assert config.cluster.tls is not None
     files = {}
     for name, content in admission["files"].items():
         path = installation.directory / name
         if installation.directory not in path.parents or ".." in Path(name).parts:
-            raise Failure(f"the cluster sent the file {name!r}, which is outside {installation.directory}", ExitCode.CONFLICT)
+            raise Failure(
+                f"the cluster sent the file {name!r}, which is outside {installation.directory}",
+                ExitCode.CONFLICT,
+            )
         is_public = path in (config.cluster.tls.ca, config.cluster.tls.revoked)
         files[path] = NewFile(base64.b64decode(content), PUBLIC if is_public else PRIVATE)
     raft_pair = admission["raft_certificate"].encode(), raft_key
     api_pair = admission["api_certificate"].encode(), api_key
-    return files | own_certificate_files(config, raft_pair, api_pair) | {installation.config_path: NewFile(text.encode())}
+    return (
+        files
+        | own_certificate_files(config, raft_pair, api_pair)
+        | {installation.config_path: NewFile(text.encode())}
+    )
 
 
 def _cancel(
@@ -260,7 +289,7 @@ def _show_joined(session: Session, installation: Installation, name: str) -> Non
         f"{name} has joined the cluster {status['cluster']} as a {roles[name]}. "
         f"The cluster has {pluralize(voters, 'voter')} and is {status['health']}."
     )
-    session.out.line(installation.describe_control())
+    installation.show_control(session.out)
     if voters == 2:
         session.out.line("Join a third machine next: while one of two voters is down, nothing can be changed.")
     if status["health"] != "healthy":

@@ -159,7 +159,13 @@ JOIN_TOKEN_COLUMNS = (
 @click.option("--revoke", metavar="NAME", help="Revoke a token instead.")
 @member_write_options
 def join_token(
-    session: Session, replaces: str | None, for_s: float | None, revoke: str | None, *, replica: bool, is_list: bool
+    session: Session,
+    replaces: str | None,
+    for_s: float | None,
+    revoke: str | None,
+    *,
+    replica: bool,
+    is_list: bool,
 ) -> None:
     """Create a token for qdns join.
 

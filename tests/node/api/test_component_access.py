@@ -40,7 +40,13 @@ ALLOWED = {
 }
 """What any module may use. Add a member only if it cannot show a zone that the handler has not named."""
 ALLOWED_IN = {
-    "cluster.propose": {"v1/join.py", "dispatch.py", "auth/authentication.py", "auth/token_sessions.py", "auth/totp.py"},
+    "cluster.propose": {
+        "v1/join.py",
+        "dispatch.py",
+        "auth/authentication.py",
+        "auth/token_sessions.py",
+        "auth/totp.py",
+    },
     "prober.lookups.run": {"first_addresses.py"},
     "prober.lookups.derive_result": {"first_addresses.py"},
     "prober.run_trial": {"v1/service_tests.py"},

@@ -2,7 +2,6 @@
 
 import datetime as dt
 import hashlib
-import os
 import stat
 import subprocess
 from pathlib import Path
@@ -139,13 +138,43 @@ def test_nodes_with_host_names(qdns: Qdns) -> None:
     assert 0 == qdns("config", "check", "--node", "ns2").code
 
 
-def test_defaults_need_yes(qdns: Qdns) -> None:
-    result = qdns("init", "--cluster", "prod")
-    assert (2, True, {}) == (result.code, "--node NAME=HOST" in result.err, files_with_modes())
-    assert 0 == qdns("init", "--yes").code
-    assert ["127.0.0.1:7300", "127.0.0.2:7300", "127.0.0.3:7300"] == [
-        each.raft for each in load("cluster.toml", {}, "ns1").nodes
-    ]
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (("--zone", "example.com"), "--zone needs --node"),
+        (("--node", "ns1=192.0.2.1", "--dns-port", "5353"), "cannot be combined with --node"),
+        (("--address", "192.0.2.77"), "behind NAT, add --bind"),
+        (("--address", "127.0.0.1", "--name", "a b"), "not a valid node name"),
+        (("--address", "192.0.2.77", "--bind", "eth0"), "not an IP address"),
+    ],
+)
+def test_wrong_options_for_this_machine(qdns: Qdns, words: tuple[str, ...], message: str) -> None:
+    result = qdns("init", "--out", "node", *words)
+    assert (2, True, {}) == (result.code, message in result.err, files_with_modes())
+
+
+def test_first_node_behind_nat(qdns: Qdns) -> None:
+    words = (
+        "init",
+        "--out",
+        ".",
+        "--name",
+        "ns1",
+        "--address",
+        "192.0.2.77",
+        "--bind",
+        "127.0.0.9",
+        "--no-start",
+    )
+    assert 0 == qdns(*words).code
+    node = load("cluster.toml", {}).node
+    assert ("192.0.2.77:7300", "https://192.0.2.77:7380") == (node.raft, node.api)
+    assert ("127.0.0.9:7300", "127.0.0.9:7380", ("127.0.0.9:53",)) == (node.bind, node.api_listen, node.dns)
+    check = qdns("config", "check")
+    assert (0, "") == (check.code, check.err)
+    files = files_with_modes()
+    again = qdns(*words)
+    assert (7, True, files) == (again.code, "already has a node" in again.err, files_with_modes())
 
 
 @pytest.mark.parametrize(
@@ -293,14 +322,3 @@ def test_config_check_of_certificates(cluster: Qdns, damage: str, code: int, mes
     result = cluster("config", "check", "--node", "ns1")
     assert code == result.code
     assert message in result.err
-
-
-def test_prompts_on_terminal(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
-    answers = iter(["lab", "a=192.0.2.1", "b=192.0.2.2", "c=192.0.2.3", "", "example.net"])
-    monkeypatch.setattr("sys.stdin.isatty", lambda: True, raising=False)
-    monkeypatch.setattr("sys.stdout.isatty", lambda: True, raising=False)
-    monkeypatch.setattr("click.prompt", lambda *_, **__: next(answers))
-    assert 0 == qdns("init").code
-    config = load("cluster.toml", {}, "b")
-    assert ("lab", 3, 1) == (config.cluster.name, len(config.nodes), len(config.zones))
-    assert os.access("tls/b.key", os.R_OK)

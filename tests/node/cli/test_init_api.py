@@ -159,11 +159,11 @@ def test_old_ca_is_kept_while_api_certificate_needs_it(cluster: Qdns) -> None:
     assert 0 == cluster("cert", "drop-old-ca").code
 
 
-def test_local_nodes_have_no_api_certificate(qdns: Qdns) -> None:
-    assert 0 == qdns("init", "--yes").code
-    assert not Path("tls/api").exists()
-    assert load("cluster.toml", {}, "ns1").api.tls is None
-    assert 0 == qdns("cert", "renew", "ns1").code
+def test_nodes_on_loopback_have_https_and_a_token(qdns: Qdns) -> None:
+    result = qdns("init", "--node", "ns1=127.0.0.1")
+    api = load("cluster.toml", {}, "ns1").api
+    assert (True, ["admin"]) == (api.tls.cert.exists(), [token.name for token in api.tokens])
+    assert "https://127.0.0.1:7380/setup#" in result.out
 
 
 @pytest.mark.parametrize(

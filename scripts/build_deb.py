@@ -29,7 +29,6 @@ COPIES = {
     "deploy/quorumdns.service": "lib/systemd/system/quorumdns.service",
     "deploy/quorumdns-backup.service": "lib/systemd/system/quorumdns-backup.service",
     "deploy/quorumdns-backup.timer": "lib/systemd/system/quorumdns-backup.timer",
-    "deploy/debian/cluster.toml": "etc/quorumdns/cluster.toml",
     "deploy/debian/copyright": "usr/share/doc/quorumdns/copyright",
     "deploy/alerts.yml": "usr/share/doc/quorumdns/examples/alerts.yml",
     "deploy/credentials.conf": "usr/share/doc/quorumdns/examples/credentials.conf",
@@ -132,7 +131,6 @@ def control(stage: Path, python: str) -> None:
     }
     text = (ROOT / "deploy/debian/control.in").read_text()
     (folder / "control").write_text(re.sub(r"@(\w+)@", lambda match: values[match[1]], text))
-    (folder / "conffiles").write_text("/etc/quorumdns/cluster.toml\n")
     for script in ("postinst", "prerm", "postrm"):
         shutil.copy(ROOT / "deploy/debian" / script, folder / script)
         (folder / script).chmod(0o755)

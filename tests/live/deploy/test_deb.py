@@ -73,7 +73,7 @@ def test_install_and_remove(package: Path, debian: Path, tmp_path: Path) -> None
     root = tmp_path / "root"
     run("cp", "-a", debian, root)
     shutil.copy(package, root / "quorumdns.deb")
-    assert "ok   1 node" in inside(root, "dpkg", "-i", "/quorumdns.deb")
+    assert "Next: qdns init" in inside(root, "dpkg", "-i", "/quorumdns.deb")
     assert "quorumdns" in inside(root, "getent", "passwd", "quorumdns")
     assert "quorumdns" in inside(root, "qdns", "version")
     assert "700 quorumdns" == inside(root, "stat", "-c", "%a %U", "/var/lib/quorumdns").strip()

@@ -212,6 +212,8 @@ def test_key_is_ignored_elsewhere(api: Api, cluster: FakeCluster) -> None:
 
 
 ALONE = {
+    ("post", "/v1/join"),
+    ("post", "/v1/join/cancel"),
     ("put", "/v1/log"),
     ("put", "/v1/nodes/{name}"),
     ("patch", "/v1/nodes/{name}"),

@@ -32,6 +32,7 @@ SAME_MEANING = {
     "--node": "a node; for init with its address",
     "--out": "where to write",
     "--records": "which or how many records",
+    "--replace": "take the place of what exists: records, or a lost node",
     "--server": "the server to send to",
     "--service": "a service, or in a filter a pattern of services",
     "--zone": "a zone",

@@ -222,7 +222,8 @@ class ConnectionPool(HTTPAdapter):
         host, options = super().build_connection_pool_key_attributes(request, True, cert)
         if isinstance(verify, ssl.SSLContext):
             options["ssl_context"] = verify
-            options["cert_reqs"] = verify.verify_mode  # urllib3 would overwrite it
+            if verify.verify_mode == ssl.CERT_NONE:  # urllib3 would overwrite it
+                options["cert_reqs"] = "CERT_NONE"
         return host, options
 
     def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:

@@ -95,7 +95,12 @@ class TlsCluster:
     def status(self, name: str) -> dict[str, Any]:
         """Return the cluster status of a node; empty without a response."""
         try:
-            answer = requests.get(f"http://{self.address(name)}:7380/v1/status", timeout=5)
+            answer = requests.get(
+                f"https://{self.address(name)}:7380/v1/status",
+                headers={"Authorization": f"Bearer {(self.folder / 'admin-token').read_text().strip()}"},
+                verify=str(self.folder / "tls/ca.pem"),
+                timeout=5,
+            )
         except requests.RequestException:
             return {}
         return answer.json() if answer.status_code == 200 else {}
@@ -124,7 +129,7 @@ class TlsCluster:
         return sorted(rdata.to_text() for rrset in answer.answer for rdata in rrset)
 
     def write(self, through: str, owner: str, address: str) -> None:
-        self.qdns("record", "set", owner, "A", address, "--api", f"http://{self.address(through)}:7380")
+        self.qdns("record", "set", owner, "A", address, "--api", f"unix:{self.folder}/data/{through}.sock")
 
 
 @pytest.fixture(name="cluster")
@@ -178,7 +183,7 @@ def test_node_of_another_ca_is_refused(cluster: TlsCluster, tmp_path: Path) -> N
         wait_until(lambda name=name: cluster.has_problem(name, "ns3", reason), f"the status of {name} says why")
     wait_until(lambda: cluster.has_problem("ns3", reason), "the status of ns3 says why")
     wait_until(lambda: all(reason in cluster.log(name) for name in ("ns1", "ns3")), "both logs say why")
-    shown = cluster.qdns("status", "--api", f"http://{cluster.address('ns2')}:7380", code=10)
+    shown = cluster.qdns("status", "--api", f"unix:{cluster.folder}/data/ns2.sock", code=10)
     assert "ns3" in shown
     assert reason in shown
     cluster.write("ns2", "a.example.org", "192.0.2.1")

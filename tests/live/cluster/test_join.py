@@ -1,0 +1,162 @@
+"""``qdns init`` and ``qdns join`` on machines that are network namespaces."""
+
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.cli import local_cluster
+from tests.support.netns import Lab, why_not
+from tests.support.nodes import ask
+from tests.support.wait import wait_until
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+]
+
+ROOT = Path(__file__).parents[3]
+MACHINES = range(1, 6)
+
+
+class Machines:
+    """Each machine has a folder that stands for /etc/quorumdns."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.lab = Lab(len(MACHINES))
+
+    def home(self, number: int) -> Path:
+        return self.folder / str(number)
+
+    def spawn(self, number: int, command: str) -> "subprocess.Popen[str]":
+        """Start a command line that begins with qdns."""
+        words = shlex.split(command)[1:]
+        own = ["--out", self.home(number)] if words[0] in ("init", "join") else ["-c", self.config(number)]
+        kept = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
+        return subprocess.Popen(
+            self.lab.command(number, sys.executable, "-m", "node", *words, *map(str, own)),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            env=kept | {"PYTHONPATH": str(ROOT)},
+        )
+
+    def run(self, number: int, command: str, code: int | None = 0) -> str:
+        process = self.spawn(number, command)
+        output, _ = process.communicate(timeout=240)
+        assert code in (None, process.returncode), f"{command}\n{output}"
+        return output
+
+    def config(self, number: int) -> Path:
+        return self.home(number) / "cluster.toml"
+
+    def files(self, number: int) -> list[str]:
+        return sorted(path.name for path in self.home(number).rglob("*") if path.is_file())
+
+    def status(self, number: int) -> dict[str, Any]:
+        return json.loads(self.run(number, "qdns status -o json", None))
+
+    def join_command(self, number: int, options: str = "") -> str:
+        return json.loads(self.run(number, f"qdns node join-token -o json {options}"))["command"]
+
+    def stop(self, number: int) -> None:
+        if self.config(number).exists():
+            local_cluster.load(self.config(number), {}, local_cluster.NODE_COMMAND).stop()
+
+
+@pytest.fixture(name="machines")
+def _machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
+    machines = Machines(tmp_path_factory.mktemp("join"))  # short, for the Unix sockets
+    try:
+        machines.lab.start()
+        yield machines
+    finally:
+        for number in MACHINES:
+            machines.stop(number)
+        machines.lab.stop()
+
+
+def create_cluster(machines: Machines) -> list[str]:
+    output = machines.run(1, f"qdns init --name ns1 --address {Lab.address(1)}")
+    assert f"https://{Lab.address(1)}:7380/setup#" in output
+    return [line.strip() for line in output.splitlines() if line.startswith("  qdns join ")]
+
+
+def roles(status: dict[str, Any]) -> dict[str, str]:
+    return {row["name"]: row["member_role"] for row in status["nodes"]}
+
+
+def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
+    second, third = create_cluster(machines)
+    machines.run(1, "qdns zone create example.org --sign")
+    joins = [machines.spawn(2, f"{second} --name ns2"), machines.spawn(3, f"{third} --name ns3")]
+    for process in joins:
+        output, _ = process.communicate(timeout=240)
+        assert (0, True) == (process.returncode, "has joined the cluster prod as a voter" in output), output
+    wait_until(lambda: machines.status(1)["health"] == "healthy", "healthy with three nodes", every_s=0.5)
+    assert "already used by ns2" in machines.run(4, f"{second} --name ns4", 5)
+
+    replacing = machines.join_command(2, "--replace ns1")
+    assert "ns1 is still running" in machines.run(4, replacing, 7)
+    assert [] == machines.files(4)
+    machines.stop(1)
+    shutil.rmtree(machines.home(1) / "data/ns1")
+    assert "ns1 has lost its data" in machines.run(1, "qdns run", 3)
+    machines.run(4, replacing)
+
+    # The new machine has got the key of the CA, so it can admit another one.
+    assert "as a replica" in machines.run(5, f"{machines.join_command(4, '--replica')} --name edge")
+    assert ("ca.key" in machines.files(4), "ca.key" in machines.files(5)) == (True, False)
+    wait_until(lambda: machines.status(2)["health"] == "healthy", "healthy with the new machines", every_s=0.5)
+    assert {"ns1": "voter", "ns2": "voter", "ns3": "voter", "edge": "replica"} == roles(machines.status(3))
+    machines.run(4, "qdns record set a.example.org A 192.0.2.1 --wait all")
+    with machines.lab.entered():
+        assert [{"192.0.2.1"}] * 4 == [ask(Lab.address(number), 53, "a.example.org") for number in (2, 3, 4, 5)]
+
+
+def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> None:
+    command, revoked = create_cluster(machines)
+    machines.run(1, f"qdns node join-token --revoke {revoked.split('_')[1]}")
+    other_ca = command[:-64] + "0" * 64
+    for wrong, code, message in (
+        (f"{revoked} --name ns2", 5, "does not know the join token"),
+        (f"{other_ca} --name ns2", 5, "has another CA than the token"),
+        (f"{command} --name ns1", 7, "already has a node named ns1"),
+    ):
+        assert message in machines.run(2, wrong, code)
+        assert [] == machines.files(2)
+    assert "unused" in machines.run(1, "qdns node join-token --list")
+
+    # The node cannot start: the configuration that it gets names a file that only the first machine has.
+    outside = machines.folder / "outside"
+    outside.write_text("ab" * 32)
+    text = machines.config(1).read_text()
+    machines.config(1).write_text(text.replace("file:secrets/nodes", f"file:{outside}"))
+    machines.run(1, "qdns cluster restart ns1")
+    outside.unlink()
+    output = machines.run(2, f"{command} --name ns2", 4)
+    assert ("The join was undone" in output, str(outside) in output) == (True, True), output
+    assert {"ns1": "voter"} == roles(machines.status(1))
+    assert not {"cluster.toml", "ca.key", "encryption"} & set(machines.files(2))
+
+    # The machine dies after the cluster has added it. It has no vote yet, so the first node goes on alone.
+    outside.write_text("ab" * 32)
+    process = machines.spawn(2, f"{command} --name ns2")
+    wait_until(machines.config(2).exists, "the files are written", every_s=0.001)
+    process.kill()
+    process.communicate()
+    machines.stop(2)
+    machines.run(1, "qdns zone create example.org")
+    assert {"ns1": "voter", "ns2": "learner"} == roles(machines.status(1))
+    assert "already used by ns2" in machines.run(3, f"{command} --name ns2", 5)
+    assert "ns2 has joined the cluster prod as a voter" in machines.run(2, f"{command} --name ns2")
+    assert "join-attempt" not in machines.files(2)

@@ -31,6 +31,7 @@ from node.api.peers import PeerDirectory, Peers
 from node.api.record_index import RecordIndexes
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
+from node.config.model import Config
 from node.dns.server.component import DnsComponent
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.notify.alarms import Alarms
@@ -40,9 +41,9 @@ from node.probe.trials import Trial
 from node.push.pusher import Pusher
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import PushProgress
-from node.state.model.command import FORMAT
 from node.state.state import State, TokenSession
 from node.zone.name import Name
+from raft.formats import FORMAT
 
 _METHODS = frozenset({"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"})
 LogLevel = Literal["debug", "info", "warning", "error"]
@@ -138,6 +139,8 @@ class FileSettings:
     """The CA certificates of the API."""
     setup_sha256: str = ""
     """Hash of the secret of the link that creates the first account, in lower case; empty without a link."""
+    config: Config | None = field(default=None, repr=False)
+    """The whole configuration, of which machines that join get a copy."""
 
 
 @dataclass(slots=True)

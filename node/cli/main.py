@@ -196,7 +196,8 @@ SECTIONS: Mapping[str, CommandModules] = {
         "quota": (f"{_PACKAGE}.quota:quota", "Manage quotas of zones and clients."),
     },
     "Cluster": {
-        "init": (f"{_PACKAGE}.init:init", "Create the files of a new cluster."),
+        "init": (f"{_PACKAGE}.init:init", "Create a new cluster."),
+        "join": (f"{_PACKAGE}.join:join", "Make this machine a node of a cluster."),
         "run": (f"{_PACKAGE}.run:run", "Run a node."),
         "dev": (f"{_PACKAGE}.run:dev", "Run a single node without a configuration."),
         "cluster": (f"{_PACKAGE}.cluster:cluster", "Run all nodes on this machine for testing."),
@@ -206,6 +207,7 @@ SECTIONS: Mapping[str, CommandModules] = {
         "settings": (f"{_PACKAGE}.settings:settings", "Manage the settings of all nodes."),
         "config": (f"{_PACKAGE}.config:config", "Check and show the configuration."),
         "backup": (f"{_PACKAGE}.backup:backup", "Create, verify and compare backups."),
+        "upgrade": (f"{_PACKAGE}.upgrade:upgrade", "Upgrade the nodes one by one."),
         "restore": (f"{_PACKAGE}.run:restore", "Start an empty cluster from a backup."),
         "completion": (f"{_PACKAGE}.run:completion", "Print a shell completion script."),
     },

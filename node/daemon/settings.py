@@ -34,7 +34,7 @@ from node.push.settings import PusherSettings, token_key
 from node.state.node_tags import NodeTags
 from node.util.faults import Fault, faults
 from node.util.tls import CertificateFiles
-from node.util.version import version
+from node.util.version import program_id, version
 from node.zone.keys import Keyring
 from raft.identity import NodeIdentity
 from raft.secret import derive_key
@@ -105,6 +105,7 @@ class NodeSettings:
             api_token=token or "",
             secret_id=self.keyring.secret_id,
             api_url=self.api_url,
+            program=program_id(),
         )
 
 
@@ -147,6 +148,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
         secret=node_secrets.cluster_secret,
         tls=tls,
         snapshot_entries=config.raft.snapshot_every,
+        may_bootstrap=config.cluster.node is None or len(config.nodes) == 1,
         address_hints=config.node_addresses(),
     )
     node_token = _node_token(config.cluster.name, node_secrets.cluster_secret)
@@ -230,7 +232,11 @@ def _api_settings(config: Config, environ: Mapping[str, str]) -> FileSettings:
         Token(table.name, _token_sha256(table, environ), tuple(table.scopes)) for table in api.tokens
     )
     return FileSettings(
-        tokens, config.shared_hashes, api.tls.ca if api.tls else None, (api.setup_sha256 or "").lower()
+        tokens,
+        config.shared_hashes,
+        api.tls.ca if api.tls else None,
+        (api.setup_sha256 or "").lower(),
+        config=config,
     )
 
 

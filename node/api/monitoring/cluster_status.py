@@ -26,11 +26,10 @@ from node.api.monitoring.node_status import (
     NodeState,
     NodeStatus,
     ProberStatus,
-    newest_read,
-    nodes_blocking_upgrade,
 )
 from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.replica_rows import ReplicaReport, best_reports, report_replicas
+from node.api.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer, announced_url
 from node.api.v1.push import TARGETS
@@ -59,6 +58,7 @@ def local_row(context: ApiContext, *, has_digest: bool = True) -> NodeStatus:
         applied, digest = max(context.state().index, replica.applied_index), ""
     return NodeStatus(
         **_member_row(context.state(), replica, context.node, context.api_url),
+        configured_raft=context.configured.get(context.node),
         role=replica.role,
         leader=replica.leader,
         quorum=replica.has_quorum,
@@ -153,6 +153,7 @@ def _consistency_row(status: RaftStatus, skipped_index: int | None) -> Consisten
         repair_error=repair.error,
         repaired_s=None if repair.repaired_s is None else round(repair.repaired_s),
         skipped_index=skipped_index,
+        is_other_program=repair.is_other_program,
     )
 
 
@@ -194,7 +195,7 @@ async def compute_with_status(
 
 
 class LogFormats(Struct):
-    """Log format in use, newest format that a node reads, and nodes that block the upgrade."""
+    """Format of the cluster, newest format that a node reads, and nodes that block the upgrade."""
 
     present: int
     newest: int
@@ -273,7 +274,13 @@ def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
     roles = {voter.name: (voter, "voter") for voter in state.members}
     roles |= {learner.member.name: (learner.member, learner.role) for learner in state.learners}
     member, role = roles.get(name, (Member(name), "replica" if name in status.replica_names else "voter"))
-    return {"name": name, "member_role": role, "site": member.site, "api": url or member.api}
+    return {
+        "name": name,
+        "member_role": role,
+        "site": member.site,
+        "raft": member.raft,
+        "api": url or member.api,
+    }
 
 
 def node_rows(

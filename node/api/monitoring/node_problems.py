@@ -1,4 +1,4 @@
-"""Problems of single nodes: their state, disks, probes, versions and clocks."""
+"""Problems of single nodes: their state, disks, probes and clocks."""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
-from node.api.monitoring.node_status import NodeStatus, ProberStatus, newest_read, nodes_blocking_upgrade
+from node.api.monitoring.node_status import NodeStatus, ProberStatus
 from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.state.state import State
+from node.util.addresses import host_of, is_host_name, port_of
 from node.util.text import describe_halt, pluralize
 from raft.clocks import OFFSET_S_MAX
 from raft.status import RaftStatus
@@ -103,15 +104,6 @@ def _probe_problems(name: str, probes: ProberStatus) -> Iterator[StatusProblem]:
         yield problem_row("probes_stale", "warning", text, "qdns node show", name)
 
 
-def find_format_problems(state: State, nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
-    """Report the voters and learners that must be upgraded before a new log format can be used."""
-    newest = newest_read(nodes)
-    blocking = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
-    if blocking:
-        text = f"log format {newest} is blocked by {', '.join(blocking)}; upgrade these nodes (current format: {state.format})"
-        yield problem_row("format_blocked", "warning", text, "qdns nodes -o wide")
-
-
 def find_clock_problems(status: RaftStatus) -> Iterator[StatusProblem]:
     """Report the nodes whose clocks are wrong, or that the voters do not agree on the time."""
     clock = status.clock
@@ -161,12 +153,20 @@ def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStat
     differences = [
         *(f"{name} is in the file but not a member" for name in context.configured if name not in addresses),
         *(f"{name} is a member but not in the file" for name in voters if name not in context.configured),
-        *(
-            f"{name} is at {addresses[name]}, not at {address} as in the file"
-            for name, address in context.configured.items()
-            if addresses.get(name, "") not in ("", address)
-        ),
     ]
+    # The addresses of other nodes in the file are not used any more, so only the own one matters.
+    listed, configured = addresses.get(context.node), context.configured.get(context.node)
+    if listed and configured and listed != configured:
+        text = f"{context.node} runs at {configured}, but the list of members has {listed}"
+        is_move = port_of(listed) == port_of(configured) and not any(
+            is_host_name(host_of(address)) for address in (listed, configured)
+        )
+        command = (
+            f"move {context.node} {host_of(configured)}"
+            if is_move
+            else f"set {context.node} --raft {configured}"
+        )
+        yield problem_row("config_differs", "warning", text, f"qdns node {command}")
     if differences:
         text = f"the configuration of {context.node} differs from the cluster: {'; '.join(differences)}"
         yield problem_row("config_differs", "warning", text, "qdns node list")

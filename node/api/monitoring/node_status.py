@@ -1,6 +1,5 @@
 """The status of one node, as it tells it to clients and to the other nodes."""
 
-from collections.abc import Iterable
 from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
@@ -47,6 +46,7 @@ class Consistency(Struct):
     repair_error: Annotated[str, doc("why the latest repair failed")]
     repaired_s: Annotated[int | None, doc("seconds since the latest repair")]
     skipped_index: Annotated[int | None, doc("a log entry that it could not apply in the last hour")]
+    is_other_program: Annotated[bool, doc("it is not repaired, as the majority runs another version")] = False
 
 
 class NodeStatus(Struct):
@@ -58,6 +58,8 @@ class NodeStatus(Struct):
     name: str
     member_role: Literal["voter", "learner", "replica"] = "voter"
     site: str = ""
+    raft: Annotated[str, doc("Raft address in the list of members")] = ""
+    configured_raft: Annotated[str | None, doc("Raft address in its own configuration")] = None
     api: str = ""
     role: str | None = None
     leader: str | None = None
@@ -117,20 +119,3 @@ class NodeStatus(Struct):
     clock_ms: int | UnsetType = UNSET
     replicas: Annotated[dict[str, ReplicaReport] | UnsetType, doc("by name; only with scope=local")] = UNSET
     since_at: Timestamp = None
-
-
-def newest_read(nodes: Iterable[NodeStatus]) -> int:
-    """Return the newest log format that any voter or learner reads."""
-    return max((node.reads_format or 0 for node in nodes if node.member_role != "replica"), default=0)
-
-
-def nodes_blocking_upgrade(needed: int, nodes: Iterable[NodeStatus]) -> tuple[str, ...]:
-    """Return the voters and learners, as text, that are not known to read the log format."""
-    members = (node for node in nodes if node.member_role != "replica")
-    return tuple(_describe_format(node) for node in members if (node.reads_format or 0) < needed)
-
-
-def _describe_format(node: NodeStatus) -> str:
-    if node.reads_format is not None:
-        return f"{node.name} (version {node.version}, reads format {node.reads_format})"
-    return f"{node.name} ({node.version or 'does not answer'})"

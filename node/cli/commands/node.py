@@ -8,10 +8,11 @@ from urllib.parse import urlsplit
 import click
 
 from node.cli.api_address import load_config, segment
+from node.cli.commands.node_move import move_node
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
-from node.cli.options import CONFIG, client_options, combine_options, complete_nodes
-from node.cli.output import Json, report
+from node.cli.options import CONFIG, Duration, client_options, combine_options, complete_nodes
+from node.cli.output import Column, Json, age_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import given_keys, require_changes
 from node.cli.status_view import NODE_STATES, node_columns
@@ -47,6 +48,9 @@ POLL_S = 0.1
 @click.group(cls=Group, example="qdns node show ns3")
 def node() -> None:
     """Manage the nodes of the cluster."""
+
+
+node.add_command(move_node)
 
 
 @node.command("list", example="qdns nodes -o wide")
@@ -92,26 +96,31 @@ def create_node(
 ) -> None:
     """Add a node to the cluster.
 
-    It votes after it has caught up with the log. For an existing node this changes its addresses.
+    It votes after it has caught up with the log.
     """
+    if session.client.find(_path(name)) is not None:
+        hint = (
+            f"for a new address: qdns node move {name} ADDRESS; if it lost its data: qdns node replace {name}"
+        )
+        raise Failure(f"{name} is already a node of this cluster", ExitCode.CONFLICT, hint=hint)
     body = {"raft": raft, "api": _api_url(url), "site": site, "role": "replica" if replica else "voter"}
     body = {key: value for key, value in body.items() if value is not None}
     reply = session.client.write_once("PUT", _path(name), body)
-    if not reply["is_new"]:
-        report(session.out, "updated", f"node {name}", reply, note=f"its Raft address is {raft}")
-        return
     session.undo_command = f"qdns node delete {name}"
     note = "start it now" if replica else "start it now; it votes after it has caught up"
     report(session.out, "added", f"node {name}", reply, note=note)
 
 
-@node.command("set", example="qdns node set ns3 --raft 10.0.2.9:7300")
+@node.command("set", example="qdns node set ns3 --site ams")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
 @click.option("--raft", metavar="HOST:PORT", help="Raft address of the node.")
 @_address_options
 @member_write_options
 def set_node(session: Session, name: str, raft: str | None, url: str | None, site: str | None) -> None:
-    """Change the addresses or site of a node."""
+    """Change the addresses or site of a node.
+
+    This changes only the list of members. For a new IP address, use qdns node move.
+    """
     changes = require_changes(given_keys({"raft": raft, "api": _api_url(url), "site": site}))
     report(session.out, "changed", f"node {name}", session.client.write_once("PATCH", _path(name), changes))
 
@@ -139,6 +148,66 @@ def replace_node(session: Session, name: str, raft: str | None, url: str | None)
     reply = session.client.write_once("POST", f"{_path(name)}/replace", body)
     note = "start it with an empty data directory; it votes after it has caught up"
     report(session.out, "replaced", f"node {name}", reply, note=note)
+
+
+JOIN_TOKEN_COLUMNS = (
+    Column("NAME", "name"),
+    Column("FOR", lambda row: f"replacing {row['replaces']}" if row["replaces"] else f"a {row['role']}"),
+    Column("STATE", lambda row: f"used by {row['used_by']}" if row["used_by"] else row["state"]),
+    age_column("CREATED", "created_at"),
+    Column("BY", "created_by"),
+    Column("EXPIRES", lambda row: clock(row["expires_at"]), raw=lambda row: row["expires_at"]),
+)
+
+
+@node.command("join-token", example="qdns node join-token\nqdns node join-token --replace ns3 --for 1h")
+@click.option("--replica", is_flag=True, help="For a node that never votes.")
+@click.option("--replace", "replaces", metavar="NODE", help="For the machine that replaces a lost node.")
+@click.option("--for", "for_s", type=Duration(), metavar="TIME", help="Time until it expires (24h).")
+@click.option("--list", "is_list", is_flag=True, help="List the tokens instead.")
+@click.option("--revoke", metavar="NAME", help="Revoke a token instead.")
+@member_write_options
+def join_token(
+    session: Session,
+    replaces: str | None,
+    for_s: float | None,
+    revoke: str | None,
+    *,
+    replica: bool,
+    is_list: bool,
+) -> None:
+    """Create a token for qdns join.
+
+    Prints the command for the new machine. The token works once, and gives that machine the secrets of the cluster.
+    """
+    from node.cli.join_token import create_join_token, join_command
+
+    actions = {"--replica": replica, "--replace": replaces, "--list": is_list, "--revoke": revoke}
+    given = [option for option, value in actions.items() if value]
+    if for_s is not None and (is_list or revoke):
+        given.append("--for")
+    if len(given) > 1:
+        raise usage(f"{' and '.join(given)} cannot be combined")
+    if is_list:
+        session.show_list("/v1/join-tokens", JOIN_TOKEN_COLUMNS, "name")
+        return
+    if revoke:
+        reply = session.client.write("DELETE", f"/v1/join-tokens/{segment(revoke)}")
+        report(session.out, "revoked", f"join token {revoke}", reply)
+        return
+    options: Json = {"role": "replica" if replica else "voter", "replaces": replaces}
+    if for_s is not None:
+        options["expires_in_s"] = max(1, round(for_s))
+    own_status = session.client.get("/v1/status", scope="local")
+    token, reply = create_join_token(session.client, options)
+    command = join_command(own_status["api"], token) + (f" --name {replaces}" if replaces else "")
+    if not session.out.is_for_people:
+        session.out.document({"name": token.name, "token": token.text, "command": command, **reply})
+        return
+    session.prints_secret = True
+    session.undo_command = f"qdns node join-token --revoke {token.name}"
+    write_stderr("Run this as root on the new machine. Keep it secret; it works once.")
+    session.out.line(command)
 
 
 @node.command("transfer-leader", example="qdns node transfer-leader ns2")
@@ -282,6 +351,7 @@ def _fields(row: Json, status: Json) -> tuple[tuple[str, object], ...]:
         ("timeouts", _timeouts(row)),
         ("probes", _probes(probes) if probes else None),
         ("DNS", ", ".join(row.get("dns") or ()) or None),
+        ("Raft", row.get("raft") or None),
         ("API", row.get("api") or None),
         ("version", row.get("version")),
         ("format", f"reads {row['reads_format']}" if row.get("reads_format") else None),

@@ -4,11 +4,12 @@ from typing import Literal
 
 import msgspec
 
-from node.state.apply import services
+from node.state.apply import join_tokens, services
 from node.state.changes.audit import finish_with_audit
 from node.state.draft import Draft
 from node.state.model.command import Entry, Member, Seed
 from node.state.state import Applied, Learner, State
+from node.util import stable_msgpack
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import ROOT
 
@@ -37,8 +38,9 @@ def encode_note(note: MemberNote) -> bytes:
 def decode_note(data: bytes) -> MemberNote:
     """Decode a note; an invalid one is empty, as the membership change applies anyway."""
     try:
+        stable_msgpack.require_shallow(data)
         return msgspec.msgpack.decode(data, type=MemberNote) if data else MemberNote()
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except (msgspec.DecodeError, ValueError):
         return MemberNote()
 
 
@@ -102,6 +104,7 @@ def _report_changes(draft: Draft, before: State, nodes: tuple[ClusterNode, ...])
     for name in sorted(roles):
         text, (role, _) = f"{name} left the cluster", roles[name]
         draft.add_event("node.removed", name, text, node=name, before=role)
+        join_tokens.forget_tokens_of(draft, name)
 
 
 def seeded_learners(state: State, planned: tuple[Member, ...]) -> tuple[Learner, ...]:

@@ -219,6 +219,7 @@ ALONE = {
     ("patch", "/v1/nodes/{name}"),
     ("delete", "/v1/nodes/{name}"),
     ("post", "/v1/nodes/{name}/replace"),
+    ("post", "/v1/nodes/{name}/renew-certificate"),
     ("post", "/v1/nodes/{name}/transfer-leader"),
     ("post", "/v1/notify/{name}/test"),
     ("post", "/v1/tsig/{name}/test"),

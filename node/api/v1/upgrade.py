@@ -58,6 +58,6 @@ def finish_upgrade(context: ApiContext, _request: Request) -> Proposal:
 
     def answer(state: State, result: Accepted) -> Response:
         body = UpgradeFinished(result.index, result.changed, state.format, absent_replicas)
-        return json_response(body, headers={"Qdns-Index": str(result.index), "Qdns-Undo": "none"})
+        return json_response(body, result.index)
 
     return Proposal(SetFormat(newest), answer)

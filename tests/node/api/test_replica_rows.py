@@ -69,7 +69,7 @@ def test_replica_asks_another_only_with_shared_token(cluster: FakeCluster) -> No
 def test_healthy_without_asking(cluster: FakeCluster) -> None:
     status = read_status(with_replicas(cluster).context(), peers(cluster))
     row = row_of(status, "r7")
-    assert ("connected", 2, "1.0", None) == (row["state"], row["lag_entries"], row["version"], row["error"])
+    assert ("connected", 2, "1.0.0", None) == (row["state"], row["lag_entries"], row["version"], row["error"])
     assert [] == status["problems"]
     assert "3 of 3 nodes, 30 of 30 replicas running" in headline(status)
 

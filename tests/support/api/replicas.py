@@ -21,7 +21,7 @@ def with_replicas(cluster: FakeCluster, **changed: dict[str, Any]) -> FakeCluste
     decided(cluster)
     learners = tuple(Learner(Member(name, api=f"http://{name}"), "replica") for name in NAMES)
     cluster.state = msgspec.structs.replace(cluster.state, learners=learners)
-    usual = {"match_index": cluster.state.index - 2, "tags": NodeTags("1.0").encode()}
+    usual = {"match_index": cluster.state.index - 2, "tags": NodeTags("1.0.0").encode()}
     connections = tuple(Peer(name, **usual | changed.get(name, {})) for name in NAMES)
     cluster.replica = replace(cluster.replica, learners=connections, members=MEMBERS)
     return cluster

@@ -79,7 +79,9 @@ def test_finish_permits_new_commands(monkeypatch: pytest.MonkeyPatch) -> None:
 
     assert api.call("POST", "/v1/upgrade/finish?dry_run=true").json()["changed"]
     assert 1 == cluster.state.format
-    assert [True, False] == [api.call("POST", "/v1/upgrade/finish").json()["changed"] for _ in range(2)]
+    answers = [api.call("POST", "/v1/upgrade/finish") for _ in range(2)]
+    assert [True, False] == [answer.json()["changed"] for answer in answers]
+    assert ["none", None] == [answer.headers.get("Qdns-Undo") for answer in answers]
     assert (2, "none") == (cluster.state.format, api.get("/v1/upgrade").json()["step"])
     assert 1 == sum("format 2" in str(entry) for entry in cluster.state.audit.entries.values())
     assert "An upgrade is in progress" not in api.get("/nodes").text

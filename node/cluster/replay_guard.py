@@ -2,22 +2,27 @@
 
 A changed rule must depend on the format of the cluster. This is the guard for the day when that is forgotten: a node
 notes the digest of its State in the file ``checkpoint``, and another program must reach the same digest at that index
-before it may open the log. Otherwise a write that was acknowledged could be refused in the replay, and vanish.
+before it may open the log. So must the same program after an upgrade of Python or a library. Otherwise a write that
+was acknowledged could be refused in the replay, and vanish.
 """
 
 import asyncio
+import platform
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+import cryptography
+import dns.version
 import msgspec
 import structlog
 
 from node.cluster.cluster import Machine
 from node.state import snapshot
 from node.state.state import State
+from node.util.files import replace_file
 from node.util.tasks import start_task
 from node.util.version import program_id
 from node.zone.keys import Keyring
@@ -35,15 +40,29 @@ _POLL_S = 0.1
 
 
 class Checkpoint(msgspec.Struct, frozen=True):
-    """The digest that a program had at a log index. Every version reads it, so its fields never change."""
+    """The digest that a program had at a log index. Every version reads it, so its fields stay, and new ones have defaults."""
 
     program: str
     index: int
     digest: str
+    libraries: str = ""
+
+    @property
+    def is_own(self) -> bool:
+        """Whether it was written by the code that runs now."""
+        return (self.program, self.libraries) == (program_id(), _libraries())
+
+
+def _libraries() -> str:
+    """Return the versions of other code that decides whether a change is valid, as by parsing an address."""
+    return (
+        f"Python {platform.python_version()}, cryptography {cryptography.__version__}, "
+        f"dnspython {dns.version.version}, msgspec {msgspec.__version__}"
+    )
 
 
 def read_checkpoint(data_dir: Path) -> Checkpoint | None:
-    """Return None if the file is missing, or incomplete after a power failure. Raises ``OSError``."""
+    """Return None if the file is missing or damaged. Raises ``OSError``."""
     try:
         return msgspec.json.decode((data_dir / FILE_NAME).read_bytes(), type=Checkpoint)
     except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
@@ -86,12 +105,10 @@ class CheckpointWriter:
         if not state.index:
             return 0.0  # the journal is not replayed yet, and the previous checkpoint is worth more
         started_s = time.thread_time()
-        checkpoint = Checkpoint(program_id(), state.index, snapshot.digest(state))
-        new = self._path.with_suffix(".new")
+        checkpoint = Checkpoint(program_id(), state.index, snapshot.digest(state), _libraries())
         try:
-            new.touch(0o600)
-            new.write_bytes(msgspec.json.encode(checkpoint) + b"\n")
-            new.replace(self._path)
+            self._path.with_suffix(".new").touch(0o600)
+            replace_file(self._path, msgspec.json.encode(checkpoint) + b"\n")
         except OSError as error:
             if not self._has_failed:  # the journal reports the disk to the status
                 logger.warning("checkpoint.failed", file=str(self._path), detail=error.strerror)
@@ -119,7 +136,7 @@ def guard_start(settings: RaftSettings, keyring: Keyring) -> None:
     if settings.data_dir is None or not has_data(settings):
         return
     checkpoint = read_checkpoint(settings.data_dir)
-    if checkpoint is not None and checkpoint.program != program_id():
+    if checkpoint is not None and not checkpoint.is_own:
         # Later entries are left to the log: a replica that cannot apply one must halt and answer, not end.
         check = _replay(settings, keyring, checkpoint, until_index=checkpoint.index)
         logger.info("data.checked", written_by=checkpoint.program, index=check.compared_index)
@@ -134,7 +151,7 @@ def check_data(settings: RaftSettings, keyring: Keyring, wait_s: float = WAIT_S_
     """Load and replay all data of a node that may be running, and compare. Raises ``RaftError`` and ``OSError``."""
     assert settings.data_dir is not None
     checkpoint = read_checkpoint(settings.data_dir)
-    if checkpoint is not None and checkpoint.program != program_id():
+    if checkpoint is not None and not checkpoint.is_own:
         with open_stored_log(settings) as stored:
             last_index = stored.last_index
         until_s = time.monotonic() + wait_s
@@ -151,7 +168,8 @@ def _replay(
     with open_stored_log(settings) as stored:
         compared_index = stored.snapshot_index  # a snapshot has its own digest, which loading checks
         for index in stored.replay(machine):
-            if checkpoint is not None and index == checkpoint.index:
+            # The snapshot wins over a checkpoint with the same index: a repair may have replaced a wrong State.
+            if checkpoint is not None and index == checkpoint.index > stored.snapshot_index:
                 if snapshot.digest(machine.state) != checkpoint.digest:
                     raise _differs(settings, checkpoint)
                 compared_index = index
@@ -162,9 +180,12 @@ def _replay(
 
 
 def _differs(settings: RaftSettings, checkpoint: Checkpoint) -> RaftError:
+    own, former = program_id(), checkpoint.program
+    if checkpoint.libraries not in ("", _libraries()):
+        own, former = f"{own} with {_libraries()}", f"{former} with {checkpoint.libraries}"
     return RaftError(
-        f"This version ({program_id()}) reads the data in {settings.data_dir} differently than version "
-        f"{checkpoint.program} did, so confirmed changes could be lost: run that version and report this bug. "
+        f"This version ({own}) reads the data in {settings.data_dir} differently than version "
+        f"{former} did, so confirmed changes could be lost: run that version and report this bug. "
         f"If qdns status told you to go back to this version, delete {settings.data_dir}/{FILE_NAME} first.",
         exit_code=EXIT_WRONG_SETUP,
     )

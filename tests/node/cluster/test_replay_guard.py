@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from node.cluster import cluster as cluster_module
@@ -118,6 +119,42 @@ def test_changed_rule_is_refused(
     assert (3, before) == (raised.value.exit_code, files(tmp_path))
     (tmp_path / "checkpoint").unlink()
     check(settings, NO_KEYRING)
+
+
+def test_library_that_changes_a_result_is_refused(
+    settings: RaftSettings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_node(settings, SEED, PUT_ZONE)
+    monkeypatch.setitem(HANDLERS, PutZone, lambda draft, _: draft.refused("invalid", "a stricter parser"))
+    monkeypatch.setattr("dns.version.version", "99.0")
+    with pytest.raises(RaftError, match=r"with Python .* dnspython 99.0.* differently .* with Python"):
+        guard_start(settings, NO_KEYRING)
+
+
+def test_checkpoint_from_before_a_repair_is_ignored(
+    settings: RaftSettings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In an idle cluster, the snapshot of a repair has the log index at which the node noted its wrong digest."""
+    run_node(settings, SEED, PUT_ZONE)
+    run_node(replace(settings, snapshot_entries=2), then=wait_for_compaction)
+    with open_stored_log(settings) as stored:
+        wrong = msgspec.structs.replace(read_checkpoint(tmp_path), index=stored.snapshot_index, digest="0" * 32)  # type: ignore[type-var]
+    (tmp_path / "checkpoint").write_bytes(msgspec.json.encode(wrong))
+    become_next_version(monkeypatch, refuses_zones=False)
+    guard_start(settings, NO_KEYRING)
+    assert check_data(settings, NO_KEYRING, wait_s=0).compared_index > 2
+
+
+def test_checkpoint_is_on_disk_before_it_replaces_the_previous_one(
+    settings: RaftSettings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a power failure can leave an empty file, and the next version is not checked at all."""
+    synced = []
+    monkeypatch.setattr(
+        "os.fdatasync", lambda descriptor: synced.append(Path(f"/proc/self/fd/{descriptor}").resolve())
+    )
+    run_node(settings, SEED)
+    assert tmp_path / "checkpoint.new" in synced
 
 
 def test_check_waits_for_the_latest_change_of_a_running_node(

@@ -1,14 +1,13 @@
 """Compare the State with a file, and make the commands that remove the differences.
 
 A request has one line of JSON for the header, then one for each part of at most a few hundred records, so that a node
-decodes a large request in small steps. Both ends must have the same schema; otherwise unknown keys would be lost.
+decodes a large request in small steps. The node must read the format of the client; otherwise unknown keys would be lost.
 
 The file decides about the zones, services and push targets that it names, and about all records of a zone for which it
 has any, except addresses of services, leased records and ACME challenges. A zone's settings are its SOA and NS records,
 which are always compared. Objects that the file does not name are reported, and deleted only with ``prune``.
 """
 
-import functools
 import hashlib
 import io
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
@@ -56,6 +55,7 @@ from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
 from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, iter_record_texts, type_to_text, with_records
 from node.zone.zone import Zone, soa_with_serial
+from raft.formats import FORMAT, OLDEST_FORMAT
 
 LINE_BYTES_MAX = 1024 * 1024
 _PART_ITEMS = 200
@@ -79,7 +79,8 @@ class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The first line of a request."""
 
-    schema: str
+    format: int
+    """The format that a node must read to understand all lines; see ``raft.formats``."""
     parts: int = 0
     """Number of lines that follow: a truncated request must not delete the rest."""
     prune: bool = False
@@ -96,19 +97,10 @@ class PlanRequest(msgspec.Struct, frozen=True):
     plan: str = ""
 
 
-@functools.cache
-def schema_digest() -> str:
-    """Return a digest of the schema; programs understand each other if it is equal."""
-    structs = [DesiredState, *(kind.spec for kind in KINDS.values() if kind.in_file)]
-    return hashlib.blake2b(
-        msgspec.json.encode(msgspec.json.schema_components(structs)), digest_size=8
-    ).hexdigest()
-
-
 def encode(desired: DesiredState, *, prune: bool = False, plan: str = "") -> bytes:
     """Encode a request."""
     parts = [msgspec.json.encode(part) for part in _parts(desired)]
-    return b"\n".join((msgspec.json.encode(PlanHeader(schema_digest(), len(parts), prune, plan)), *parts))
+    return b"\n".join((msgspec.json.encode(PlanHeader(FORMAT, len(parts), prune, plan)), *parts))
 
 
 def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest:
@@ -152,9 +144,9 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
 
 
 def _read_header(line: bytes) -> PlanHeader:
-    # The schema is compared first: the header of another version may have keys that this one would refuse.
-    digest = msgspec.json.decode(line, type=dict[str, msgspec.Raw]).get("schema", msgspec.Raw(b'""'))
-    if msgspec.json.decode(digest, type=str) != schema_digest():
+    # The format is checked first: the header of another version may have keys that this one would refuse.
+    format_ = msgspec.json.decode(line, type=dict[str, msgspec.Raw]).get("format", msgspec.Raw(b"0"))
+    if not OLDEST_FORMAT <= msgspec.json.decode(format_, type=int) <= FORMAT:
         raise BadPlanRequest(
             "it was written by a different version of qdns; use the version that this node runs"
         )

@@ -133,7 +133,7 @@ def test_scopes(cluster: FakeCluster) -> None:
     assert 200 == post(api, "/v1/apply", headers=bearer(ADMIN)).status_code
 
 
-@pytest.mark.parametrize("body", [b"", b"{}", b"[1]", encode(WIDER).replace(b'"schema":"', b'"schema":"0')])
+@pytest.mark.parametrize("body", [b"", b"{}", b"[1]", encode(WIDER).replace(b'"format":', b'"format":99')])
 def test_invalid_bodies(api: Api, body: bytes) -> None:
     """What qdns of this version does not write is refused with a sentence."""
     refused = api.call("POST", "/v1/apply", content=body)

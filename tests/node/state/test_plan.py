@@ -9,7 +9,7 @@ import pytest
 
 from node.config.reader import loads
 from node.health.check import Check
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, Service, ServiceDefaults
 from node.state.apply.push_targets import TARGET
 from node.state.changes import plan as planning
 from node.state.changes.plan import BadPlanRequest, DesiredState, TooManyDifferences, decode, encode, make_plan
@@ -261,14 +261,26 @@ def test_no_differences_after_applying_plan(seed: int) -> None:
         b"{}",
         b"[]",
         b"\xff",
-        b'{"schema":5}',
+        b'{"format":"1"}',
+        b'{"format":0}',
         encode(FILE)[:-1],
-        encode(FILE).replace(b'"schema":"', b'"schema":"0'),
+        encode(FILE).replace(b'"format":', b'"format":99'),
     ],
 )
 def test_invalid_requests_are_rejected(data: bytes) -> None:
     with pytest.raises(BadPlanRequest):
         decode(data)
+
+
+def test_request_of_version_1_0_is_read() -> None:
+    """Neither a patch release, nor the versions of Python and msgspec on the client may matter."""
+    request = decode(b'{"format":1,"parts":1,"prune":true}\n{"service_defaults":{}}')
+    assert (True, ServiceDefaults()) == (request.prune, request.desired.service_defaults)
+
+
+def test_request_of_a_newer_format_is_explained() -> None:
+    with pytest.raises(BadPlanRequest, match="use the version that this node runs"):
+        decode(b'{"format":200,"new_key":true}')
 
 
 def test_unknown_keys_are_rejected() -> None:

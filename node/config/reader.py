@@ -21,6 +21,7 @@ from node.config.services import build_services
 from node.config.toml import Index
 from node.health.service import Service
 from node.state.all_kinds import KINDS
+from node.util import stable_msgpack
 from node.util.logs import LogFormat, LogLevel
 
 _LOG_VARIABLES = {"QDNS_LOG_LEVEL": ("level", LogLevel), "QDNS_LOG_FORMAT": ("format", LogFormat)}
@@ -247,5 +248,5 @@ def shared_hashes(config: Config) -> dict[str, str]:
         "[[api.tokens]]": sorted(token.name for token in config.api.tokens),
     }
     return {
-        name: hashlib.sha256(msgspec.msgpack.encode(value)).hexdigest()[:12] for name, value in shared.items()
+        name: hashlib.sha256(stable_msgpack.encode(value)).hexdigest()[:12] for name, value in shared.items()
     }

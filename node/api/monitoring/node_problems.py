@@ -133,8 +133,7 @@ def _offset_text(offset_s: float) -> str:
     return f"{abs(offset_s):.1f} s {'ahead of' if offset_s > 0 else 'behind'}"
 
 
-def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
-    """Report configuration files that differ from each other, or from the cluster's list of members."""
+def _find_config_drift(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     by_hash: dict[frozenset[tuple[str, str]], list[str]] = defaultdict(list)
     for row in nodes:
         if row.config_hashes:
@@ -146,6 +145,13 @@ def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStat
         settings = ", ".join(sorted({setting for setting, _ in not_shared}))
         text = f"the configuration files of {sides} differ in settings that must be equal: {settings}"
         yield problem_row("config_drift", "warning", text, "qdns config show")
+
+
+def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
+    """Report configuration files that differ from each other, or from the cluster's list of members."""
+    # Another version may have more settings, or other hashes for the same file.
+    for version in dict.fromkeys(row.version for row in nodes):
+        yield from _find_config_drift([row for row in nodes if row.version == version])
     if not context.configured or not state.members:
         return
     voters = {member.name: member.raft for member in state.members}

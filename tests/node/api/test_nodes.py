@@ -151,6 +151,19 @@ def test_different_configuration_files(cluster: FakeCluster) -> None:
     assert "config_drift" not in {each["code"] for each in read_status(context, answers)["problems"]}
 
 
+def test_configuration_is_compared_within_a_version(cluster: FakeCluster) -> None:
+    """A later version has more settings, and other hashes for the same file."""
+    context = cluster.context(file__config_hashes={"[[services]]": "a"})
+    later = read_node(context) | {"version": "9.0", "config_hashes": {"[[services]]": "b", "[[labels]]": "a"}}
+    answers = {name: PeerAnswer(later | {"name": name}) for name in ("ns2", "ns3")}
+    assert "config_drift" not in {problem["code"] for problem in read_status(context, answers)["problems"]}
+    answers["ns3"] = PeerAnswer(
+        later | {"name": "ns3", "config_hashes": {"[[services]]": "c", "[[labels]]": "a"}}
+    )
+    texts = {problem["code"]: problem["text"] for problem in read_status(context, answers)["problems"]}
+    assert "of ns2 and ns3 differ in settings that must be equal: [[services]]" in texts["config_drift"]
+
+
 def test_configuration_differs_from_members(cluster: FakeCluster) -> None:
     """A configuration that says otherwise is shown, never followed."""
     api = Api(cluster, configured={"ns1": "127.0.0.1:7300", "ns2": "127.0.0.9:7300", "ns4": "127.0.0.4:7300"})

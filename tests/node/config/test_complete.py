@@ -1,13 +1,14 @@
 """Settings of valid files."""
 
 import base64
+import dataclasses
 import shutil
 from pathlib import Path
 
 import msgspec
 import pytest
 
-from node.config.reader import load
+from node.config.reader import load, shared_hashes
 from node.config.schema import ApiTlsTable, ZoneDnssecTable
 from node.config.secret import Secret
 from node.health.check import Check
@@ -322,3 +323,12 @@ def test_relative_name_server():
     settings = accepted(text).zones[0].settings
     names = [from_text(name) for name in ("ns1.example.com", "ns2.example.net", "admin.example.com")]
     assert names == [*settings.nameservers, settings.contact]
+
+
+def test_shared_hash_is_the_same_for_a_default_and_its_value():
+    """Whether msgspec leaves out a value that equals its default depends on the version of Python."""
+    config = accepted(MINIMAL + SERVICE)
+    decoded = msgspec.msgpack.decode(msgspec.msgpack.encode(config.zones[0].settings.retry_s))
+    settings = msgspec.structs.replace(config.zones[0].settings, retry_s=decoded)
+    zones = (msgspec.structs.replace(config.zones[0], settings=settings),)
+    assert config.shared_hashes == shared_hashes(dataclasses.replace(config, zones=zones))

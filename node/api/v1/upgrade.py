@@ -47,6 +47,9 @@ def finish_upgrade(context: ApiContext, _request: Request) -> Proposal:
     nodes = node_rows(context, {}, has_digest=False)  # the Raft connections tell the versions
     newest = max(context.state().format, newest_read(nodes))
     if newest > context.state().format:
+        if any(node.state == "unknown" for node in nodes):
+            detail = f"{context.node} has no connection to the replicas, and does not know their versions"
+            raise Problem("conflict", detail, "run qdns upgrade finish on a voter")
         if blocking := nodes_blocking_upgrade(newest, nodes):
             detail = (
                 f"the upgrade cannot be finished before these nodes run the new version: {', '.join(blocking)}"

@@ -146,3 +146,13 @@ def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> 
     status = read_status(cluster.context(node="r0"), {})
     assert "answers DNS queries from old data" in headline(status)
     assert headline(status | {"zones": []}).endswith("has no zones to answer from.")
+
+
+def test_replica_cannot_finish_an_upgrade_for_other_replicas(cluster: FakeCluster) -> None:
+    """It has no connection to them, so it would take running ones with the old version for absent."""
+    with_replicas(cluster)
+    upgraded = NodeTags("2.0.0", reads_format=2).encode()
+    become_replica(cluster, peers=tuple(Peer(name, tags=upgraded) for name in VOTER_URLS))
+    answer = Api(cluster, node="r0", reads_format=2).call("POST", "/v1/upgrade/finish")
+    assert (409, 1) == (answer.status_code, cluster.state.format)
+    assert "on a voter" in answer.json()["hint"]

@@ -26,8 +26,8 @@ REQUESTS_PER_MINUTE_MAX = 60
 """For each client network. Anybody can send these requests, and each costs about a millisecond."""
 
 
-class RenewalBody(Body):
-    """The request of a replica for a new certificate."""
+class RenewalBody(Body, forbid_unknown_fields=False):
+    """The request of a replica for a new certificate. A later version may send more fields."""
 
     certificate: Annotated[str, doc("its present Raft or API certificate in PEM; it may have expired")]
     request: Annotated[str, doc("certificate signing request for the same key, in PEM")]

@@ -44,8 +44,8 @@ FILE_BYTES_MAX = 1024 * 1024
 _Text = Annotated[str, Meta(max_length=300)]
 
 
-class JoinSecrets(Body):
-    """What shows that a machine may join."""
+class JoinSecrets(Body, forbid_unknown_fields=False):
+    """What shows that a machine may join. A later version may send more fields."""
 
     token: Annotated[_Text, doc("the secret of the join token")]
     attempt: Annotated[_Text, doc("a secret of the machine; with the same one, it can repeat its join")]

@@ -5,8 +5,11 @@ from typing import Any
 import msgspec
 import pytest
 
+from node.api.http.request_body import read_data
 from node.api.monitoring.node_status import Consistency, NodeStatus
 from node.api.monitoring.upgrade_status import nodes_blocking_upgrade, upgrade_status
+from node.api.v1.certificates import RenewalBody
+from node.api.v1.join import JoinBody
 from node.state.model.command import Member, PutZone
 from tests.node.api.conftest import SEED, Api, FakeCluster
 from tests.support.api.pages import text
@@ -85,3 +88,12 @@ def test_finish_permits_new_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (2, "none") == (cluster.state.format, api.get("/v1/upgrade").json()["step"])
     assert 1 == sum("format 2" in str(entry) for entry in cluster.state.audit.entries.values())
     assert "An upgrade is in progress" not in api.get("/nodes").text
+
+
+@pytest.mark.parametrize("body", [JoinBody, RenewalBody])
+def test_requests_of_later_nodes_may_have_more_fields(body: Any) -> None:
+    fields = {
+        field.name: 1 if field.name.endswith(("_format", "_ms")) else "a"
+        for field in msgspec.structs.fields(body)
+    }
+    assert read_data(body, fields) == read_data(body, fields | {"later": True})

@@ -35,7 +35,7 @@ from node.notify.settings import (
 from node.push.settings import PusherSettings, token_key
 from node.state.node_tags import NodeTags
 from node.util.faults import Fault, faults
-from node.util.tls import CertificateFiles
+from node.util.tls import BadCertificate, Certificate, CertificateFiles
 from node.util.version import program_id, version
 from node.zone.keys import Keyring
 from raft.identity import NodeIdentity
@@ -159,6 +159,19 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
     node_token = _node_token(config.cluster.name, node_secrets.cluster_secret)
     renewal = _renewal_settings(config, tls, node_secrets.api_certificate)
     return NodeSettings(config, node_secrets, raft, _keyring(config, environ), node_token, renewal=renewal)
+
+
+def check_certificates(settings: NodeSettings) -> None:
+    """Raise ``StartError`` if the API or DNS over TLS would not start with its certificate.
+
+    A running node keeps its old certificate when the files go bad, so they may have been unusable for weeks.
+    """
+    own = settings.secrets
+    for files in filter(None, (own.api_certificate, own.public_certificate, own.tables.dns.tls)):
+        try:
+            Certificate(files)
+        except BadCertificate as error:
+            raise StartError(f"The node cannot start with its certificate: {error}.") from None
 
 
 def tls_files(tls: ClusterTlsTable, environ: Mapping[str, str]) -> TlsFiles:

@@ -19,7 +19,7 @@ import structlog
 
 from node.cluster.replay_guard import check_data, has_data
 from node.config.model import Node
-from node.daemon.settings import NodeSettings, StartError
+from node.daemon.settings import NodeSettings, StartError, check_certificates
 from node.daemon.systemd import Sockets
 from node.dns.server.component import WORKERS_DIRECTORY, DnsComponent
 from node.dns.sockets import ListenFailed, read_address
@@ -158,9 +158,10 @@ def take_over_running_node(settings: NodeSettings) -> NodeSettings:
     Raises ``StartError`` and ``OSError``.
     """
     try:
+        check_certificates(settings)
         if has_data(settings.raft):
             check_data(settings.raft, settings.keyring)
-    except RaftError as error:
+    except (RaftError, StartError) as error:
         raise StartError(f"{error} The running process was not stopped.", error.exit_code) from None
     logger.info("node.taking_over", node=settings.config.node.name)
     try:

@@ -2,6 +2,7 @@
 
 import os
 from dataclasses import asdict
+from pathlib import Path
 
 import click
 
@@ -48,21 +49,26 @@ def _show_status(status: Json, out: Printer) -> None:
 
 @upgrade.command("check", example="qdns upgrade check -c /etc/quorumdns/cluster.toml")
 @click.option("--node", "name", metavar="NAME", help="Name of this node (LOCAL_NODE, or by address).")
+@click.option("--pid", type=click.IntRange(1), help="Process whose environment has the secrets.")
 @CONFIG
 @output_options
-def check(session: Session, name: str | None) -> None:
+def check(session: Session, name: str | None, pid: int | None) -> None:
     """Check that this version reads a node's data.
 
     Run it with the new version on the node's machine, before you restart the node. It loads the data, applies the
     stored changes, and compares the result with that of the version that ran last. It changes nothing, and the node
     may keep running. It needs as much memory as the node.
+
+    If the node gets its name or its secrets from systemd or from environment variables, give its process with --pid.
     """
     from node.cluster.replay_guard import check_data, has_data
-    from node.daemon.settings import StartError, node_settings
+    from node.daemon.settings import StartError, check_certificates, node_settings
     from raft.errors import RaftError
 
     try:
-        settings = node_settings(load_config(session.settings.config, os.environ, name))
+        environ = os.environ if pid is None else _environment_of(pid)
+        settings = node_settings(load_config(session.settings.config, environ, name), environ)
+        check_certificates(settings)
         data_dir = settings.raft.data_dir
         if not has_data(settings.raft):
             hint = "run this on the machine of a node, with its configuration"
@@ -79,6 +85,12 @@ def check(session: Session, name: str | None) -> None:
     else:
         text += f"; it agrees with version {result.written_by} up to index {result.compared_index}"
     session.out.result(asdict(result), text)
+
+
+def _environment_of(pid: int) -> dict[str, str]:
+    """Return the environment with which a process was started. Raises ``OSError``."""
+    entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
+    return dict(entry.split("=", 1) for entry in entries if "=" in entry)
 
 
 @upgrade.command("finish", example="qdns upgrade finish")

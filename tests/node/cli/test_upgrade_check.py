@@ -1,0 +1,58 @@
+"""The checks before a restart find what would keep the new process from starting, and nothing else."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from node.config.reader import load
+from node.daemon import takeover
+from node.daemon.settings import StartError, node_settings
+from raft.journal import WalJournal
+from tests.node.config.helpers import write_certificate
+
+CONFIG = """
+cluster = { name = "test" }
+nodes = [{ name = "ns1", raft = "127.0.0.1:7300" }]
+raft = { data_dir = "data" }
+"""
+
+
+def write_node(folder: Path, tables: str) -> Path:
+    (folder / "data").mkdir(0o700)
+    WalJournal(folder / "data" / "journal", "test", "ns1").close()
+    (folder / "cluster.toml").write_text(CONFIG + tables)
+    return folder / "cluster.toml"
+
+
+def run_check(config: Path, *options: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "node", "upgrade", "check", "-c", str(config), *options]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+
+def test_secrets_come_from_the_running_process(tmp_path: Path) -> None:
+    """The Debian package runs the check outside the service, and so without its credentials."""
+    config = write_node(tmp_path, '[encryption]\nsecret = "credential:encryption"\n')
+    (tmp_path / "encryption").write_text("0123456789abcdef" * 4)
+    assert "CREDENTIALS_DIRECTORY" in run_check(config).stderr
+    before = set(tmp_path.rglob("*"))
+    environ = {"CREDENTIALS_DIRECTORY": str(tmp_path)}
+    with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE, env=environ) as service:
+        result = run_check(config, "--pid", str(service.pid))
+    assert 0 == result.returncode, result.stderr
+    assert before == set(tmp_path.rglob("*"))
+
+
+def test_bad_certificate_is_found_before_the_old_process_stops(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config = write_node(tmp_path, '[api.tls]\ncert = "api.pem"\nkey = "file:api.key"\n')
+    write_certificate(tmp_path / "api.pem", tmp_path / "api.key")
+    assert 0 == run_check(config).returncode
+    write_certificate(tmp_path / "api.pem", tmp_path / "another.key")
+    result = run_check(config)
+    assert (3, True) == (result.returncode, "do not match" in result.stderr)
+    monkeypatch.setattr(takeover, "take_over", lambda _: pytest.fail("the old process was stopped"))
+    with pytest.raises(StartError, match=r"do not match.*was not stopped"):
+        takeover.take_over_running_node(node_settings(load(config, {})))

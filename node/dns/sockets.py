@@ -191,22 +191,50 @@ def _error_text(address: ListenAddress, protocol: str, error: OSError) -> str:
         errno.EAFNOSUPPORT: "IPv6 is switched off on this machine: remove the address from the configuration",
     }
     hint = hints.get(error.errno or 0, "check the address")
+    if error.errno == errno.EADDRINUSE and _collides_with_resolved(address):
+        hint = (
+            f"systemd-resolved listens on {_RESOLVED_STUB}: name this machine's own addresses in [dns] listen, "
+            "or set DNSStubListener=no in /etc/systemd/resolved.conf and link /etc/resolv.conf to "
+            "/run/systemd/resolve/resolv.conf"
+        )
     reason = os.strerror(error.errno or 0).lower()
     return f"cannot listen for DNS on {address} ({protocol}): {reason}; {hint}"
+
+
+def _collides_with_resolved(address: ListenAddress) -> bool:
+    """Return whether the address includes that of systemd-resolved, and that one is in use."""
+    if address.port != _RESOLVED_STUB.port or address.host not in ("0.0.0.0", _RESOLVED_STUB.host):  # noqa: S104
+        return False
+    # A program on all addresses, such as dnsmasq, has the address of systemd-resolved too, but also its neighbour.
+    neighbour = ListenAddress("127.0.0.52", _RESOLVED_STUB.port)
+    return _is_in_use(_RESOLVED_STUB) and not _is_in_use(neighbour)
 
 
 QUESTIONS = 4
 PATIENCE_S = 1.0
 FRESH_S = 1.0
 """A result is reused for this time."""
+FLOOD_DATAGRAMS_MIN = 1000
+"""A socket's buffer holds about this many queries. If workers read fewer during a test, none was lost for lack of room."""
 _ANY = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - it is read here, not listened on
 
 
 class SelfCheck:
     """Tests whether the node answers on its addresses; concurrent callers share one test."""
 
-    def __init__(self, addresses: Callable[[], Sequence[str]], zone: Callable[[], Name | None]) -> None:
-        """``zone`` returns the zone whose SOA is queried, None if there is none."""
+    def __init__(
+        self,
+        addresses: Callable[[], Sequence[str]],
+        zone: Callable[[], Name | None],
+        datagram_count: Callable[[], int] = int,
+    ) -> None:
+        """``zone`` returns the zone whose SOA is queried, None if there is none.
+
+        ``datagram_count`` returns how many datagrams the UDP workers have read so far.
+        """
+        self.was_flooded = False
+        """Whether the workers read so much during the last test that a full buffer can explain a lost query."""
+        self._datagram_count = datagram_count
         self._addresses = addresses
         self._zone = zone
         self._round: asyncio.Task[tuple[str, ...]] | None = None
@@ -230,7 +258,9 @@ class SelfCheck:
         queries = []
         for address in addresses:
             queries += [self._ask(address, zone) for _ in range(QUESTIONS)]
+        count_before = self._datagram_count()
         answered = await asyncio.gather(*queries)
+        self.was_flooded = self._datagram_count() - count_before >= FLOOD_DATAGRAMS_MIN
         return tuple(
             address
             for number, address in enumerate(addresses)

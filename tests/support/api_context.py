@@ -99,5 +99,7 @@ def _stub_components() -> dict[str, Any]:
             change=None,
             push_target=None,
         ),
-        "liveness": SimpleNamespace(check=returning({"raft": "", "dns": "", "probes": ""})),
+        "liveness": SimpleNamespace(
+            check=returning({"raft": "", "dns": "", "probes": ""}), answer_problem=returning("")
+        ),
     }

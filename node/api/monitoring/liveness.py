@@ -39,13 +39,17 @@ class LivenessChecks:
         """
         dns_problem = self._worker_problem()
         if not dns_problem:
-            silent = await self._dns.silent()
-            dns_problem = "" if for_restart and self._is_overloaded() else _dns_problem(silent)
+            dns_problem = await self.answer_problem() if for_restart else _dns_problem(await self._dns.silent())
         return {
             "raft": self._log_problem(),
             "dns": dns_problem,
             "probes": self._probe_problem(),
         }
+
+    async def answer_problem(self) -> str:
+        """Return which addresses do not answer a test query, or an empty text; a flood that loses it is no problem."""
+        silent = await self._dns.silent()
+        return "" if self._dns.was_flooded or self._is_overloaded() else _dns_problem(silent)
 
     async def reason_to_restart(self) -> str:
         """Return why the process should be restarted, or an empty text; overdue probes are no reason."""

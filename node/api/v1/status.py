@@ -67,24 +67,42 @@ async def get_healthz(context: ApiContext, _request: Request) -> Response:
 async def get_readyz(context: ApiContext, request: Request) -> Response:
     """Readiness of this node.
 
-    ``?noleader`` checks DNS answers only, which need no leader. Dashboards of other nodes may read it, to find a node
-    that works.
+    ``?noleader`` says only whether the node answers DNS queries, for anycast and load balancers. Dashboards of other
+    nodes may read it, to find a node that works.
     """
-    problems = await context.liveness.check()
-    node_problem = problems["dns"]
-    if not node_problem and context.dns.has_former_answers():
-        node_problem = "the UDP workers still have the answers from before the restart"
-    parts = [
-        ("node", node_problem),
-        ("store", problems["raft"] or context.dns.freshness.not_ready_reason()),
-    ]
-    if context.cluster.status().is_diverged:
-        parts.append(("data", DIVERGED_TEXT))
-    if "noleader" not in request.query:
-        parts.insert(1, ("leader", _leader_problem(context)))
+    if "noleader" in request.query:
+        parts = [("dns", await _answering_problem(context))]
+    else:
+        problems = await context.liveness.check()
+        parts = [
+            ("node", problems["dns"] or _former_answers_problem(context)),
+            ("leader", _leader_problem(context)),
+            ("store", problems["raft"] or context.dns.freshness.not_ready_reason()),
+        ]
+        if context.cluster.status().is_diverged:
+            parts.append(("data", DIVERGED_TEXT))
     response = _checks_response(parts, context.dns.freshness.outdated_reason())
     response.headers.update(cors_headers(context, request))
     return response
+
+
+async def _answering_problem(context: ApiContext) -> str:
+    """Return why queries get no answer from the node's data, or an empty text.
+
+    A lost quorum, a blocked Raft thread and a flood do not count. They can hit all nodes at once, and if all
+    withdraw their routes, the domain is gone.
+    """
+    return (
+        context.dns.freshness.not_ready_reason()
+        or _former_answers_problem(context)
+        or await context.liveness.answer_problem()
+    )
+
+
+def _former_answers_problem(context: ApiContext) -> str:
+    if context.dns.has_former_answers():
+        return "the UDP workers still have the answers from before the restart"
+    return ""
 
 
 @Route("GET", "/health", None)

@@ -261,6 +261,10 @@ class DnsComponent:
             problems.append("the TCP worker hangs")
         return "; ".join(problems)
 
+    def datagram_count(self) -> int:
+        """Return about how many datagrams the UDP workers have read."""
+        return 0 if self.udp_workers is None else stats.datagram_count(self.udp_workers.counts())
+
     def has_former_answers(self) -> bool:
         """Return whether the UDP workers still answer as they did before this process started."""
         return self.udp_workers is not None and self.udp_workers.has_former_table

@@ -62,6 +62,11 @@ def answer_place(type_: int, rcode: int) -> int:
     return kind * len(RCODES) + min(rcode, len(RCODES) - 1)
 
 
+def datagram_count(line: Sequence[int]) -> int:
+    """Return about how many datagrams were read; some, such as one whose response was not sent, count twice."""
+    return sum(line[:BATCHES]) + line[LIMITED] + line[CUT]
+
+
 class Stats:
     """The counters of all UDP workers."""
 

@@ -38,7 +38,7 @@ def has_answer(cluster: LocalCluster, name: str, label: str) -> bool:
 
 
 def readiness(cluster: LocalCluster, name: str) -> requests.Response:
-    return requests.get(f"{cluster.url(name)}/readyz?noleader", timeout=10)
+    return requests.get(f"{cluster.url(name)}/readyz", timeout=10)
 
 
 def test_node_that_skips_an_entry_repairs_itself(cluster: LocalCluster) -> None:

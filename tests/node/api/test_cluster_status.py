@@ -313,6 +313,21 @@ def test_health_of_components(
     assert (well, {"health": "false", "reason": f"{sick}: why"}) == (as_json.status_code, as_json.json())
 
 
+@pytest.mark.parametrize(("problem", "status"), [("", 200), ("no answer from 192.0.2.1:53", 503)])
+def test_only_answers_count_without_a_leader(cluster: FakeCluster, problem: str, status: int) -> None:
+    async def check(**_options: bool) -> dict[str, str]:
+        return {"raft": "blocked", "dns": "the TCP worker hangs", "probes": "overdue"}
+
+    async def answer_problem() -> str:
+        return problem
+
+    reply = Api(cluster, liveness__check=check, liveness__answer_problem=answer_problem).get("/readyz?noleader")
+    assert (status, f"[-]dns not ok: {problem}\n" if problem else "[+]dns ok\n") == (
+        reply.status_code,
+        reply.text,
+    )
+
+
 def test_node_is_not_ready_while_its_udp_workers_have_former_answers(cluster: FakeCluster) -> None:
     api = Api(cluster, dns__has_former_answers=lambda: True)
     assert (200, 503) == tuple(api.get(path).status_code for path in ("/healthz", "/readyz?noleader"))

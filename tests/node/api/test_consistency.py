@@ -29,7 +29,7 @@ def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
     assert sentence in status["problems"][0]["text"]
     assert sentence in text(api.get("/").text)
     statuses = [api.get(path).status_code for path in ("/readyz", "/readyz?noleader", "/health", "/healthz")]
-    assert [503, 503, 503, 200] == statuses
+    assert [503, 200, 503, 200] == statuses
 
 
 def test_no_majority_leaves_all_nodes_ready(api: Api) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import os
 import signal
 import socket
@@ -275,3 +276,10 @@ def test_flood_does_not_restart_the_node(is_flooded: bool) -> None:
         assert is_flooded != bool(await checks.reason_to_restart())
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(("datagrams", "problem"), [(10, "no answer from 127.0.0.1:9"), (50_000, "")])
+def test_flood_of_the_workers_explains_a_lost_query(datagrams: int, problem: str) -> None:
+    counts = itertools.count(1_000_000, datagrams)
+    closed_port = SelfCheck(lambda: ("127.0.0.1:9",), lambda: None, lambda: next(counts))
+    assert problem == asyncio.run(LivenessChecks(None, closed_port, None).answer_problem())

@@ -53,6 +53,9 @@ class ListenAddress:
         return ipaddress.ip_address(self.host).is_unspecified
 
 
+_RESOLVED_STUB = ListenAddress("127.0.0.53", 53)
+
+
 def read_address(text: str) -> ListenAddress:
     """Read ``ip:port`` or ``[ip6]:port``. Raises ``ListenFailed``."""
     host, _, port = text.rpartition(":")
@@ -185,7 +188,10 @@ def _ignore_path_mtu(opened: socket.socket) -> None:
 
 def _error_text(address: ListenAddress, protocol: str, error: OSError) -> str:
     hints = {
-        errno.EADDRINUSE: "another program listens there: stop it or choose another port",
+        errno.EADDRINUSE: (
+            "another program listens there: stop it or choose another port; "
+            f"ss -lntup sport = :{address.port} shows which one"
+        ),
         errno.EACCES: "a port below 1024 needs CAP_NET_BIND_SERVICE: grant it or choose another port",
         errno.EADDRNOTAVAIL: "the machine does not have this address: correct it in the configuration",
         errno.EAFNOSUPPORT: "IPv6 is switched off on this machine: remove the address from the configuration",

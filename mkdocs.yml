@@ -46,6 +46,7 @@ nav:
           - install.md
           - migration.md
           - sites.md
+          - anycast.md
       - Serve zones:
           - zones.md
           - health.md

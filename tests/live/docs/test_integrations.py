@@ -1,12 +1,17 @@
-"""Run the examples of docs/integrations.md with octoDNS, lego and certbot against one node."""
+"""Run the examples of docs/integrations.md with octoDNS and ACME clients against one node."""
 
 import os
 import shutil
+import signal
+import socket
+import ssl
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
+from cryptography import x509
 
 from tests.docs.commands import ROOT, blocks, titled
 from tests.live.conftest import Shell, user_shell
@@ -22,6 +27,9 @@ CONFIG = """
 [dns]
 listen         = ["127.0.0.1:53"]
 allow_transfer = ["key:octodns"]
+
+[encryption]
+secret = "file:tsig"
 
 [[tsig]]
 name   = "certbot"
@@ -41,7 +49,18 @@ UPDATES = """
     key_secret: env/SECRET
     key_algorithm: hmac-sha256
 """
+WILDCARD = {"example.com", "*.example.com"}
 ADMIN = "export QDNS_TOKEN_FILE=admin-token\n"
+
+WEB_SERVERS = ROOT / ".ci" / "web" / "bin"
+"""The programs of a conda environment with traefik and caddy."""
+ROUTERS = """
+http:
+  routers:
+    www: { rule: "Host(`www.example.com`)", service: noop@internal }
+"""
+
+needs_web_servers = pytest.mark.skipif(not WEB_SERVERS.exists(), reason="needs Traefik and Caddy from .ci/run")
 
 
 def needs(*programs: str) -> pytest.MarkDecorator:
@@ -132,13 +151,84 @@ def test_octodns_with_updates(folder: Path, shell: Shell) -> None:
     assert "No changes were planned" in shell(sync)
 
 
-@needs("lego", "pebble")
-@pytest.mark.usefixtures("tokens")
-def test_lego(folder: Path, shell: Shell, authority: str) -> None:
-    (script, _) = blocks(PAGE, "sh", heading="ACME clients")
+@pytest.fixture(name="lego_certificate", scope="module")
+def _lego_certificate(folder: Path, shell: Shell, authority: str, tokens: None) -> Path:
     options = f"--server {authority} --dns.resolvers 127.0.0.1:53 --dns.disable-cp"
-    shell(f"export LEGO_CA_CERTIFICATES=cert.pem\n{script.replace('lego --email', f'lego {options} --email')}")
-    assert (folder / ".lego" / "certificates" / "example.com.crt").exists()
+    script = titled(PAGE, "lego").replace("lego --email", f"lego {options} --email")
+    shell(f"export LEGO_CA_CERTIFICATES=cert.pem\n{script}")
+    return folder / ".lego" / "certificates" / "example.com.crt"
+
+
+def names_of(certificate_pem: str) -> set[str]:
+    certificate = x509.load_pem_x509_certificate(certificate_pem.encode())
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return set(names.get_values_for_type(x509.DNSName))
+
+
+def served_names(port: int) -> set[str]:
+    """Return the names in the certificate that a web server has for www.example.com; none if TLS fails."""
+    context = ssl.create_default_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        with (
+            socket.create_connection(("127.0.0.1", port), 30) as plain,
+            context.wrap_socket(plain, server_hostname="www.example.com") as connection,
+        ):
+            return names_of(ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True)))
+    except OSError:
+        return set()
+
+
+def expect_wildcard_certificate(folder: Path, script: str, port: int) -> None:
+    """Start a web server with a script, and wait until it serves the certificate."""
+    environ = {"PATH": f"{WEB_SERVERS}:{os.environ['PATH']}", "HOME": str(folder)}
+    with subprocess.Popen(["bash", "-ec", script], cwd=folder, env=environ, start_new_session=True) as server:
+        try:
+            wait_until(lambda: served_names(port) == WILDCARD, "the certificate is served", every_s=0.2)
+        finally:
+            os.killpg(server.pid, signal.SIGKILL)
+
+
+@needs("lego", "pebble")
+def test_lego(lego_certificate: Path) -> None:
+    assert WILDCARD == names_of(lego_certificate.read_text())
+
+
+@needs("lego", "pebble")
+@needs_web_servers
+@pytest.mark.usefixtures("lego_certificate")
+def test_caddy(folder: Path) -> None:
+    port = free_port()
+    options = f"{{\nadmin off\nhttp_port {free_port()}\nhttps_port {port}\ndefault_bind 127.0.0.1\n}}\n"
+    (folder / "Caddyfile").write_text(options + titled(PAGE, "Caddyfile"))
+    expect_wildcard_certificate(folder, "caddy run", port)
+
+
+@needs("pebble")
+@needs_web_servers
+@pytest.mark.usefixtures("tokens")
+def test_traefik(folder: Path, authority: str) -> None:
+    port = free_port()
+    config = yaml.safe_load(titled(PAGE, "traefik.yaml"))
+    config["global"] = {"checkNewVersion": False}
+    config["entryPoints"]["websecure"]["address"] = f"127.0.0.1:{port}"
+    acme = config["certificatesResolvers"]["letsencrypt"]["acme"]
+    acme["caServer"] = authority
+    acme["dnsChallenge"] |= {"resolvers": ["127.0.0.1:53"], "propagation": {"disableANSChecks": True}}
+    (folder / "traefik.yaml").write_text(yaml.safe_dump(config))
+    (folder / "routers.yaml").write_text(ROUTERS)
+    script = f"export LEGO_CA_CERTIFICATES=cert.pem\n{titled(PAGE, 'traefik')}"
+    expect_wildcard_certificate(folder, script, port)
+
+
+@needs("nsupdate")
+@pytest.mark.usefixtures("tokens")
+def test_key_for_acme_sh(shell: Shell) -> None:
+    """nsupdate reads the key, and its grant covers the challenges of the apex and of other names."""
+    shell(ADMIN + titled(PAGE, "acme.sh").splitlines()[0])
+    for name in ("_acme-challenge.example.com", "_acme-challenge.shop.example.com"):
+        shell(f"printf 'server 127.0.0.1\\nupdate add {name} 60 TXT proof\\nsend\\n' | nsupdate -k acme.key")
+        assert '"proof"' in shell(f"dig +short {name} TXT @127.0.0.1")
 
 
 @needs("certbot", "pebble")

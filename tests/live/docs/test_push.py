@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import ROOT, blocks
+from tests.docs.commands import ROOT, blocks, titled
 from tests.live.conftest import user_shell
 from tests.node.push.servers import SECRET, Knot, Named, NameServer, PowerDns
 from tests.support.process import Process
@@ -95,6 +95,13 @@ def test_name_servers(servers: dict[str, NameServer], tmp_path: Path) -> None:
                 lambda server=server: ADDRESSES == server.ask("www.example.org"), f"{name} has the records"
             )
             assert server.ask("_quorumdns.example.org", "TXT")
+        (tmp_path / "push.key").write_text(block("named").splitlines()[0])
+        for server in servers.values():
+            serial = server.ask("example.org", "SOA")
+            shell(titled(PAGE, "nsupdate").replace("192.0.2.53 53", server.address.replace(":", " ")))
+            wait_until(
+                lambda server=server, serial=serial: serial != server.ask("example.org", "SOA"), "updated"
+            )
         commands = blocks(PAGE, "sh", heading="Commands")[0].splitlines()
         resume = next(number for number, line in enumerate(commands) if "resume" in line)
         shell("\n".join(commands[:resume]))

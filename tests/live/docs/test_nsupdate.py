@@ -1,0 +1,53 @@
+"""Dynamic updates in both directions, as the README and docs/migration.md show them, with nsupdate and BIND."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.docs.commands import README, ROOT, titled
+from tests.live.conftest import Shell
+from tests.support.nodes import ask
+from tests.support.ports import free_port
+from tests.support.servers import TSIG_SECRET, Named
+from tests.support.wait import wait_until
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.xdist_group("fixed ports"),
+    pytest.mark.skipif(Named.missing(), reason="needs BIND"),
+]
+
+MIGRATION = ROOT / "docs" / "migration.md"
+
+
+def write_key(shell: Shell, name: str) -> None:
+    clause = f'key "{name}" {{ algorithm hmac-sha256; secret "{TSIG_SECRET}"; }};'
+    shell(f"umask 077; echo '{clause}' > {name}.key")
+
+
+def expect_push(shell: Shell, page: Path, bind: Named, name: str, addresses: set[str]) -> None:
+    """Run the page's commands for a push target, and wait until BIND has the addresses."""
+    write_key(shell, "push")
+    bind.start()
+    try:
+        shell(titled(page, "send updates").replace("192.0.2.53", f"{bind.address}:{bind.port}"))
+        wait_until(lambda: addresses == ask(bind.address, bind.port, name), f"BIND has {name}")
+    finally:
+        bind.stop()
+    shell("qdns push delete old --yes; qdns tsig delete push --yes; qdns tsig delete dhcp --yes")
+
+
+def test_readme(shell: Shell, tmp_path: Path) -> None:
+    shell(titled(README, "accept updates"))
+    assert {"192.0.2.7"} == ask("127.0.0.1", 9000, "pc.lan.demo.test")
+    bind = Named(tmp_path, "127.0.0.1", free_port(), "demo.test")
+    expect_push(shell, README, bind, "www.demo.test", {"127.0.0.11", "127.0.0.12", "127.0.0.13"})
+
+
+def test_migration(shell: Shell, tmp_path: Path) -> None:
+    """An update goes from nsupdate to the cluster, and from there to the old server."""
+    shell("qdns zone create example.org --ns ns1.example.net")
+    write_key(shell, "dhcp")
+    shell(titled(MIGRATION, "accept updates").replace("198.51.100.1 53", "127.0.0.1 9000"))
+    bind = Named(tmp_path, "127.0.0.1", free_port(), "example.org")
+    expect_push(shell, MIGRATION, bind, "pc.lan.example.org", {"192.0.2.7"})

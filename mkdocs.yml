@@ -59,6 +59,7 @@ nav:
           - integrations.md
       - Operate:
           - operations.md
+          - upgrade.md
           - monitoring.md
           - statistics.md
   - Reference:

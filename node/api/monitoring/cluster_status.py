@@ -58,6 +58,7 @@ def local_row(context: ApiContext, *, has_digest: bool = True) -> NodeStatus:
         applied, digest = max(context.state().index, replica.applied_index), ""
     return NodeStatus(
         **_member_row(context.state(), replica, context.node, context.api_url),
+        configured_raft=context.configured.get(context.node),
         role=replica.role,
         leader=replica.leader,
         quorum=replica.has_quorum,
@@ -152,6 +153,7 @@ def _consistency_row(status: RaftStatus, skipped_index: int | None) -> Consisten
         repair_error=repair.error,
         repaired_s=None if repair.repaired_s is None else round(repair.repaired_s),
         skipped_index=skipped_index,
+        is_other_program=repair.is_other_program,
     )
 
 
@@ -272,7 +274,13 @@ def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
     roles = {voter.name: (voter, "voter") for voter in state.members}
     roles |= {learner.member.name: (learner.member, learner.role) for learner in state.learners}
     member, role = roles.get(name, (Member(name), "replica" if name in status.replica_names else "voter"))
-    return {"name": name, "member_role": role, "site": member.site, "api": url or member.api}
+    return {
+        "name": name,
+        "member_role": role,
+        "site": member.site,
+        "raft": member.raft,
+        "api": url or member.api,
+    }
 
 
 def node_rows(

@@ -221,7 +221,7 @@ PATIENCE_S = 1.0
 FRESH_S = 1.0
 """A result is reused for this time."""
 FLOOD_DATAGRAMS_MIN = 1000
-"""A socket's buffer holds about this many queries. If workers read fewer during a test, none was lost for lack of room."""
+"""A socket's buffer holds about this many queries. If workers read fewer during a test, no buffer was full."""
 _ANY = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - it is read here, not listened on
 
 

@@ -26,6 +26,8 @@ class TlsFiles:
     key: Path
     revoked: Path | None = None
     """SHA-256 fingerprints of revoked certificates, one per line."""
+    is_renewed: bool = False
+    """Whether the node renews the certificate by itself. It then starts with one that has expired."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +46,8 @@ class RaftSettings:
     """The same on every node; see ``raft.secret``. Without secret and ``tls``, all addresses must be on loopback."""
     replicas: frozenset[str] = frozenset()
     """Members that hold the log but never vote."""
+    may_bootstrap: bool = True
+    """Whether ``members`` may create a cluster. If not, they only lead this node to an existing one."""
     tls: TlsFiles | None = None
     """Certificates; if given, the secret is not used."""
     proposals_max: int = 10_000

@@ -173,7 +173,7 @@ def check_nodes(draft: Draft, nodes: Sequence[Node]) -> None:
         draft.check_unique(f"another node has this {key}", "nodes", key=key)
     draft.check_unique("another token has this name", "api", "tokens")
     count = len(draft.root.nodes)
-    if count and count % 2 == 0 and draft.is_whole("nodes"):
+    if count and count % 2 == 0 and draft.root.cluster.node is None and draft.is_whole("nodes"):
         draft.warning(
             ("nodes", count - 1),
             f"{count} nodes tolerate {(count - 1) // 2} failures, the same as {count - 1}",
@@ -222,6 +222,13 @@ def _check_secret(draft: Draft) -> None:
 def _check_api(draft: Draft, nodes: Sequence[Node]) -> None:
     """API addresses outside loopback need tokens, and should have TLS."""
     api = draft.root.api
+    if api.public_tls is not None and api.tls is None and draft.is_whole("api"):
+        draft.error(
+            ("api", "public_tls"),
+            "public_tls is a second certificate, so it needs [api] tls",
+            code="https",
+            suggestion="if it is the only certificate of the API, rename the key to tls",
+        )
     remote = next(
         (number for number, node in enumerate(nodes) if not is_loopback(host_of(node.api_listen))), None
     )

@@ -212,11 +212,14 @@ def test_key_is_ignored_elsewhere(api: Api, cluster: FakeCluster) -> None:
 
 
 ALONE = {
+    ("post", "/v1/join"),
+    ("post", "/v1/join/cancel"),
     ("put", "/v1/log"),
     ("put", "/v1/nodes/{name}"),
     ("patch", "/v1/nodes/{name}"),
     ("delete", "/v1/nodes/{name}"),
     ("post", "/v1/nodes/{name}/replace"),
+    ("post", "/v1/nodes/{name}/renew-certificate"),
     ("post", "/v1/nodes/{name}/transfer-leader"),
     ("post", "/v1/notify/{name}/test"),
     ("post", "/v1/tsig/{name}/test"),

@@ -1,11 +1,15 @@
-"""Settings of Pebble, an ACME server for tests."""
+"""Pebble, an ACME server for tests."""
 
 import json
+import os
 import socket
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support.ports import free_port
+from tests.support.wait import wait_until
 
 
 def is_open(port: int) -> bool:
@@ -33,3 +37,18 @@ def pebble_config(directory: Path, port: int) -> Path:
     path = directory / "pebble.json"
     path.write_text(json.dumps({"pebble": values}))
     return path
+
+
+@contextmanager
+def run_pebble(folder: Path, resolver: str) -> Iterator[str]:
+    """Run an ACME server that queries one node; yields the URL of its directory."""
+    port = free_port()
+    words = ["pebble", "-config", str(pebble_config(folder, port)), "-dnsserver", resolver]
+    # By default, Pebble rejects one nonce in twenty, and certbot gives up after two in a row.
+    environ = {**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"}
+    with subprocess.Popen(words, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as pebble:
+        try:
+            wait_until(lambda: is_open(port), "pebble listens")
+            yield f"https://127.0.0.1:{port}/dir"
+        finally:
+            pebble.terminate()

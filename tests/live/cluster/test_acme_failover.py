@@ -16,8 +16,7 @@ import requests
 
 from tests.support.netns import why_not
 from tests.support.nodes import API_TOKEN, DNS_PORT, Nodes, three_nodes
-from tests.support.pebble import is_open, pebble_config
-from tests.support.ports import free_port
+from tests.support.pebble import run_pebble
 from tests.support.wait import wait_until
 
 CHALLENGE = "_acme-challenge.example.org"
@@ -91,20 +90,6 @@ def serve_proxy(proxy: AcmeProxy) -> Iterator[str]:
         server.shutdown()
         thread.join()
         server.server_close()
-
-
-@contextmanager
-def run_pebble(folder: Path, resolver: str) -> Iterator[str]:
-    """Run an ACME server that queries one node; yields the URL of its directory."""
-    port = free_port()
-    words = ["pebble", "-config", str(pebble_config(folder, port)), "-dnsserver", resolver]
-    environ = {**os.environ, "PEBBLE_VA_NOSLEEP": "1"}
-    with subprocess.Popen(words, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as pebble:
-        try:
-            wait_until(lambda: is_open(port), "pebble listens")
-            yield f"https://127.0.0.1:{port}/dir"
-        finally:
-            pebble.terminate()
 
 
 def test_certificate_is_issued_despite_a_killed_leader(tmp_path: Path) -> None:

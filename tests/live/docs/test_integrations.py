@@ -15,7 +15,7 @@ from cryptography import x509
 
 from tests.docs.commands import ROOT, blocks, titled
 from tests.live.conftest import Shell, user_shell
-from tests.support.pebble import is_open, pebble_config
+from tests.support.pebble import run_pebble
 from tests.support.ports import free_port
 from tests.support.process import Process
 from tests.support.wait import wait_until
@@ -96,15 +96,8 @@ def _tokens(shell: Shell) -> None:
 @pytest.fixture(name="authority", scope="module")
 def _authority(folder: Path) -> Iterator[str]:
     """Run an ACME server that validates names with the node's DNS; return the URL of its directory."""
-    port = free_port()
-    command = ["pebble", "-config", str(pebble_config(folder, port)), "-dnsserver", "127.0.0.1:53"]
-    environ = {**os.environ, "PEBBLE_VA_NOSLEEP": "1"}
-    with subprocess.Popen(command, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as pebble:
-        try:
-            wait_until(lambda: is_open(port), "pebble listens")
-            yield f"https://127.0.0.1:{port}/dir"
-        finally:
-            pebble.terminate()
+    with run_pebble(folder, "127.0.0.1:53") as directory:
+        yield directory
 
 
 def test_helixdns(shell: Shell) -> None:

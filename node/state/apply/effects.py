@@ -20,7 +20,7 @@ from node.state.model.command import (
     Command,
 )
 from node.state.model.command_types import Delete, Put
-from node.state.model.secondary_types import FollowCatalog
+from node.state.model.secondary_types import FollowCatalog, PromoteZone
 from node.state.state import Refused, State, zone_above
 from node.zone.name import Name, is_within, iter_ancestors, parent, plain
 from node.zone.name_tree import NO_NODE
@@ -57,6 +57,10 @@ def _iter_own_zones(draft: Draft, command: Command) -> Iterator[Name]:
             yield from _iter_own_zones(draft, step)
     elif isinstance(command, FollowCatalog):
         yield from (name for name in command.members if _is_member(draft, command.zone, name))
+    elif isinstance(
+        command, PromoteZone
+    ):  # a catalog takes its members along, and their ALIAS records begin to work
+        yield from (name for name in draft.changed_zones if _is_member(draft, command.zone, name))
     elif isinstance(command, Put | Delete) and KINDS[command.kind].is_zone:
         _, name, _ = read_command(command)
         yield name

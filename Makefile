@@ -7,7 +7,7 @@ DIST ?= dist
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types arrows docs test check-live check-deploy faults sim fuzz native openapi bench run lock dist clean
+.PHONY: check fmt lint types arrows docs test check-python check-live check-deploy faults sim fuzz native openapi bench run lock dist clean
 
 check: lint  ## what must pass before each commit
 	$(MAKE) --no-print-directory -j3 types arrows docs test
@@ -31,6 +31,13 @@ docs:  ## the site, in build/site; a broken link or a page that is missing in mk
 
 test:
 	$(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live $(PYTEST_ARGS)
+
+# What differs most between versions of Python: the state machine, parsers, annotations, asyncio and the start of a node.
+PYTHON_TESTS = tests/releases $(addprefix tests/node/,zone health config daemon metrics test_*.py state/test_same_on_all_nodes.py \
+    state/test_command.py state/test_snapshot.py api/test_kinds.py cli/test_kinds.py) tests/raft/test_journal.py
+
+check-python:  ## a part of the fast tests, for a further interpreter: make check-python PYTHON=python3.15
+	$(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal $(PYTEST_ARGS) $(PYTHON_TESTS)
 
 # The long tests first, so that all processes end at about the same time.
 LIVE = $(addprefix tests/live/,node docs deploy cluster dnssec push api interop) tests/node tests/raft tests

@@ -1,4 +1,4 @@
-"""An example of each kind of plain object, for the golden state and the files ``test_kinds.py``."""
+"""An example of each kind of plain object, for ``tests/releases`` and the files ``test_kinds.py``."""
 
 from dataclasses import dataclass
 from typing import Any

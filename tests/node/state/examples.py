@@ -1,18 +1,11 @@
-"""What the golden files of the log are made of: every kind of command with every field filled, and a log.
+"""Every kind of command with every field filled, and a log; ``scripts/freeze_release.py`` records both."""
 
-`python -m tests.node.state.examples` adds what the files lack. To begin them anew, delete them first.
-"""
-
-import json
-from collections.abc import Iterable
-from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from node.health.check import Check, Part
 from node.health.service import Endpoint, Service, ServiceDefaults, make_alias
-from node.state import snapshot
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
@@ -22,7 +15,6 @@ from node.state.apply.sealed_tables import RECEIVER, TSIG_KEY
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.tokens import TOKEN
 from node.state.apply.users import USER
-from node.state.machine import apply
 from node.state.model.class_types import (
     ChangeClassRRset,
     ClassMap,
@@ -61,7 +53,6 @@ from node.state.model.command import (
     StageImport,
     StartRestore,
     ZoneSettings,
-    encode,
 )
 from node.state.model.command_types import (
     AddRdatas,
@@ -111,19 +102,14 @@ from node.state.model.secondary_types import (
     SecondaryZone,
     UpdateTimers,
 )
-from node.state.state import State
 from node.zone.catalog import Catalog
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A, RRset
-from raft.formats import FORMAT
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.support.kind_examples import EXAMPLES, put
 
-GOLDEN = Path(__file__).parent.parent.parent / "golden" / "commands-v1.json"
-GOLDEN_FIELDS = GOLDEN.with_name("command-fields.json")
-GOLDEN_STATE = GOLDEN.with_name("state-v1.bin")
 _SETTINGS = ZoneSettings((from_text("ns1.example.org"),), from_text("host.example.org"), 1, 2, 3, 4, 5)
 _RRSET = RRset(WWW, 1, 60, (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02"), "a comment", disabled=True)
 _PART = Part(Check("tcp", 22, send="a", expect="b"), must_pass=True)
@@ -300,10 +286,6 @@ HISTORY: tuple[Command, ...] = (
 """A log that leads to a State with something of everything."""
 
 
-def kind_of(command: object) -> str:
-    return str(type(command).__struct_config__.tag)  # type: ignore[attr-defined]
-
-
 def command_fields() -> dict[str, list[str]]:
     """Return the fields of all structs that commands are made of, by tag, or by the field that holds the struct."""
     fields_by_name: dict[str, list[str]] = {}
@@ -327,47 +309,3 @@ def command_fields() -> dict[str, list[str]]:
     for kind in KINDS.values():
         visit(msgspec.inspect.type_info(kind.spec), f"put.{kind.name}")
     return fields_by_name
-
-
-def log_of(history: Iterable[Command]) -> list[bytes]:
-    """Encode the commands; half of the entries have a client's request ID."""
-    return [
-        encode(
-            Entry(
-                command,
-                1_000,
-                "test",
-                "",
-                RequestId("ns1", number if number % 2 else f"key {number}", b"", number),
-            )
-        )
-        for number, command in enumerate(history)
-    ]
-
-
-def main() -> None:
-    """Write missing golden files and add new kinds of commands. Existing entries never change."""
-    known = json.loads(GOLDEN.read_text()) if GOLDEN.exists() else []
-    have = {row["kind"] for row in known}
-    known += [
-        {"kind": kind_of(entry.command), "number": number, "octets": encode(entry).hex()}
-        for number, entry in enumerate(ENTRIES)
-        if kind_of(entry.command) not in have
-    ]
-    GOLDEN.write_text(json.dumps(known, indent=1) + "\n")
-    formats = json.loads(GOLDEN_FIELDS.read_text()) if GOLDEN_FIELDS.exists() else {}
-    formats = {
-        name: {field: formats.get(name, {}).get(field, FORMAT) for field in fields}
-        for name, fields in command_fields().items()
-    }
-    GOLDEN_FIELDS.write_text(json.dumps(formats, indent=1) + "\n")
-    if not GOLDEN_STATE.exists():
-        log, state = log_of(HISTORY), State()
-        for index, data in enumerate(log, 1):
-            state = apply(state, index, data, keyring=KEYRING).state
-        parts = {"log": log, "snapshot": list(snapshot.dump(state)), "digest": snapshot.digest(state)}
-        GOLDEN_STATE.write_bytes(msgspec.msgpack.encode(parts))
-
-
-if __name__ == "__main__":
-    main()

@@ -26,14 +26,15 @@ from node.state.model.command_base import HANDLERS, command_classes
 from node.state.model.command_types import Delete
 from node.zone.name import Name
 from tests.node.state.conftest import ZONE
-from tests.node.state.examples import COMMANDS, GOLDEN
+from tests.node.state.examples import COMMANDS, ENTRIES
 
-FIELDS = GOLDEN.with_name("command-fields.json")
 ENTRY = Entry(command=SetFormat(format=1), at_ms=1_700_000_000_000, actor="a name", reason="because")
 
 
 def test_round_trip() -> None:
-    assert ENTRY == decode(encode(ENTRY))
+    assert set(map(type, COMMANDS)) == set(command_classes())
+    for entry in ENTRIES:
+        assert entry == decode(encode(entry))
 
 
 @given(st.integers(0, len(encode(ENTRY)) - 1), st.integers(1, 255), st.binary(max_size=60))

@@ -1,0 +1,1 @@
+"""Journals, snapshots and backups of releases, which all later versions must read and apply alike."""

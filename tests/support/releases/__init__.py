@@ -1,0 +1,1 @@
+"""The data that releases wrote, and the histories from which it is made."""

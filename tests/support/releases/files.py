@@ -1,0 +1,151 @@
+"""Write, read and replay the files in ``tests/releases/VERSION``.
+
+``release.json`` has the format, the fields of all commands, and the tables. Each history has three files:
+
+- ``NAME.journal.xz``: the journal of a node, from its first entry on.
+- ``NAME.snapshot.xz``: its snapshot after one of the entries.
+- ``NAME.txt``: a line for each entry; see ``describe``.
+
+``backup.xz`` is a backup of the history ``examples``.
+"""
+
+import json
+import lzma
+import tempfile
+import zlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.cluster.cluster import Machine
+from node.state import machine, snapshot
+from node.state.apply.members import ClusterNode, change_members
+from node.state.model.command import BadCommand, decode
+from node.state.model.command_types import Delete, Put
+from node.state.state import Applied, Refused, State
+from node.zone.keys import Keyring
+from raft.journal import WalJournal
+from raft.membership import MEMBERSHIP, decode_membership
+from raft.pysyncobj_adapter import REGULAR
+from raft.snapshot_file import SnapshotMeta, SnapshotStore
+
+RELEASES = Path(__file__).parents[2] / "releases"
+CLUSTER, NODE, TERM = "release", "ns1", 3
+KEYRING = Keyring(b"0123456789abcdef0123456789abcdef")
+
+
+def apply_record(state: State, record: bytes) -> Applied:
+    """Apply the next entry as a journal has it: a command or a membership, after one byte that says which."""
+    index = state.index + 1
+    if record.startswith(REGULAR):
+        return machine.apply(state, index, record[1:], keyring=KEYRING)
+    membership = decode_membership(record)
+    nodes = tuple(ClusterNode(member.name, member.address, member.role) for member in membership.members)
+    return change_members(state, index, nodes, membership.note, membership.at_ms, KEYRING)
+
+
+def command_name(record: bytes) -> str:
+    """Return a word such as ``change-zone`` or ``put:token``."""
+    if record.startswith(MEMBERSHIP):
+        return "membership"
+    try:
+        command = decode(record[1:]).command
+    except BadCommand:
+        return "unreadable"
+    tag = str(command.__struct_config__.tag)
+    return f"{tag}:{command.kind}" if isinstance(command, Put | Delete) else tag
+
+
+def describe(record: bytes, applied: Applied) -> str:
+    """Return index, command, outcome, serial, steps, a checksum of the events, and the start of the digest.
+
+    Steps count because they decide which entries are refused as too much work. The words of refusals are left out.
+    """
+    result = applied.result
+    if isinstance(result, Refused):
+        outcome = f"{result.code} -"
+    else:
+        outcome = f"{'changed' if result.changed else 'unchanged'} {result.serial or '-'}"
+    events = " ".join(f"{event.kind} {event.subject}" for event in applied.changed.events)
+    checksums = f"{zlib.crc32(events.encode()) & 0xFFFF:04x} {snapshot.digest(applied.state)[:10]}"
+    return f"{applied.state.index} {command_name(record)} {outcome} {applied.steps} {checksums}"
+
+
+@dataclass(frozen=True)
+class History:
+    """The files of one history; ``path`` has no suffix."""
+
+    path: Path
+
+    def __str__(self) -> str:
+        return f"{self.path.parent.name}/{self.path.name}"
+
+    def write(self, records: list[bytes], lines: list[str], snapshot_state: State) -> None:
+        with tempfile.TemporaryDirectory() as name:
+            folder = Path(name)
+            journal = WalJournal(folder / "journal", CLUSTER, NODE)
+            journal.setCurrentTerm(TERM, NODE)
+            for index, record in enumerate(records, 1):
+                journal.add(record, index, TERM)
+                if index % 100 == 0:  # several batches
+                    journal.sync()
+            journal.setRaftCommitIndex(len(records))
+            journal.sync()
+            journal.close()
+            node = Machine(lambda _: None, keyring=KEYRING)
+            node.install(snapshot_state)
+            index, voters = snapshot_state.index, tuple(member.name for member in snapshot_state.members)
+            membership = next(record for record in reversed(records[:index]) if record.startswith(MEMBERSHIP))
+            meta = SnapshotMeta(index, TERM, index - 1, TERM, voters, membership)
+            SnapshotStore(folder / "snapshot", CLUSTER).write(meta, node.snapshot())
+            for file in ("journal", "snapshot"):
+                self.path.with_suffix(f".{file}.xz").write_bytes(lzma.compress((folder / file).read_bytes()))
+        self.path.with_suffix(".txt").write_text("".join(f"{line}\n" for line in lines))
+
+    def read_lines(self) -> list[str]:
+        return self.path.with_suffix(".txt").read_text().splitlines()
+
+    def read_records(self, folder: Path) -> list[bytes]:
+        """Unpack the journal into a folder, and return its committed entries."""
+        journal = WalJournal(self._unpack("journal", folder), CLUSTER, NODE)
+        try:
+            assert (journal.getCurrentTerm(), journal.getVotedForNodeId()) == (TERM, NODE)
+            return [record for record, index, _ in journal[:] if index <= journal.getRaftCommitIndex()]
+        finally:
+            journal.close()
+
+    def read_snapshot(self, folder: Path) -> State:
+        """Unpack the snapshot into a folder, and load it as a node does."""
+        stored = SnapshotStore(self._unpack("snapshot", folder), CLUSTER).read()
+        assert stored is not None
+        meta, chunks = stored
+        state = Machine(lambda _: None, keyring=KEYRING).prepare(chunks)
+        assert meta.last_index == state.index
+        assert decode_membership(meta.membership).voters == meta.members
+        return state
+
+    def _unpack(self, file: str, folder: Path) -> Path:
+        (folder / file).write_bytes(lzma.decompress(self.path.with_suffix(f".{file}.xz").read_bytes()))
+        return folder / file
+
+
+@dataclass(frozen=True)
+class Release:
+    """The files of one release."""
+
+    folder: Path
+    format: int
+    fields: dict[str, list[str]]
+    tables: list[str]
+
+    def __str__(self) -> str:
+        return self.folder.name
+
+    @property
+    def histories(self) -> list[History]:
+        return [History(path.with_suffix("")) for path in sorted(self.folder.glob("*.txt"))]
+
+
+def iter_releases() -> Iterator[Release]:
+    for path in sorted(RELEASES.glob("*/release.json")):
+        yield Release(path.parent, **json.loads(path.read_text()))

@@ -66,6 +66,7 @@ def for_machine(
     api = data.setdefault("api", {})
     api.pop("listen", None)
     api.pop("socket", None)
+    api.pop("public_tls", None)  # nothing on this machine would renew a copy
     if not machine.has_runtime_directory:
         api["socket"] = str(machine.data_root / f"{NODE_PLACEHOLDER}.sock")
     dns_address = f"{ADDRESS_PLACEHOLDER}:{dns_port}"
@@ -84,11 +85,14 @@ def shared_files(config: Config, role: str) -> list[Path]:
     """Return the existing files below the configuration's directory that a new node with this role needs.
 
     Files with ``{node}`` in their paths belong to one node. A replica never gets the key of the CA.
+    A public certificate stays on the machine that renews it.
     """
     tables = config.tables_of(NODE_PLACEHOLDER)
     paths = set(_iter_paths(tables))
     if role != "voter" and tables.cluster.tls is not None:
         paths -= {tables.cluster.tls.ca_key}
+    if tables.api.public_tls is not None:
+        paths -= set(_iter_paths(tables.api.public_tls))
     below = (
         path
         for path in paths

@@ -189,7 +189,7 @@ def new_ca(session: Session, ca: CaDirectory) -> None:
         say(f"next: copy {ca.ca} to all nodes")
         say(f"then: move {ca.new_ca_key} to {ca.ca_key}, and copy that to all voters")
         say("then, for each replica: qdns cert issue NODE --replica --api-host HOST, and move the files to it")
-        say("then, when qdns status is healthy: qdns cert drop-old-ca")
+        say("then, when every node has loaded its new certificate: qdns cert drop-old-ca")
         return
     say(f"next: copy {ca.ca} to all nodes; then run qdns cert renew NODE for each node and copy its files")
     say("then: qdns cert drop-old-ca")

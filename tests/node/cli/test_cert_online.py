@@ -1,12 +1,15 @@
 """``qdns cert`` and ``qdns config check`` on a voter of a cluster with an online CA."""
 
 import os
+import tomllib
 from pathlib import Path
 
 import pytest
 
 from node.cli.errors import ExitCode
 from node.cli.main import main
+from node.config.machine import Machine, for_machine, shared_files
+from node.config.reader import load
 from raft.certificates import create_ca, issue
 from raft.identity import NodeIdentity
 
@@ -60,3 +63,21 @@ def test_public_certificate_needs_the_own_one(capsys: pytest.CaptureFixture[str]
     Path("cluster.toml").write_text(CONFIG + '[api]\npublic_tls = { cert = "a.pem", key = "file:tls/ns1.key" }')
     assert ExitCode.CONFIG == main(["config", "check", "-c", "cluster.toml"])
     assert "needs [api] tls" in "".join(capsys.readouterr())
+
+
+def test_public_certificate_stays_on_its_machine(tmp_path: Path) -> None:
+    text = f"""{CONFIG}[api]
+tls = {{ cert = "tls/{{node}}.pem", key = "file:tls/{{node}}.key" }}
+public_tls = {{ cert = "public.pem", key = "file:public.key" }}
+"""
+    for name, content in (("cluster.toml", text), ("public.pem", "certificate"), ("public.key", "key")):
+        Path(name).touch(0o600)
+        Path(name).write_text(content)
+    config = load(tmp_path / "cluster.toml", {})
+    assert config.api.public_tls is not None
+    assert tmp_path / "public.pem" == config.api.public_tls.cert
+    assert [tmp_path / "tls/ca.pem"] == shared_files(config, "replica")
+    machine = Machine("r1", "127.0.0.2:7300", 7380, None, "", tmp_path, has_runtime_directory=False)
+    assert "public" not in for_machine(tomllib.loads(text), machine, 53, "replica", ()).replace(
+        str(tmp_path), ""
+    )

@@ -23,7 +23,8 @@ from node.zone.catalog import Catalog
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
 HEAD = """# Configuration
 
-All nodes use the same file, `cluster.toml`. `qdns` reads the first one of these:
+`qdns init` and `qdns join` write a `cluster.toml` for each machine. With a fixed list of nodes, all use the same file.
+`qdns` reads the first one of these:
 
 1. the file given by `--config`
 2. the file in the environment variable `CONF`

@@ -34,6 +34,8 @@ from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_
 from node.util.field_types import WORD
 
 CONFIG_NAME: Final = "cluster.toml"
+ADMIN_TOKEN: Final = "admin-token"  # noqa: S105 - a file name
+"""The file with the first token. It is outside ``secrets``, because every node gets that folder."""
 HOME: Final = SEARCH[1].parent
 DATA_HOME: Final = Path("/var/lib/quorumdns")
 SERVICE: Final = "quorumdns"
@@ -44,6 +46,7 @@ LEADER_TIMEOUT_S: Final = 30.0
 CATCH_UP_TIMEOUT_S: Final = 3600.0
 POLL_S: Final = 0.1
 _SOCKET_PATH_BYTES_MAX = 107
+_NO_LEADER = "the node has no contact with the leader; check that the firewalls let the nodes reach each other's Raft port"
 _PORT = click.IntRange(1, 65535)
 
 machine_options = combine_options(
@@ -86,6 +89,14 @@ def source_address(destination: str) -> str | None:
             return str(probe.getsockname()[0])
     except OSError:
         return None
+
+
+def private_address_failure(address: str) -> Failure:
+    """Return the failure for a detected address that may be behind NAT."""
+    return usage(
+        f"this machine has the private address {address}, which the other nodes may not reach",
+        f"if they do, use --address {address}; behind NAT, use --address PUBLIC-IP --bind {address}",
+    )
 
 
 def check_config(text: str, directory: Path) -> Config:
@@ -225,7 +236,7 @@ class Installation:
             return
         folders = {folder for path in files for folder in path.parents if HOME in folder.parents}
         for path in (*folders, *files):
-            if path != self.config_path:  # it has no secret, and the node must not change it
+            if path not in (self.config_path, HOME / ADMIN_TOKEN):  # these stay root's
                 os.chown(path, user.pw_uid, user.pw_gid)
 
     def start(self) -> None:
@@ -262,7 +273,7 @@ class Installation:
                 elif not has_answered:
                     deadline_s, reason = (
                         time.monotonic() + LEADER_TIMEOUT_S,
-                        "the node has no contact with the leader",
+                        _NO_LEADER,
                     )
                 has_answered = True
             time.sleep(POLL_S)

@@ -26,7 +26,8 @@ LOG_LINES = 20
 def cluster() -> None:
     """Run all nodes on this machine for testing.
 
-    Each node is a process with its own log file.
+    Each node is a process with its own log file. These commands also stop and start a node that qdns init or qdns join
+    started without systemd.
     """
 
 

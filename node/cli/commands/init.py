@@ -18,6 +18,7 @@ from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.ca import CA_KEY, REVOKED_HEAD
 from node.cli.errors import Failure, usage
 from node.cli.installation import (
+    ADMIN_TOKEN,
     CONFIG_NAME,
     HOME,
     Installation,
@@ -26,6 +27,7 @@ from node.cli.installation import (
     machine_options,
     own_certificate_files,
     parse_name,
+    private_address_failure,
     source_address,
 )
 from node.cli.join_token import create_join_token, join_command
@@ -42,8 +44,6 @@ from raft.certificates import create_ca, create_key, issue, issue_server_certifi
 from raft.identity import NodeIdentity
 
 LOOPBACK_DNS_PORT = 9000
-ADMIN_TOKEN = "admin-token"  # noqa: S105 - a file name
-"""The file with the first token. It is outside ``secrets``, because every node gets that folder."""
 API_FOLDER = "tls/api"
 """The folder of the API certificates. In ``tls`` itself, their names could collide with those of nodes."""
 _NODES_MAX = 99
@@ -321,10 +321,7 @@ def _only_address() -> str:
     if address is None:
         raise usage("this machine has no default route, so its address is unknown", "use --address IP")
     if not ipaddress.ip_address(address).is_global:
-        raise usage(
-            f"this machine has the private address {address}, which other machines may not reach",
-            f"if they do, use --address {address}; behind NAT, use --address PUBLIC-IP --bind {address}",
-        )
+        raise private_address_failure(address)
     return address
 
 

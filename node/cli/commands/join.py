@@ -11,6 +11,7 @@ import ssl
 import sys
 import time
 import warnings
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +29,7 @@ from node.cli.installation import (
     check_config,
     machine_options,
     own_certificate_files,
+    private_address_failure,
     source_address,
 )
 from node.cli.join_token import JoinTokenText, ca_certificates, parse_join_token, pin_of
@@ -37,7 +39,7 @@ from node.cli.output import Json, write_stderr
 from node.cli.session import Session
 from node.config.machine import Machine, for_machine
 from node.config.nodes import API_PORT, is_own_host
-from node.util.addresses import host_of, parse_node_address, port_of
+from node.util.addresses import host_of, is_host_name, parse_node_address, port_of
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import pluralize
 from raft.certificates import create_key, key_pem, signing_request
@@ -114,6 +116,8 @@ class Voter:
         address = source_address(host)
         if address is None or is_own_host(host):
             raise usage(f"{host} is this machine, so the new node needs an address of its own", "use --address")
+        if not is_host_name(host) and ip_address(host).is_global and not ip_address(address).is_global:
+            raise private_address_failure(address)
         return address
 
     def _not_a_node(self) -> Failure:
@@ -270,10 +274,7 @@ def _cancel(
     except Failure as failure:
         return f"The join is not complete, and cannot be undone ({failure.message}). To complete it, {_REPEAT}."
     installation.remove(machine.name, files)
-    return (
-        f"The join was undone. Correct the error below, and {_REPEAT}. "
-        f"The nodes must reach each other on the Raft port, here {machine.raft}."
-    )
+    return f"The join was undone. Correct the error, and {_REPEAT}."
 
 
 def _show_joined(session: Session, installation: Installation, name: str) -> None:

@@ -250,7 +250,8 @@ def force_new_cluster(session: Session, name: str | None) -> None:
     from node.daemon.settings import node_settings
     from raft.force_new_cluster import force_new_cluster, inspect
 
-    settings = node_settings(load_config(session.settings.config, os.environ, name)).raft
+    config = load_config(session.settings.config, os.environ, name)
+    settings = node_settings(config).raft
     out, survey = session.out, inspect(settings)
     lost = ", ".join(survey.lost) or "nobody"
     out.line(f"{settings.node} has the log up to index {survey.last_index}; committed: {survey.commit_index}.")
@@ -261,6 +262,9 @@ def force_new_cluster(session: Session, name: str | None) -> None:
     force_new_cluster(settings)
     out.line(f"{settings.node} is now a cluster of one node, starting at index {survey.last_index + 1}")
     out.line(out.commands(f"  start it:            qdns run --node {settings.node}"))
+    if config.cluster.node is not None:
+        out.line(out.commands("  to let a machine join again: qdns node join-token"))
+        return
     for other in survey.lost:
         out.line(
             f"  to let {other} rejoin: empty its data directory, run qdns node add {other} --raft HOST:PORT, and start it"

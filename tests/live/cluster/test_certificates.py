@@ -31,6 +31,7 @@ class TlsCluster:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.net = f"127.{20 + os.getpid() % 200}.{next(NUMBERS) % 250}"
+        self._folders: dict[str, Path] = {}
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def qdns(self, *words: str, folder: Path | None = None, code: int = 0) -> str:
@@ -58,6 +59,7 @@ class TlsCluster:
 
     def start(self, *names: str, folder: Path | None = None) -> None:
         for name in names:
+            self._folders[name] = folder or self.folder
             with self.log_path(name).open("ab") as log:
                 self._processes[name] = subprocess.Popen(
                     [sys.executable, "-m", "node", "run", "-c", "cluster.toml", "--node", name],
@@ -94,11 +96,12 @@ class TlsCluster:
 
     def status(self, name: str) -> dict[str, Any]:
         """Return the cluster status of a node; empty without a response."""
+        folder = self._folders[name]
         try:
             answer = requests.get(
                 f"https://{self.address(name)}:7380/v1/status",
-                headers={"Authorization": f"Bearer {(self.folder / 'admin-token').read_text().strip()}"},
-                verify=str(self.folder / "tls/ca.pem"),
+                headers={"Authorization": f"Bearer {(folder / 'admin-token').read_text().strip()}"},
+                verify=str(folder / "tls/ca.pem"),
                 timeout=5,
             )
         except requests.RequestException:

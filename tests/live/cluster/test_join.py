@@ -136,20 +136,17 @@ def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> 
         assert [] == machines.files(2)
     assert "unused" in machines.run(1, "qdns node join-token --list")
 
-    # The node cannot start: the configuration that it gets names a file that only the first machine has.
-    outside = machines.folder / "outside"
-    outside.write_text("ab" * 32)
-    text = machines.config(1).read_text()
-    machines.config(1).write_text(text.replace("file:secrets/nodes", f"file:{outside}"))
-    machines.run(1, "qdns cluster restart ns1")
-    outside.unlink()
+    # The node cannot start, because a file is in the place of its data directory.
+    obstacle = machines.home(2) / "data/ns2"
+    obstacle.parent.mkdir()
+    obstacle.touch()
     output = machines.run(2, f"{command} --name ns2", 4)
-    assert ("The join was undone" in output, str(outside) in output) == (True, True), output
+    assert ("The join was undone" in output, str(obstacle) in output) == (True, True), output
     assert {"ns1": "voter"} == roles(machines.status(1))
     assert not {"cluster.toml", "ca.key", "encryption"} & set(machines.files(2))
 
     # The machine dies after the cluster has added it. It has no vote yet, so the first node goes on alone.
-    outside.write_text("ab" * 32)
+    obstacle.unlink()
     process = machines.spawn(2, f"{command} --name ns2")
     wait_until(machines.config(2).exists, "the files are written", every_s=0.001)
     process.kill()

@@ -1,0 +1,109 @@
+"""Refusals of /v1/join. The live tests have the joins that succeed."""
+
+import hashlib
+from pathlib import Path
+from typing import Any
+
+import pytest
+import tomli
+from click.testing import CliRunner
+
+from node.api.context import ATTEMPTS_MAX, FileSettings
+from node.cli.commands.init import init
+from node.cli.session import Session
+from node.config.machine import shared_files
+from node.config.model import Config
+from node.config.reader import load
+from node.config.toml import toml_document
+from node.daemon.settings import node_settings
+from node.state.apply.join_tokens import JOIN_TOKEN
+from node.state.model.command_types import JoinToken
+from raft.certificates import create_key, signing_request
+from raft.formats import FORMAT
+from tests.node.api.conftest import NOW_MS, Api
+
+
+@pytest.fixture(name="config")
+def _config(tmp_path: Path) -> Config:
+    words = ["--name", "ns1", "--address", "127.0.0.1", "--no-start", "--out", str(tmp_path / "a")]
+    assert 0 == CliRunner().invoke(init, words, obj=Session(environ={})).exit_code
+    return load(tmp_path / "a/cluster.toml", {})
+
+
+@pytest.fixture(name="voter")
+def _voter(api: Api, config: Config) -> Api:
+    for name, expires_ms in (("valid", NOW_MS + 3_600_000), ("old", NOW_MS - 1)):
+        api.cluster.do(JOIN_TOKEN.put(JoinToken(name, hashlib.sha256(name.encode()).digest(), expires_ms)))
+    return Api(api.cluster, file=FileSettings(config=config))
+
+
+def join(voter: Api, **changes: Any) -> Any:
+    request = signing_request(create_key(), "ns9").decode()
+    body = {
+        "token": "valid",
+        "attempt": "secret",
+        "name": "ns9",
+        "raft": "127.0.0.9:7300",
+        "api": "https://127.0.0.9:7380",
+        "raft_request": request,
+        "api_request": request,
+        "oldest_format": 1,
+        "newest_format": FORMAT,
+        "now_ms": NOW_MS,
+    }
+    return voter.call("POST", "/v1/join", json=body | changes)
+
+
+@pytest.mark.parametrize(
+    ("changes", "status", "detail"),
+    [
+        ({"token": "wrong"}, 403, "does not know the join token"),
+        ({"token": "old"}, 403, "has expired"),
+        ({"oldest_format": FORMAT + 1, "newest_format": FORMAT + 2}, 409, "the cluster has format"),
+        ({"now_ms": NOW_MS - 600_000}, 409, "behind that of the cluster"),
+        ({"raft": "192.0.2.9:7300"}, 409, "only one is on loopback"),
+        ({"name": "../x"}, 422, "not a valid node name"),
+        ({"raft_request": "none"}, 422, "not valid PEM"),
+        ({"raft_request": "x" * 5_000}, 413, ""),
+    ],
+)
+def test_refusal_costs_no_log_entry(voter: Api, changes: dict[str, Any], status: int, detail: str) -> None:
+    index = voter.cluster.state.index
+    response = join(voter, **changes)
+    assert (status, True) == (response.status_code, detail in response.json()["detail"]), response.text
+    assert index == voter.cluster.state.index
+
+
+def test_wrong_tokens_are_limited(voter: Api) -> None:
+    statuses = [join(voter, token="wrong").status_code for _ in range(ATTEMPTS_MAX + 1)]
+    assert [403] * ATTEMPTS_MAX + [429] == statuses
+
+
+def test_cluster_with_an_offline_ca_admits_no_machine(api: Api) -> None:
+    response = join(api)
+    assert (409, True) == (response.status_code, "qdns node add" in response.json()["hint"])
+
+
+def test_only_shared_files_are_sent(config: Config) -> None:
+    def names(role: str) -> set[str]:
+        return {str(path.relative_to(config.base)) for path in shared_files(config, role)}
+
+    assert {"secrets/encryption", "secrets/nodes", "tls/ca.pem", "tls/revoked"} == names("replica")
+    assert {"tls/ca.key"} == names("voter") - names("replica")
+
+
+def test_copy_of_the_configuration_has_the_same_values() -> None:
+    tables = tomli.loads((Path(__file__).parents[3] / "cluster.toml").read_text())
+    tables["odd"] = {
+        "a b": [{"inner": {"x": 1}, "text": 'line\n"two"'}, {}],
+        "empty": [],
+        "mixed": [1, {"y": 2}],
+    }
+    assert tables == tomli.loads(toml_document(tables))
+
+
+def test_node_that_has_joined_never_creates_a_cluster(config: Config) -> None:
+    assert node_settings(config).raft.may_bootstrap
+    with config.path.open("a") as file:
+        file.write('[[nodes]]\nname = "ns2"\nraft = "127.0.0.2:7300"\n')
+    assert not node_settings(load(config.path, {})).raft.may_bootstrap

@@ -205,9 +205,8 @@ def _join(installation: Installation, voter: Voter, token: JoinTokenText, option
     written: dict[Path, NewFile] = {}
     try:
         files = _files(installation, machine, dns_port, admission, key_pem(raft_key), key_pem(api_key))
-        if is_repeated:  # an interrupted attempt may have written some
-            for path in files:
-                path.unlink(missing_ok=True)
+        if is_repeated:
+            _remove_leftovers(files, machine.name)
         installation.write(files)
         written = files
         if not options.no_start:
@@ -263,6 +262,14 @@ def _files(
         | own_certificate_files(config, raft_pair, api_pair)
         | {installation.config_path: NewFile(text.encode())}
     )
+
+
+def _remove_leftovers(files: dict[Path, NewFile], name: str) -> None:
+    """Remove what an interrupted attempt has written. Other content stays: it may be the secret of an earlier cluster."""
+    for path, file in files.items():
+        is_own_key_or_certificate = path.stem == name and path.suffix in (".key", ".pem")
+        if path.is_file() and (is_own_key_or_certificate or file.content.startswith(path.read_bytes())):
+            path.unlink()
 
 
 def _cancel(

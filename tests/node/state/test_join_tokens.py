@@ -92,7 +92,7 @@ def test_removed_node_cannot_repeat_its_join_unless_it_cancelled(actor: str, may
     assert may_repeat == (log.use("a", "machine") == "")
 
 
-def test_expired_tokens_make_room() -> None:
+def test_expired_tokens_are_removed() -> None:
     log = Log(*map(str, range(JOIN_TOKENS_MAX)))
     assert "which is the limit" in log.create("a")
     assert "" == log.create("a", at_ms=EXPIRES_MS)

@@ -23,6 +23,7 @@ SINGLE_IMPORTERS = {
         "node/zone/rrset.py",
         "node/zone/zone_file.py",
         "node/zone/signatures.py",
+        "node/cluster/replay_guard.py",
         "node/dns/message.py",
         "node/dns/server/transfer_client.py",
         "node/push/",

@@ -13,6 +13,7 @@ from node.config.parse import Draft
 from node.config.schema import NodeTable, Root
 from node.config.toml import Path as KeyPath
 from node.util.addresses import host_of, is_host_name, is_loopback, join, port_of
+from node.util.text import pluralize
 
 RAFT_PORT, API_PORT, DNS_PORT = 7300, 7380, 53
 
@@ -172,11 +173,12 @@ def check_nodes(draft: Draft, nodes: Sequence[Node]) -> None:
     for key in ("name", "raft", "api"):
         draft.check_unique(f"another node has this {key}", "nodes", key=key)
     draft.check_unique("another token has this name", "api", "tokens")
-    count = len(draft.root.nodes)
+    voter_positions = [position for position, node in enumerate(draft.root.nodes) if node.role == "voter"]
+    count = len(voter_positions)
     if count and count % 2 == 0 and draft.root.cluster.node is None and draft.is_whole("nodes"):
         draft.warning(
-            ("nodes", count - 1),
-            f"{count} nodes tolerate {(count - 1) // 2} failures, the same as {count - 1}",
+            ("nodes", voter_positions[-1]),
+            f"{count} voters tolerate {pluralize((count - 1) // 2, 'failure')}, the same as {count - 1}",
             code="even-nodes",
             suggestion=f"use an odd number: {count - 1} or {count + 1}",
         )

@@ -246,7 +246,9 @@ def test_errors_as_json():
 
 def test_warning_for_even_number_of_nodes():
     config = accepted(NODES, {}, "ns1")
-    assert [(4, "2 nodes tolerate 0 failures, the same as 1")] == [(w.line, w.message) for w in config.warnings]
+    assert [(4, "2 voters tolerate 0 failures, the same as 1")] == [
+        (w.line, w.message) for w in config.warnings
+    ]
 
 
 def test_warning_for_too_many_probes():
@@ -270,3 +272,10 @@ def test_seed_is_validated_by_state_machine():
     inner = '[[zones]]\nname = "a.example.com"\nnameservers = ["ns1.example.com"]\n'
     text = MINIMAL + inner + SERVICE.replace("www", "www.a") + 'zone = "example.com"\n'
     assert [(9, 1)] == [error[:2] for error in errors_of(text)]
+
+
+@pytest.mark.parametrize(("voters", "warnings"), [(3, []), (4, ["4 voters tolerate 1 failure, the same as 3"])])
+def test_replicas_do_not_count_as_voters(voters: int, warnings: list[str]) -> None:
+    nodes = [f'[[nodes]]\nname = "ns{n}"\nraft = "127.0.0.{n}:7300"\n' for n in range(1, voters + 2)]
+    config = accepted("".join(nodes) + 'role = "replica"\n', {}, "ns1")
+    assert warnings == [warning.message for warning in config.warnings]

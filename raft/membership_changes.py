@@ -115,6 +115,7 @@ class MembershipChanges:
             return Change("record", name, data_dir_id=directory) if directory else None
         matched = core.engine.match_index.get(node, 0)
         needed = max(core.engine.base_index, core.engine.commit_index - BEHIND_MAX)
-        if member.role == "learner" and matched >= needed:
+        # A halted node confirms nothing. As the second voter, it would take the majority from the first.
+        if member.role == "learner" and matched >= needed and node in core.halts.working_peers:
             return Change("promote", name)
         return None

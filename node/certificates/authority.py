@@ -11,7 +11,6 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
-from node.util.addresses import host_of
 from node.util.tls import read_certificates
 from raft.certificates import KeyPair, Validity, certify_node, certify_server
 from raft.identity import NodeIdentity
@@ -64,12 +63,6 @@ def requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise CertificateError("the key in the certificate signing request is not an ECDSA P-256 key")
     return key
-
-
-def node_hosts(name: str, raft_address: str, api_url: str) -> list[str]:
-    """Return the hosts that the API certificate of a node needs; ``api_url`` may be empty."""
-    hosts = [host_of(raft_address), host_of(api_url.partition("://")[2]) if api_url else "", name]
-    return list(dict.fromkeys(host.removesuffix(".") for host in hosts if host))
 
 
 def issue_certificates(

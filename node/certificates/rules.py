@@ -10,8 +10,9 @@ from typing import Final
 
 from cryptography import x509
 
-from node.certificates.authority import LIFETIME_DAYS, CertificateError, node_hosts
+from node.certificates.authority import LIFETIME_DAYS, CertificateError
 from node.state.state import State
+from node.util.addresses import node_hosts
 from raft.certificates import (
     BadCertificate,
     KeyPair,

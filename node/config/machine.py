@@ -85,14 +85,15 @@ def shared_files(config: Config, role: str) -> list[Path]:
     """Return the existing files below the configuration's directory that a new node with this role needs.
 
     Files with ``{node}`` in their paths belong to one node. A replica never gets the key of the CA.
-    A public certificate stays on the machine that renews it.
+    The certificates and keys of Raft and the API stay on this machine, whatever their paths are.
     """
     tables = config.tables_of(NODE_PLACEHOLDER)
     paths = set(_iter_paths(tables))
     if role != "voter" and tables.cluster.tls is not None:
         paths -= {tables.cluster.tls.ca_key}
-    if tables.api.public_tls is not None:
-        paths -= set(_iter_paths(tables.api.public_tls))
+    for own in (tables.cluster.tls, tables.api.tls, tables.api.public_tls):
+        if own is not None:
+            paths -= set(_iter_paths((own.cert, own.key)))
     below = (
         path
         for path in paths

@@ -16,7 +16,6 @@ import structlog
 
 from node.api.cluster_tables import FileTables
 from node.api.context import FileSettings, Token
-from node.certificates.authority import node_hosts
 from node.certificates.renewer import RenewalSettings
 from node.cluster.restore import BackupFile
 from node.config.model import Config
@@ -34,6 +33,7 @@ from node.notify.settings import (
 )
 from node.push.settings import PusherSettings, token_key
 from node.state.node_tags import NodeTags
+from node.util.addresses import node_hosts
 from node.util.faults import Fault, faults
 from node.util.tls import BadCertificate, Certificate, CertificateFiles
 from node.util.version import program_id, version

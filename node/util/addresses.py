@@ -84,6 +84,12 @@ def port_of(endpoint: str) -> int:
     return int(endpoint.rpartition(":")[2])
 
 
+def node_hosts(name: str, raft_address: str, api_url: str) -> list[str]:
+    """Return the hosts that the API certificate of a node needs; ``api_url`` may be empty."""
+    hosts = [host_of(raft_address), host_of(api_url.partition("://")[2]) if api_url else "", name]
+    return list(dict.fromkeys(host.removesuffix(".") for host in hosts if host))
+
+
 def parse_url(text: str) -> str:
     """Read ``https://pdns.example.net:8081/base`` as a URL without a final slash.
 

@@ -5,8 +5,10 @@ its join token before it sends that token. A token that this node does not accep
 """
 
 import base64
+import time
 from typing import Annotated, Literal
 
+from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Meta, Struct
 from starlette.responses import Response
 
@@ -24,7 +26,6 @@ from node.certificates.authority import (
     NodeCertificates,
     issue_certificates,
     load_authority,
-    node_hosts,
     requested_key,
 )
 from node.config.machine import shared_files
@@ -34,11 +35,15 @@ from node.state.apply.join_tokens import NEW_TOKEN_HINT, find_join_token, join_a
 from node.state.model.command import Member
 from node.state.model.command_types import UseJoinToken
 from node.state.state import JoinTokenState, Refused
-from node.util.addresses import host_of, is_loopback, parse_api_url, port_of
+from node.util.addresses import host_of, is_loopback, node_hosts, parse_api_url, port_of
+from node.util.text import is_printable
+from node.util.tls import read_certificates
 from raft.identity import NodeIdentity
 from raft.proposal import Committed
 
 CLOCK_OFFSET_S_MAX = 60
+JOINS_PER_MINUTE_MAX = 10
+"""For each token. A request with a valid token costs up to two log entries."""
 FILE_BYTES_MAX = 1024 * 1024
 """Larger files, such as GeoIP databases, are not sent."""
 _Text = Annotated[str, Meta(max_length=300)]
@@ -90,7 +95,11 @@ def get_join_info(context: ApiContext, _request: Request) -> Response:
     config = _joinable_config(context)
     assert config.cluster.tls is not None
     dns_port = port_of(config.node.dns[0]) if config.node.dns else DNS_PORT
-    return json_response(JoinInfo(ca=config.cluster.tls.ca.read_text("ascii"), dns_port=dns_port))
+    # The file may have more than certificates, even a key.
+    ca = b"".join(
+        certificate.public_bytes(Encoding.PEM) for certificate in read_certificates(config.cluster.tls.ca)
+    )
+    return json_response(JoinInfo(ca=ca.decode(), dns_port=dns_port))
 
 
 @Route("POST", "/v1/join", None, JoinBody, returns=Admission, has_secrets=True)
@@ -189,7 +198,17 @@ def _accepted_token(context: ApiContext, secrets: JoinSecrets) -> JoinTokenState
     if reason := token_refusal(row, hash_secret(secrets.attempt), context.cluster.now_ms()):
         raise BadToken("forbidden", reason, NEW_TOKEN_HINT)
     assert row is not None
+    _count_join(context, row.spec.name)
     return row
+
+
+def _count_join(context: ApiContext, token_name: str) -> None:
+    """Raise ``Problem`` if a token was used too often."""
+    requests, now_s = f"requests with the join token {token_name}", time.monotonic()
+    if wait_s := context.login_attempts.wait_s(requests, now_s, JOINS_PER_MINUTE_MAX):
+        hint = f"try again in {wait_s} s"
+        raise Problem("too_many", f"too many {requests}", hint, headers={"Retry-After": str(wait_s)})
+    context.login_attempts.add(requests, now_s)
 
 
 def _members(context: ApiContext) -> dict[str, Member]:
@@ -210,8 +229,14 @@ def _new_member(context: ApiContext, body: JoinBody) -> Member:
         api = parse_api_url(body.api, None)
     except ValueError as error:
         raise Problem("invalid", f"api: {error}") from None
+    raft = read_raft_address(body.raft)
+    # The log reserves only the host of ``raft``, so the certificate must name no other one.
+    if node_hosts(body.name, raft, api) != node_hosts(body.name, raft, ""):
+        raise Problem("invalid", f"api: {api} must have the host of raft, {host_of(raft)}")
+    if not is_printable(body.site):
+        raise Problem("invalid", "site: use only printable characters")
     former = _members(context).get(body.name, Member(body.name))
-    return Member(body.name, read_raft_address(body.raft), api, body.site or former.site)
+    return Member(body.name, raft, api, body.site or former.site)
 
 
 def _require_compatible(context: ApiContext, config: Config, body: JoinBody, member: Member) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 import click
 import tomli
 
-from node.certificates.authority import issue_certificates, node_hosts
+from node.certificates.authority import issue_certificates
 from node.cli import times
 from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.ca import CA_KEY, REVOKED_HEAD
@@ -38,7 +38,15 @@ from node.config.machine import CREATED_MARK, Machine, for_machine
 from node.config.model import Config
 from node.config.nodes import API_PORT, DNS_PORT, RAFT_PORT
 from node.config.toml import toml_value
-from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address, port_of
+from node.util.addresses import (
+    host_of,
+    is_host_name,
+    is_loopback,
+    join,
+    node_hosts,
+    parse_node_address,
+    port_of,
+)
 from node.util.text import pluralize
 from raft.certificates import create_ca, create_key, issue, issue_server_certificate, key_pem
 from raft.identity import NodeIdentity

@@ -13,6 +13,7 @@ from node.state.kinds import Edit, Kind, store
 from node.state.model.command_base import applies
 from node.state.model.command_types import JoinToken, UseJoinToken
 from node.state.state import JoinTokenState, Refused, Result, State
+from node.util.addresses import host_of, node_hosts
 
 JOIN_TOKENS_MAX = 100
 EXPIRED_KEPT_MS = 7 * 86_400_000
@@ -103,7 +104,13 @@ def use_join_token(draft: Draft, command: UseJoinToken) -> Result:
     assert row is not None
     if not command.node or not command.raft or len(command.attempt_sha256) != _DIGEST_BYTES:
         return draft.refused("invalid", "a machine that joins needs a name, an address and a secret")
-    if refusal := _refuse_name(draft, row, command.node) or _refuse_taken(draft, row, command):
+    refusal = (
+        _refuse_name(draft, row, command.node)
+        or _refuse_taken(draft, row, command)
+        or _refuse_second_identity(draft, row, command)
+        or _refuse_shared_host(draft, row, command)
+    )
+    if refusal:
         return refusal
     used = msgspec.structs.replace(
         row, node=command.node, raft=command.raft, attempt_sha256=command.attempt_sha256
@@ -119,13 +126,31 @@ def _member_addresses(state: State) -> dict[str, str]:
     return {member.name: member.raft for member in members}
 
 
+def _replica_names(state: State) -> set[str]:
+    return {learner.member.name for learner in state.learners if learner.role == "replica"}
+
+
+def _joining_tokens(draft: Draft, own: JoinTokenState) -> list[JoinTokenState]:
+    """Return the other tokens whose machines have begun to join, and are not members yet."""
+    members = _member_addresses(draft.state)
+    return [
+        row
+        for name, row in sorted(draft.state.join_tokens.items())
+        if name != own.spec.name
+        and row.node
+        and row.node not in members
+        and draft.entry.at_ms < row.spec.expires_ms
+    ]
+
+
 def _refuse_name(draft: Draft, row: JoinTokenState, name: str) -> Refused | None:
     """Refuse the name of a member, unless the token is for that member."""
     members = _member_addresses(draft.state)
     own_name = row.spec.replaces or row.node
     if own_name in members and name != own_name:
         return draft.refused("conflict", f"the join token is for the node {own_name}", f"use --name {own_name}")
-    if name in members and name != own_name:
+    has_other_role = (name in _replica_names(draft.state)) != (row.spec.role == "replica")
+    if name in members and (name != own_name or has_other_role):
         hint = f"choose another with --name; to replace that node, get a token with: qdns node join-token --replace {name}"
         return draft.refused("conflict", f"the cluster already has a node named {name}", hint)
     return None
@@ -138,14 +163,44 @@ def _refuse_taken(draft: Draft, row: JoinTokenState, command: UseJoinToken) -> R
         if raft == command.raft and name != command.node:
             hint = f"choose another with --address; to replace that node, get a token with: qdns node join-token --replace {name}"
             return draft.refused("conflict", f"{raft} is the address of the node {name}", hint)
-    for name, other in sorted(draft.state.join_tokens.items()):
-        is_joining = other.node not in members and draft.entry.at_ms < other.spec.expires_ms
-        if name != row.spec.name and is_joining and (other.node == command.node or other.raft == command.raft):
+    for other in _joining_tokens(draft, row):
+        if other.node == command.node or other.raft == command.raft:
             detail = f"another machine has begun to join as {other.node} at {other.raft}"
-            hint = (
-                f"choose another --name and --address, or end that join: qdns node join-token --revoke {name}"
-            )
+            hint = f"choose another --name and --address, or end that join: qdns node join-token --revoke {other.spec.name}"
             return draft.refused("conflict", detail, hint)
+    return None
+
+
+def _refuse_second_identity(draft: Draft, row: JoinTokenState, command: UseJoinToken) -> Refused | None:
+    """Keep a replica to its first name and host: with repeated joins, it could collect those of future voters."""
+    if row.spec.role != "replica" or not row.node:
+        return None
+    if (command.node, host_of(command.raft)) == (row.node, host_of(row.raft)):
+        return None
+    detail = f"the join token was already used by {row.node} at {host_of(row.raft)}"
+    return draft.refused("conflict", detail, NEW_TOKEN_HINT)
+
+
+def _refuse_shared_host(draft: Draft, row: JoinTokenState, command: UseJoinToken) -> Refused | None:
+    """Refuse a host that a replica would share with another node.
+
+    Certificates name no ports. A replica at 192.0.2.1:7301 could pose as the API of the voter at 192.0.2.1, catch the
+    token of the next voter, and get the key of the CA with it. Voters have that key anyway.
+    """
+    state = draft.state
+    members = (*state.members, *(learner.member for learner in state.learners))
+    joining = _joining_tokens(draft, row)
+    others = [(member.name, member.raft, member.api) for member in members]
+    others += [(other.node, other.raft, "") for other in joining]
+    replicas = _replica_names(state) | {other.node for other in joining if other.spec.role == "replica"}
+    own_hosts = {host.lower() for host in node_hosts(command.node, command.raft, "")}
+    for name, raft, api in others:
+        if name == command.node or (row.spec.role != "replica" and name not in replicas):
+            continue
+        for host in node_hosts(name, raft, api):
+            if host.lower() in own_hosts:
+                detail = f"{host} belongs to the node {name}, and a replica cannot share a name or address"
+                return draft.refused("conflict", detail, "choose another --name or --address")
     return None
 
 

@@ -9,6 +9,7 @@ import tomli
 from click.testing import CliRunner
 
 from node.api.context import ATTEMPTS_MAX, FileSettings
+from node.api.v1.join import JOINS_PER_MINUTE_MAX
 from node.cli.commands.init import init
 from node.cli.session import Session
 from node.config.machine import shared_files
@@ -61,7 +62,9 @@ def join(voter: Api, **changes: Any) -> Any:
         ({"token": "old"}, 403, "has expired"),
         ({"oldest_format": FORMAT + 1, "newest_format": FORMAT + 2}, 409, "the cluster has format"),
         ({"now_ms": NOW_MS - 600_000}, 409, "behind that of the cluster"),
-        ({"raft": "192.0.2.9:7300"}, 409, "only one is on loopback"),
+        ({"raft": "192.0.2.9:7300", "api": "https://192.0.2.9:7380"}, 409, "only one is on loopback"),
+        ({"api": "https://127.0.0.1:7380"}, 422, "must have the host of raft"),
+        ({"site": "\x1b[2J"}, 422, "printable"),
         ({"name": "../x"}, 422, "not a valid node name"),
         ({"raft_request": "none"}, 422, "not valid PEM"),
         ({"raft_request": "x" * 5_000}, 413, ""),
@@ -107,3 +110,23 @@ def test_node_that_has_joined_never_creates_a_cluster(config: Config) -> None:
     with config.path.open("a") as file:
         file.write('[[nodes]]\nname = "ns2"\nraft = "127.0.0.2:7300"\n')
     assert not node_settings(load(config.path, {})).raft.may_bootstrap
+
+
+def test_holder_of_a_token_cannot_flood_the_log(voter: Api) -> None:
+    index = voter.cluster.state.index
+    statuses = [join(voter, name="ns1").status_code for _ in range(JOINS_PER_MINUTE_MAX + 1)]
+    assert [409] * JOINS_PER_MINUTE_MAX + [429] == statuses
+    assert index + JOINS_PER_MINUTE_MAX == voter.cluster.state.index
+
+
+def test_strangers_see_only_the_certificates_in_the_file_of_the_ca(voter: Api, config: Config) -> None:
+    ca = config.base / "tls/ca.pem"
+    certificate = ca.read_text()
+    ca.write_text(f"# für alle\n{certificate}{(config.base / 'tls/ca.key').read_text()}")
+    assert certificate == voter.get("/v1/join").json()["ca"]
+
+
+def test_own_keys_are_not_sent_if_their_paths_have_no_placeholder(config: Config) -> None:
+    config.path.write_text(config.path.read_text().replace("{node}.", "ns1."))
+    names = {path.name for path in shared_files(load(config.path, {}), "replica")}
+    assert {"encryption", "nodes", "ca.pem", "revoked"} == names

@@ -1,5 +1,7 @@
 """Join tokens."""
 
+from typing import Literal
+
 import pytest
 
 from node.state.apply.join_tokens import EXPIRED_KEPT_MS, JOIN_TOKEN, JOIN_TOKENS_MAX, join_actor
@@ -30,8 +32,10 @@ class Log:
         self.state = applied.state
         return applied.result.detail if isinstance(applied.result, Refused) else ""
 
-    def create(self, name: str, replaces: str = "", at_ms: int = 0) -> str:
-        token = JoinToken(name, digest(name), at_ms + EXPIRES_MS, replaces=replaces)
+    def create(
+        self, name: str, replaces: str = "", at_ms: int = 0, role: Literal["voter", "replica"] = "voter"
+    ) -> str:
+        token = JoinToken(name, digest(name), at_ms + EXPIRES_MS, role, replaces)
         return self.apply(JOIN_TOKEN.put(token), at_ms)
 
     def use(self, token: str, machine: str, node: str = "ns2", raft: str = SECOND.raft, at_ms: int = 1) -> str:
@@ -100,3 +104,49 @@ def test_expired_tokens_are_removed() -> None:
     assert {"a", "b"} == set(log.state.join_tokens)
     assert "" == log.create("c", at_ms=2 * EXPIRES_MS + EXPIRED_KEPT_MS)
     assert {"b", "c"} == set(log.state.join_tokens)
+
+
+@pytest.mark.parametrize(
+    ("node", "raft"),
+    [
+        ("edge", "192.0.2.1:7301"),
+        ("edge", "api.example.net.:7300"),
+        ("edge", "ns1:7300"),
+        ("NS1", "192.0.2.9:7300"),
+    ],
+)
+def test_replica_gets_no_host_of_another_node(node: str, raft: str) -> None:
+    """With a certificate for that host, it could intercept the join of a voter, and so get the key of the CA."""
+    log = Log()
+    log.state = State(seeded=True, members=(Member(FIRST.name, FIRST.raft, "https://api.example.net:7380"),))
+    log.create("a", role="replica")
+    assert "belongs to the node ns1" in log.use("a", "machine", node, raft)
+    assert "" == log.use("a", "machine", "edge", "192.0.2.9:7300")
+
+
+@pytest.mark.parametrize("is_member", [False, True])
+def test_voter_gets_no_host_of_a_replica(is_member: bool) -> None:
+    log = Log("b")
+    log.create("a", role="replica")
+    assert "" == log.use("a", "machine", "edge", "192.0.2.9:7301")
+    if is_member:
+        log.set_members(FIRST, ClusterNode("edge", "192.0.2.9:7301", "replica"))
+    assert "belongs to the node edge" in log.use("b", "other", "ns2", "192.0.2.9:7300")
+    assert "" == log.use("b", "other", "ns2", "192.0.2.1:7301")  # voters have the same rights
+
+
+def test_replica_token_yields_certificates_for_one_name_and_host() -> None:
+    log = Log()
+    log.create("a", role="replica")
+    assert "" == log.use("a", "machine", "edge", "192.0.2.9:7300")
+    assert "already used by edge at 192.0.2.9" in log.use("a", "machine", "edge", "192.0.2.2:7300")
+    assert "already used by edge at 192.0.2.9" in log.use("a", "machine", "ns2", "192.0.2.9:7300")
+    assert "" == log.use("a", "machine", "edge", "192.0.2.9:7301")
+
+
+def test_replica_token_does_not_replace_a_voter_that_got_its_name() -> None:
+    log = Log()
+    log.create("a", role="replica")
+    assert "" == log.use("a", "machine")
+    log.set_members(FIRST, ClusterNode("ns2", "192.0.2.3:7300", "voter"))
+    assert "already has a node named ns2" in log.use("a", "machine")

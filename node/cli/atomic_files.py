@@ -8,7 +8,7 @@ import errno
 import os
 import secrets
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
@@ -77,8 +77,54 @@ def replacing(path: Path, mode: int = PUBLIC) -> Iterator[BinaryIO]:
         temporary.unlink(missing_ok=True)
 
 
-def write_new(files: Mapping[Path, NewFile]) -> None:
-    """Create files and their folders; none if one of them exists or fails. Raises ``Failure``."""
+@contextlib.contextmanager
+def as_folder_owner(path: Path, base: Path | None) -> Iterator[None]:
+    """Let root work on a path with the rights of the user who owns a folder on the way from ``base``.
+
+    The user of a node owns ``tls``, and could make ``tls/new-ca.key`` a link to ``/etc/shadow``. With that user's rights,
+    the link gains nothing, and new files belong to the node. Nothing changes without ``base``, or for other users.
+    """
+    owner = _first_foreign_folder(path, base) if base is not None and os.geteuid() == 0 else None
+    if owner is None:
+        yield
+        return
+    with contextlib.ExitStack() as restore:
+        restore.callback(os.setgroups, os.getgroups())
+        os.setgroups([])
+        restore.callback(os.setegid, os.getegid())
+        os.setegid(owner.st_gid)
+        restore.callback(os.seteuid, 0)
+        os.seteuid(owner.st_uid)
+        yield
+
+
+def _first_foreign_folder(path: Path, base: Path) -> os.stat_result | None:
+    """Only root can have replaced that folder, because all folders before it are root's."""
+    for folder in reversed(path.absolute().parents):
+        if not base.absolute().is_relative_to(folder) and folder.exists():
+            status = folder.stat()
+            if status.st_uid != 0:
+                return status
+    return None
+
+
+def create_folder(folder: Path) -> None:
+    """Create a folder and its parents if they are missing. Raises ``OSError``."""
+    folder.mkdir(0o700 if folder.name in _PRIVATE_FOLDERS else 0o755, parents=True, exist_ok=True)
+
+
+def remove_files(paths: Iterable[Path], base: Path | None) -> None:
+    """Remove the files that exist; ``as_folder_owner`` explains ``base``. Raises ``OSError``."""
+    for path in paths:
+        with as_folder_owner(path, base):
+            path.unlink(missing_ok=True)
+
+
+def write_new(files: Mapping[Path, NewFile], base: Path | None = None) -> None:
+    """Create files and their folders; none if one of them exists or fails. Raises ``Failure``.
+
+    ``as_folder_owner`` explains ``base``.
+    """
     existing = [str(path) for path in files if os.path.lexists(path)]
     if existing:
         raise Failure(
@@ -90,14 +136,16 @@ def write_new(files: Mapping[Path, NewFile]) -> None:
     written: list[Path] = []
     try:
         for path, file in files.items():
-            is_private = file.mode == PRIVATE and path.parent.name in _PRIVATE_FOLDERS
-            path.parent.mkdir(parents=True, exist_ok=True, mode=0o700 if is_private else 0o755)
-            _write(path, file)
-            written.append(path)
+            with as_folder_owner(path, base):
+                create_folder(path.parent)
+                _write(path, file)
+                written.append(path)
     except OSError as error:
-        for path in written:
-            path.unlink(missing_ok=True)
+        remove_files(written, base)
         raise unwritable(error) from None
+    except KeyboardInterrupt:
+        remove_files(written, base)
+        raise
 
 
 def replace(path: Path, file: NewFile) -> None:
@@ -132,7 +180,7 @@ def _write(path: Path, file: NewFile) -> None:
             opened.write(file.content)
             opened.flush()
             os.fsync(opened.fileno())
-    except OSError:
+    except (OSError, KeyboardInterrupt):
         path.unlink(missing_ok=True)
         raise
 

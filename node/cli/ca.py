@@ -3,14 +3,14 @@
 API certificates are included if ``[api] tls`` has this CA as its ``ca``; those of other CAs are never replaced.
 """
 
-import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from node.cli.atomic_files import PRIVATE, NewFile, keep_copy, replace, write_new
+from node.cli.atomic_files import PRIVATE, NewFile, as_folder_owner, keep_copy, replace, write_new
 from node.cli.errors import ExitCode, Failure, usage
+from node.util.addresses import node_hosts
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -62,9 +62,9 @@ class ApiCertificates:
             return None
         pair = _issued(ca, node, hosts)
         if present is None:
-            _write_pair(files, pair)
+            _write_pair(files, pair, self._config.base)
         else:
-            _replace_pair(files, present, pair)
+            _replace_pair(files, present, pair, self._config.base)
         return files
 
     def nodes_with_old_ca(self, ca: "x509.Certificate", nodes: Sequence[str]) -> Iterator[str]:
@@ -86,7 +86,6 @@ class ApiCertificates:
 
     def _hosts(self, node: str, present: "x509.Certificate | None", more: Sequence[str]) -> list[str]:
         """Return the names and addresses for an API certificate; empty if none is known."""
-        from node.certificates.authority import node_hosts
         from raft.certificates import hosts_in
 
         hosts = list(more)
@@ -150,7 +149,7 @@ class CaDirectory:
         """Create the first certificate of a node, with its role. Raises ``Failure`` if it has one."""
         files = self.files(node)
         pair = self._make(node, "replica" if replica else self._roles.get(node, "voter"))
-        _write_pair(files, pair)
+        _write_pair(files, pair, self._config.base)
         return files
 
     def renew(self, node: str) -> CertificateFiles:
@@ -164,7 +163,7 @@ class CaDirectory:
             )
         present = _read(files.certificate)[0]
         pair = self._make(node, self._certificate_role(files.certificate, present))
-        _replace_pair(files, present, pair)
+        _replace_pair(files, present, pair, self._config.base)
         return files
 
     def issues_api_certificate(self, node: str) -> bool:
@@ -206,7 +205,7 @@ class CaDirectory:
         lines = "".join(f"{digest}  # {node}\n" for digest in added)
         if text and not text.endswith(b"\n"):
             text += b"\n"
-        replace(self.revoked, NewFile(text + lines.encode()))
+        _replace(self.revoked, NewFile(text + lines.encode()), self._config.base)
         return added
 
     def is_revoked(self, node: str) -> bool:
@@ -220,22 +219,24 @@ class CaDirectory:
 
     def start_ca_replacement(self) -> None:
         """Create a new CA; nodes trust the old one as well."""
+        from cryptography.hazmat.primitives.serialization import Encoding
+
         from raft.certificates import create_ca
 
         old = self._pair()
         new = create_ca(self.cluster)
-        trusted = self.ca.read_bytes()
+        base = self._config.base
+        trusted = b"".join(certificate.public_bytes(Encoding.PEM) for certificate in _read(self.ca))
         if self.is_online:
             self._check_no_replacement()
             # A voter signs with the key in ``ca_key`` at once, and the other nodes do not know the new CA yet.
-            replace(self.new_ca_key, NewFile(new.key, PRIVATE))
-            _give_to_node(self.new_ca_key)
-            replace(self.ca, NewFile(new.certificate + trusted))
+            _replace(self.new_ca_key, NewFile(new.key, PRIVATE), base)
+            _replace(self.ca, NewFile(new.certificate + trusted), base)
             return
         serial = f"{_certificate_of(old).serial_number:x}"[:16]
         keep_copy(self.ca_key, self.ca_key.parent / "old" / f"ca-{serial}.key")
         # The certificates go first: after a failure between the two, the old key still matches one of them.
-        replace(self.ca, NewFile(new.certificate + trusted))
+        _replace(self.ca, NewFile(new.certificate + trusted), base)
         replace(self.ca_key, NewFile(new.key, PRIVATE))
 
     def _check_no_replacement(self) -> None:
@@ -267,7 +268,7 @@ class CaDirectory:
                 ExitCode.CONFLICT,
                 hint=f"qdns cert renew {outdated[0]}",
             )
-        replace(self.ca, NewFile(pair.certificate))
+        _replace(self.ca, NewFile(pair.certificate), self._config.base)
 
     def files(self, node: str) -> CertificateFiles:
         """Return the paths for the certificate and key of a node. Raises ``Failure``."""
@@ -328,26 +329,24 @@ class CaDirectory:
             ) from None
 
 
-def _write_pair(files: CertificateFiles, pair: "KeyPair") -> None:
-    write_new({files.certificate: NewFile(pair.certificate), files.key: NewFile(pair.key, PRIVATE)})
+def _write_pair(files: CertificateFiles, pair: "KeyPair", base: Path) -> None:
+    write_new({files.certificate: NewFile(pair.certificate), files.key: NewFile(pair.key, PRIVATE)}, base)
 
 
-def _replace_pair(files: CertificateFiles, present: "x509.Certificate", pair: "KeyPair") -> None:
+def _replace_pair(files: CertificateFiles, present: "x509.Certificate", pair: "KeyPair", base: Path) -> None:
     """Replace a certificate and key; keep the present ones in ``old``."""
     serial = f"{present.serial_number:x}"[:16]
     for path in (files.certificate, files.key):
-        if path.exists():
-            keep_copy(path, path.parent / "old" / f"{path.stem}-{serial}{path.suffix}")
-    replace(files.certificate, NewFile(pair.certificate))
-    replace(files.key, NewFile(pair.key, PRIVATE))
-    _give_to_node(files.key)
+        with as_folder_owner(path, base):
+            if path.exists():
+                keep_copy(path, path.parent / "old" / f"{path.stem}-{serial}{path.suffix}")
+    _replace(files.certificate, NewFile(pair.certificate), base)
+    _replace(files.key, NewFile(pair.key, PRIVATE), base)
 
 
-def _give_to_node(key: Path) -> None:
-    """Give a key that root created to the owner of its folder, so that a node on this machine can read it."""
-    if os.geteuid() == 0:
-        folder = key.parent.stat()
-        os.chown(key, folder.st_uid, folder.st_gid)
+def _replace(path: Path, file: NewFile, base: Path) -> None:
+    with as_folder_owner(path, base):
+        replace(path, file)
 
 
 def _read(path: Path) -> "list[x509.Certificate]":

@@ -19,7 +19,7 @@ import click
 
 from node.cli import local_cluster
 from node.cli.api_address import SEARCH, SOCKET, unix_url
-from node.cli.atomic_files import PRIVATE, NewFile, write_new
+from node.cli.atomic_files import PRIVATE, NewFile, create_folder, remove_files, unwritable, write_new
 from node.cli.client import Client
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
 from node.cli.options import combine_options
@@ -226,18 +226,33 @@ class Installation:
 
     def write(self, files: Mapping[Path, NewFile]) -> None:
         """Create the node's files, all or none; the service's user owns them. Raises ``Failure``."""
-        write_new(files)
-        self.data_root.mkdir(0o700, parents=True, exist_ok=True)
+        try:
+            create_folder(self.directory)
+            self.data_root.mkdir(0o700, parents=True, exist_ok=True)
+            # The folders come first: ``write_new`` then fills them with the rights of their owner.
+            for folder in {
+                folder for path in files for folder in path.parents if folder.parent == self.directory
+            }:
+                create_folder(folder)
+                self._give_to_service(folder)
+        except OSError as error:
+            raise unwritable(error) from None
+        write_new(files, self.directory)
+        for path in files:
+            if path.parent == self.directory and path.name not in (
+                CONFIG_NAME,
+                ADMIN_TOKEN,
+            ):  # these stay root's
+                self._give_to_service(path)
+
+    def _give_to_service(self, path: Path) -> None:
         if not self.is_system_wide:
             return
         try:
             user = pwd.getpwnam(SERVICE)
         except KeyError:
             return
-        folders = {folder for path in files for folder in path.parents if HOME in folder.parents}
-        for path in (*folders, *files):
-            if path not in (self.config_path, HOME / ADMIN_TOKEN):  # these stay root's
-                os.chown(path, user.pw_uid, user.pw_gid)
+        os.chown(path, user.pw_uid, user.pw_gid, follow_symlinks=False)
 
     def start(self) -> None:
         """Start the node unless it runs. Raises ``Failure``."""
@@ -286,8 +301,7 @@ class Installation:
         elif self.config_path in files:
             self._local_cluster.stop()
         shutil.rmtree(self.data_root / name, ignore_errors=True)
-        for path in files:
-            path.unlink(missing_ok=True)
+        remove_files(files, self.directory)
 
     def client(self, name: str) -> Client:
         """Return a client of the node's Unix socket."""

@@ -11,6 +11,7 @@ import ssl
 import sys
 import time
 import warnings
+from collections.abc import Iterator
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -20,9 +21,10 @@ import tomli
 from urllib3.exceptions import InsecureRequestWarning
 
 from node.cli.api_errors import EXIT_CODES
-from node.cli.atomic_files import PRIVATE, PUBLIC, NewFile, write_new
+from node.cli.atomic_files import PRIVATE, PUBLIC, NewFile, remove_files, write_new
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.installation import (
+    CONFIG_NAME,
     HOME,
     Installation,
     MachineOptions,
@@ -39,6 +41,7 @@ from node.cli.output import Json, write_stderr
 from node.cli.session import Session
 from node.config.machine import Machine, for_machine
 from node.config.nodes import API_PORT, is_own_host
+from node.config.secret import SecretError
 from node.util.addresses import host_of, is_host_name, parse_node_address, port_of
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import pluralize
@@ -98,7 +101,7 @@ class Voter:
             raise Failure(
                 f"cannot join through {self.address}: {error}", ExitCode.UNREACHABLE, hint=hint
             ) from None
-        except ValueError:
+        except (ValueError, RecursionError):
             raise self._not_a_node() from None
         if not isinstance(value, dict) or not (response.ok or "detail" in value):
             raise self._not_a_node()
@@ -204,9 +207,13 @@ def _join(installation: Installation, voter: Voter, token: JoinTokenText, option
 
     written: dict[Path, NewFile] = {}
     try:
-        files = _files(installation, machine, dns_port, admission, key_pem(raft_key), key_pem(api_key))
+        try:
+            files = _files(installation, machine, dns_port, admission, key_pem(raft_key), key_pem(api_key))
+        except (AttributeError, KeyError, TypeError, ValueError, SecretError) as error:
+            message = f"the cluster sent settings that this machine cannot use: {_printable(error)}"
+            raise Failure(message, ExitCode.CONFLICT, hint="join through another voter") from None
         if is_repeated:
-            _remove_leftovers(files, machine.name)
+            remove_files(_leftovers(files, machine.name), installation.directory)
         installation.write(files)
         written = files
         if not options.no_start:
@@ -244,32 +251,41 @@ def _files(
         tomli.loads(admission["configuration"]), machine, dns_port, admission["role"], admission["nodes"]
     )
     config = check_config(text, installation.directory)
-    assert config.cluster.tls is not None
+    if config.cluster.tls is None or config.api.tls is None:
+        raise ValueError("[cluster] or [api] has no tls")
     files = {}
     for name, content in admission["files"].items():
         path = installation.directory / name
-        if installation.directory not in path.parents or ".." in Path(name).parts:
-            raise Failure(
-                f"the cluster sent the file {name!r}, which is outside {installation.directory}",
-                ExitCode.CONFLICT,
-            )
         is_public = path in (config.cluster.tls.ca, config.cluster.tls.revoked)
         files[path] = NewFile(base64.b64decode(content), PUBLIC if is_public else PRIVATE)
     raft_pair = admission["raft_certificate"].encode(), raft_key
     api_pair = admission["api_certificate"].encode(), api_key
-    return (
-        files
-        | own_certificate_files(config, raft_pair, api_pair)
-        | {installation.config_path: NewFile(text.encode())}
+    files |= own_certificate_files(config, raft_pair, api_pair)
+    for path in files:
+        _require_inside(installation, path)
+    return files | {installation.config_path: NewFile(text.encode())}
+
+
+def _require_inside(installation: Installation, path: Path) -> None:
+    """Raise ``Failure`` for a path at which the voter must not create a file: it chooses the content, and root writes it."""
+    is_inside = (
+        installation.directory in path.parents and ".." not in path.parts[len(installation.directory.parts) :]
     )
+    is_reserved = path.is_relative_to(installation.config_path) or path.is_relative_to(installation.data_root)
+    if not is_inside or is_reserved or not str(path).isprintable():
+        raise Failure(
+            f"the cluster wants to create {str(path)!r}, which is no place for its settings",
+            ExitCode.CONFLICT,
+            hint=f"in the voter's {CONFIG_NAME}, use paths such as tls/{{node}}.pem for certificates and keys",
+        )
 
 
-def _remove_leftovers(files: dict[Path, NewFile], name: str) -> None:
-    """Remove what an interrupted attempt has written. Other content stays: it may be the secret of an earlier cluster."""
+def _leftovers(files: dict[Path, NewFile], name: str) -> Iterator[Path]:
+    """Yield what an interrupted attempt has written. Other content stays: it may be the secret of an earlier cluster."""
     for path, file in files.items():
         is_own_key_or_certificate = path.stem == name and path.suffix in (".key", ".pem")
         if path.is_file() and (is_own_key_or_certificate or file.content.startswith(path.read_bytes())):
-            path.unlink()
+            yield path
 
 
 def _cancel(

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -126,3 +127,17 @@ def require_golden(name: str, text: str) -> None:
 
 
 REWRITE = os.environ.get("QDNS_GOLDEN") == "rewrite"
+
+
+@pytest.fixture(name="open_folder")
+def _open_folder() -> Iterator[Path]:
+    """Return a folder of root that other users can reach, unlike ``tmp_path``."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        folder = Path(name)
+        try:
+            os.chown(folder, 1234, 1234)
+            os.chown(folder, 0, 0)
+        except OSError:
+            pytest.skip("needs root")
+        folder.chmod(0o755)
+        yield folder

@@ -1,6 +1,7 @@
 """``qdns cert`` and ``qdns config check`` on a voter of a cluster with an online CA."""
 
 import os
+import shutil
 import tomllib
 from pathlib import Path
 
@@ -46,11 +47,35 @@ def test_new_ca_does_not_sign_yet_and_is_not_overwritten() -> None:
     assert (old_key, new_key) == (Path("tls/ca.key").read_bytes(), Path("tls/new-ca.key").read_bytes())
 
 
-def test_new_key_belongs_to_the_owner_of_the_folder() -> None:
-    owner = 1234 if os.geteuid() == 0 else os.geteuid()
-    os.chown("tls", owner, -1)
+@pytest.fixture(name="service_id")
+def _service_id(open_folder: Path, monkeypatch: pytest.MonkeyPatch) -> int:
+    """Give ``tls`` to another user, as ``qdns init`` does."""
+    shutil.copytree(".", open_folder / "etc")
+    monkeypatch.chdir(open_folder / "etc")
+    Path().chmod(0o755)
+    for path in (Path("tls"), *Path("tls").iterdir()):
+        os.chown(path, 1234, 1234)
+    return 1234
+
+
+def test_new_key_belongs_to_the_owner_of_the_folder(service_id: int) -> None:
+    old_key = Path("tls/ns1.key").read_bytes()
     assert 0 == main(["cert", "renew", "ns1"])
-    assert owner == Path("tls/ns1.key").stat().st_uid
+    assert old_key != Path("tls/ns1.key").read_bytes()
+    assert service_id == Path("tls/ns1.key").stat().st_uid
+
+
+@pytest.mark.usefixtures("service_id")
+@pytest.mark.parametrize(("link", "command"), [("new-ca.key", ["new-ca"]), ("ns1.key", ["renew", "ns1"])])
+def test_link_of_the_node_gives_it_no_file_of_root(link: str, command: list[str]) -> None:
+    protected = Path("shadow").absolute()
+    protected.touch(0o600)
+    protected.write_text("of root")
+    Path("tls", link).unlink(missing_ok=True)
+    Path("tls", link).symlink_to(protected)
+    code = main(["cert", *command])
+    assert (0, "of root") == (protected.stat().st_uid, protected.read_text())
+    assert (ExitCode.USAGE, 0, 0) == (code, os.geteuid(), os.getegid())
 
 
 def test_missing_ca_key_is_a_warning(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,18 +1,26 @@
-"""The container image on a minimal Debian, started by Podman as the manifests say."""
+"""The container image, started as the manifests say.
+
+Buildah builds it and runs it without control groups, so that works in a container, too. Podman adds the read-only root,
+the health check and the pods' security context. The base is a minimal Debian with an optimized Python, like the official one.
+"""
 
 import contextlib
+import dataclasses
 import json
+import os
+import re
 import secrets
+import signal
+import subprocess
 import tempfile
-import tomllib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 import requests
 
-from tests.live.deploy.conftest import needs
+from tests.live.deploy.conftest import CHECK_READER, needs
 from tests.live.release import run
 from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
 from tests.support.netns import Lab
@@ -20,14 +28,22 @@ from tests.support.nodes import ask
 from tests.support.repository import ROOT
 from tests.support.wait import wait_until
 
+BASE_PYTHON = ROOT / ".ci/image-python"
+DOCKER_COMPOSE = ROOT / ".ci/compose/bin/docker-compose"
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.timeout(900),
+    pytest.mark.timeout(1800),
     pytest.mark.xdist_group("package"),
-    pytest.mark.machines,
-    needs("podman"),
+    pytest.mark.skipif(
+        not (BASE_PYTHON.exists() and DOCKER_COMPOSE.exists()), reason=".ci/run installs Python and Compose"
+    ),
+    needs("buildah"),
 ]
 NUMBERS = (1, 2, 3)
+BY_KIND = {manifest["kind"]: manifest for manifest in KUBERNETES}
+STATEFUL_SET = BY_KIND["StatefulSet"]
+POD_NAMES = [f"{STATEFUL_SET['metadata']['name']}-{number - 1}" for number in NUMBERS]
+POD_HOSTS = [f"{name}.{STATEFUL_SET['spec']['serviceName']}" for name in POD_NAMES]
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 SETTINGS = """
 [containers]
@@ -39,127 +55,240 @@ events_logger = "none"
 """
 
 
-@pytest.fixture(name="podman", scope="module")
-def _podman(debian: Path) -> Iterator[list[str]]:
-    """Build the image; yield the command of a Podman with storage of its own."""
+@dataclasses.dataclass(frozen=True)
+class Container:
+    """A container as its manifest describes it."""
+
+    hostname: str
+    dns_name: str
+    """The name by which the other containers find it."""
+    arguments: list[str]
+    environment: dict[str, str]
+    mounts: dict[str, Path]
+    """The files of the host, by their paths in the container."""
+    sysctls: dict[str, str]
+
+
+def in_storage(program: str, storage: Path) -> list[str]:
+    """Return the command of a Buildah or Podman that uses only this folder. The driver works on any file system."""
+    folders = [f"--root={storage}/root", f"--runroot={storage}/runroot"]
+    return ["env", f"CONTAINERS_CONF={storage}/containers.conf", program, "--storage-driver=vfs", *folders]
+
+
+@pytest.fixture(name="storage", scope="module")
+def _storage(debian: Path) -> Iterator[Path]:
+    """A container storage with the image."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:  # Podman needs short paths
-        folder = Path(name)
-        (folder / "containers.conf").write_text(SETTINGS)
-        (folder / "pip.conf").write_text(f"[global]\ncert = {CERTIFICATES}\n")
-        podman = ["env", f"CONTAINERS_CONF={folder}/containers.conf", "podman", "--storage-driver=overlay"]
-        podman += [f"--{each}={folder}/{each}" for each in ("root", "runroot", "tmpdir")]
-        run("tar", "-C", debian, "-cf", folder / "base.tar", ".")
-        run(*podman, "import", folder / "base.tar", "localhost/base")
-        trust = [f"-v={CERTIFICATES}:{CERTIFICATES}:ro", f"-v={folder}/pip.conf:/etc/pip.conf:ro"]
-        options = ["--isolation=chroot", "--layers=false", "--build-arg=BASE=localhost/base", *trust]
-        run(
-            *podman,
-            "build",
-            *options,
-            "--format=docker",
-            "-f",
-            DEPLOY / "Containerfile",
-            "-t",
-            "quorumdns",
-            ROOT,
-        )
-        yield podman
+        storage = Path(name)
+        (storage / "containers.conf").write_text(SETTINGS)
+        (storage / "pip.conf").write_text(f"[global]\ncert = {CERTIFICATES}\n")
+        buildah = in_storage("buildah", storage)
+        base = run(*buildah, "from", "scratch").strip()
+        root = Path(run(*buildah, "mount", base).strip())
+        run("cp", "-a", f"{debian}/.", root)
+        run("cp", "-a", f"{BASE_PYTHON}/.", root / "usr/local")
+        run(*buildah, "config", "--env=PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", base)
+        run(*buildah, "commit", "--rm", base, "localhost/base")
+        trust = [f"-v={CERTIFICATES}:{CERTIFICATES}:ro", f"-v={storage}/pip.conf:/etc/pip.conf:ro"]
+        options = ["--isolation=chroot", "--format=docker", "--build-arg=BASE=localhost/base", *trust]
+        run(*buildah, "build", *options, "-f", DEPLOY / "Containerfile", "-t", "quorumdns", ROOT)
+        yield storage
+
+
+@pytest.fixture(name="podman")
+def _podman(storage: Path, lab: Lab) -> Iterator[list[str]]:
+    podman = [*in_storage("podman", storage), f"--tmpdir={storage}/tmpdir"]
+    yield podman
+    run(*podman, "pod", "rm", "--all", "--force")
+    run(*podman, "rm", "--all", "--force")
 
 
 @pytest.fixture(name="lab")
-def _lab(podman: list[str]) -> Iterator[Lab]:
+def _lab(storage: Path) -> Iterator[Lab]:
+    """Enter the lab only after the build, which needs the package index."""
     lab = Lab(3)
-    with contextlib.ExitStack() as stack:
-        stack.callback(lab.stop)
-        stack.callback(run, *podman, "rm", "--all", "--force")
-        stack.callback(run, *podman, "pod", "rm", "--all", "--force")
+    try:
         lab.start()
         with lab.entered():
             yield lab
+    finally:
+        lab.stop()
 
 
-def write_files(folder: Path, configuration: str) -> None:
-    """Write the secrets, and the configuration with the lab's addresses: the lab has no names for containers."""
-    for number, node in zip(NUMBERS, tomllib.loads(configuration)["nodes"], strict=True):
-        configuration = configuration.replace(node["raft"], f"{Lab.address(number)}:7300")
-    (folder / "cluster.toml").write_text(configuration)
-    (folder / "secrets").mkdir()
+def write_secrets(folder: Path) -> None:
+    folder.mkdir()
     for name in COMPOSE["secrets"]:
-        (folder / "secrets" / name).write_text(secrets.token_hex(32))
-        (folder / "secrets" / name).chmod(0o400)
+        (folder / name).write_text(secrets.token_hex(32))
+        (folder / name).chmod(0o400)
+
+
+def prepare_compose(folder: Path) -> list[Container]:
+    """Create the secrets and volumes, and return the services as Docker Compose reads them."""
+    project = json.loads(run(DOCKER_COMPOSE, "-f", DEPLOY / "compose/compose.yaml", "config", "--format=json"))
+    write_secrets(folder / "secrets")
+    containers = []
+    for name, service in project["services"].items():
+        mounts = {secret["target"]: folder / "secrets" / secret["source"] for secret in service["secrets"]}
+        for volume in service["volumes"]:
+            if volume["type"] == "bind":
+                mounts[volume["target"]] = Path(volume["source"])
+            else:
+                mounts[volume["target"]] = folder / volume["source"]
+                mounts[volume["target"]].mkdir(0o700)
+        hostname = secrets.token_hex(6)  # as in Docker
+        containers.append(
+            Container(hostname, name, service["command"], service["environment"], mounts, service["sysctls"])
+        )
+    run("chown", "-R", "65532", *folder.iterdir())
+    return containers
+
+
+def prepare_pods(folder: Path) -> list[Container]:
+    """Create the volumes as the kubelet does, and return the pods of the StatefulSet."""
+    pod = STATEFUL_SET["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    write_secrets(folder / "secrets")
+    (folder / "configuration").write_text(BY_KIND["ConfigMap"]["data"]["cluster.toml"])
+    environment = {variable["name"]: variable["value"] for variable in container["env"]}
+    sysctls = {sysctl["name"]: sysctl["value"] for sysctl in pod["securityContext"]["sysctls"]}
+    containers = []
+    for name, host in zip(POD_NAMES, POD_HOSTS, strict=True):
+        mounts = {}
+        for mount in container["volumeMounts"]:
+            path = folder / mount["name"]
+            if not path.exists():
+                path = folder / f"{name}-{mount['name']}"
+                path.mkdir()
+                path.chmod(0o770)
+            mounts[mount["mountPath"]] = path
+        containers.append(Container(name, host, container["args"], environment, mounts, sysctls))
+    run("chown", "-R", f"0:{pod['securityContext']['fsGroup']}", *folder.iterdir())
+    run("chmod", "-R", "g+rX", *folder.iterdir())
+    return containers
+
+
+def add_hosts(containers: list[Container]) -> list[str]:
+    """Return the options that stand for the name service of Docker or Kubernetes."""
+    return [f"--add-host={peer.dns_name}:{Lab.address(number)}" for number, peer in enumerate(containers, 1)]
+
+
+def format_options(container: Container) -> list[str]:
+    """Return the options that Buildah and Podman have in common."""
+    return [
+        f"--hostname={container.hostname}",
+        *(f"--env={name}={value}" for name, value in container.environment.items()),
+        *(f"--volume={source}:{target}" for target, source in container.mounts.items()),
+    ]
+
+
+def set_sysctls(container: Container) -> None:
+    """Set them in the network that this thread has entered."""
+    for name, value in container.sysctls.items():
+        Path("/proc/sys", *name.split(".")).write_text(value)
 
 
 def all_succeed(path: str) -> bool:
     try:
-        return all(requests.get(f"http://{Lab.address(each)}:7380{path}", timeout=5).ok for each in NUMBERS)
+        return all(requests.get(f"http://{Lab.address(number)}:7380{path}", timeout=5).ok for number in NUMBERS)
     except requests.RequestException:
         return False
 
 
+def test_image_has_its_python_and_the_compiled_reader(storage: Path) -> None:
+    buildah = in_storage("buildah", storage)
+    name = run(*buildah, "from", "--pull-never", "quorumdns").strip()
+    python = [*buildah, "run", "--isolation=chroot", name, "/opt/quorumdns/bin/python"]
+    (version,) = re.findall(r"python:([\d.]+)-slim", (DEPLOY / "Containerfile").read_text())
+    assert run(*python, "--version").startswith(f"Python {version}."), "change the version in .ci/run, too"
+    run(*python, "-c", f"{CHECK_READER}import node.cli.sources.octodns")
+
+
+@pytest.mark.parametrize("prepare", [prepare_compose, prepare_pods], ids=["compose", "kubernetes"])
+def test_containers_find_each_other_by_name(
+    storage: Path, lab: Lab, tmp_path: Path, prepare: Callable[[Path], list[Container]]
+) -> None:
+    buildah = in_storage("buildah", storage)
+    containers = prepare(tmp_path)
+    with contextlib.ExitStack() as stack:
+        for number, container in enumerate(containers, 1):
+            name = run(*buildah, "from", "--pull-never", *add_hosts(containers), "quorumdns").strip()
+            options = ["--isolation=chroot", "--cap-drop=ALL", *format_options(container)]
+            qdns = [*buildah, "run", *options, name, "qdns"]
+            with lab.entered(lab.namespace(number)):
+                set_sysctls(container)
+                stack.enter_context(subprocess.Popen([*qdns, *container.arguments], stdin=subprocess.DEVNULL))
+            stack.callback(stop_processes_in, lab.namespace(number))
+        wait_until(lambda: all_succeed("/readyz"), "the nodes are ready", 300, every_s=0.2)
+        response = requests.post(
+            f"http://{Lab.address(1)}:7380/v1/zones",
+            json={"name": "example.org", "nameservers": ["ns.example.net"]},
+            headers={"Authorization": f"Bearer {(tmp_path / 'secrets/api-token').read_text()}"},
+            timeout=60,
+        )
+        assert response.ok, response.text
+        wait_until(lambda: ask(Lab.address(3), 53, "example.org", "NS"), "another node answers")
+
+
+def stop_processes_in(namespace: str) -> None:
+    """Kill a container with its UDP workers. Without a control group, only its network tells which they are."""
+    for pid in run("ip", "netns", "pids", namespace).split():
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(int(pid), signal.SIGKILL)
+
+
+@pytest.mark.machines
+@needs("podman")
 def test_services_of_compose_become_healthy(podman: list[str], lab: Lab, tmp_path: Path) -> None:
-    write_files(tmp_path, (DEPLOY / "compose" / "cluster.toml").read_text())
-    run("chown", "-R", "65532", tmp_path / "secrets")
-    for number, (name, service) in enumerate(COMPOSE["services"].items(), 1):
+    containers = prepare_compose(tmp_path)
+    for number, container in enumerate(containers, 1):
+        service = COMPOSE["services"][container.dns_name]
         options = [
-            "--read-only",
-            f"--network=ns:/run/netns/{lab.namespace(number)}",
-            f"-v={tmp_path}/secrets:/run/secrets:ro",
-        ]
-        options += [f"-v={each.replace('./', f'{tmp_path}/')}" for each in service["volumes"]]
-        for key in ("tmpfs", "cap_drop", "security_opt"):
-            options += [f"--{key.replace('_', '-')}={each.removesuffix(':true')}" for each in service[key]]
-        for option, key in (("env", "environment"), ("sysctl", "sysctls")):
-            options += [f"--{option}={'='.join(each)}" for each in service[key].items()]
-        run(
-            *podman,
-            "run",
             "--detach",
             "--pull=never",
-            f"--name={name}",
-            *options,
-            service["image"],
-            *service["command"],
-        )
-    wait_until(lambda: all_succeed("/readyz"), "the nodes are ready", 120)
+            "--read-only",
+            f"--network=ns:/run/netns/{lab.namespace(number)}",
+        ]
+        options += [f"--name={container.dns_name}", *add_hosts(containers), *format_options(container)]
+        options += [f"--sysctl={name}={value}" for name, value in container.sysctls.items()]
+        for key in ("tmpfs", "cap_drop", "security_opt"):
+            options += [f"--{key.replace('_', '-')}={value.removesuffix(':true')}" for value in service[key]]
+        run(*podman, "run", *options, service["image"], *container.arguments)
+    wait_until(lambda: all_succeed("/readyz"), "the nodes are ready", 300, every_s=0.2)
     wait_until(lambda: ask(Lab.address(3), 53, "www.demo.test") == {"192.0.2.1"}, "a node answers")
     run(*podman, "healthcheck", "run", "ns2")
     run(*podman, "stop", "ns1")
     assert "0\n" == run(*podman, "wait", "ns1")
 
 
+@pytest.mark.machines
+@needs("podman")
 def test_pods_of_the_stateful_set_form_a_cluster(podman: list[str], lab: Lab, tmp_path: Path) -> None:
-    by_kind = {each["kind"]: each for each in KUBERNETES}
-    write_files(tmp_path, by_kind["ConfigMap"]["data"]["cluster.toml"])
-    spec: dict[str, Any] = by_kind["StatefulSet"]["spec"]["template"]["spec"]
-    (container,) = spec["containers"]
-    for number in NUMBERS:
+    template: dict[str, Any] = STATEFUL_SET["spec"]["template"]["spec"]
+    (container,) = template["containers"]
+    aliases = [{"ip": Lab.address(number), "hostnames": [host]} for number, host in enumerate(POD_HOSTS, 1)]
+    for number, pod in enumerate(prepare_pods(tmp_path), 1):
         # Podman 4 lacks subPath, so files of the host stand for all volumes.
-        volumes = []
-        for name in (each["name"] for each in container["volumeMounts"]):
-            path = tmp_path / {"configuration": "cluster.toml", "secrets": "secrets"}.get(
-                name, f"{name}{number}"
-            )
-            if not path.exists():
-                path.mkdir()
-            run("chown", "-R", f"0:{spec['securityContext']['fsGroup']}", path)  # as the kubelet does
-            run("chmod", "-R", "g+rX" if name in ("secrets", "configuration") else "g+rwX", path)
-            volumes.append({"name": name, "hostPath": {"path": str(path)}})
-        mounts = [each | {"subPath": ""} for each in container["volumeMounts"]]
-        own: dict[str, Any] = {
+        mounts = [mount | {"subPath": ""} for mount in container["volumeMounts"]]
+        volumes = [
+            {"name": mount["name"], "hostPath": {"path": str(pod.mounts[mount["mountPath"]])}}
+            for mount in mounts
+        ]
+        spec = template | {
+            "hostname": pod.hostname,
+            "hostAliases": aliases,
             "volumes": volumes,
             "containers": [container | {"volumeMounts": mounts, "ports": []}],
+            # The pod has the network of the lab's machine, so its sysctls must be set there.
+            "hostNetwork": True,
+            "securityContext": template["securityContext"] | {"sysctls": []},
         }
-        # The pod has the network of the lab's machine, so its sysctls must be set there.
-        own |= {"hostNetwork": True, "securityContext": spec["securityContext"] | {"sysctls": []}}
-        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"pod{number}"}, "spec": spec | own}
-        (tmp_path / "pod.json").write_text(json.dumps(pod))
+        manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod.hostname}, "spec": spec}
+        (tmp_path / "pod.json").write_text(json.dumps(manifest))
         with lab.entered(lab.namespace(number)):
-            for sysctl in spec["securityContext"]["sysctls"]:
-                Path("/proc/sys", *sysctl["name"].split(".")).write_text(sysctl["value"])
+            set_sysctls(pod)
             run(*podman, "kube", "play", tmp_path / "pod.json")
-    paths = [container[each]["httpGet"]["path"] for each in ("readinessProbe", "livenessProbe")]
-    wait_until(lambda: all(map(all_succeed, paths)), "the probes succeed", 120)
-    qdns = [*podman, "exec", "--env=QDNS_TOKEN_FILE=/etc/quorumdns/secrets/api-token", "pod1-quorumdns", "qdns"]
-    run(*qdns[:-1], "/opt/quorumdns/bin/python", "-c", "import node.cli.sources.octodns")
+    paths = [container[probe]["httpGet"]["path"] for probe in ("readinessProbe", "livenessProbe")]
+    wait_until(lambda: all(map(all_succeed, paths)), "the probes succeed", 300, every_s=0.2)
+    qdns = [*podman, "exec", "--env=QDNS_TOKEN_FILE=/etc/quorumdns/secrets/api-token", "ns-0-quorumdns", "qdns"]
     run(*qdns, "zone", "create", "example.org", "--ns", "ns.example.net")
-    wait_until(lambda: ask(Lab.address(3), 53, "example.org", "NS"), "is not the node that")
+    wait_until(lambda: ask(Lab.address(3), 53, "example.org", "NS"), "another node answers")

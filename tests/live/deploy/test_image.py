@@ -95,6 +95,18 @@ def _storage(debian: Path) -> Iterator[Path]:
         yield storage
 
 
+@pytest.fixture(name="buildah_run", scope="module")
+def _buildah_run(storage: Path) -> Callable[[list[str]], list[str]]:
+    """A function that returns the start of a command in the image, given Buildah's options.
+
+    All commands share one root, because each copy takes seconds. Nodes write only to their volumes.
+    """
+    buildah = in_storage("buildah", storage)
+    hosts = [*add_hosts(list(COMPOSE["services"])), *add_hosts(POD_HOSTS)]
+    name = run(*buildah, "from", "--pull-never", *hosts, "quorumdns").strip()
+    return lambda options: [*buildah, "run", "--isolation=chroot", "--cap-drop=ALL", *options, name]
+
+
 @pytest.fixture(name="podman")
 def _podman(storage: Path, lab: Lab) -> Iterator[list[str]]:
     podman = [*in_storage("podman", storage), f"--tmpdir={storage}/tmpdir"]
@@ -167,9 +179,9 @@ def prepare_pods(folder: Path) -> list[Container]:
     return containers
 
 
-def add_hosts(containers: list[Container]) -> list[str]:
+def add_hosts(names: list[str]) -> list[str]:
     """Return the options that stand for the name service of Docker or Kubernetes."""
-    return [f"--add-host={peer.dns_name}:{Lab.address(number)}" for number, peer in enumerate(containers, 1)]
+    return [f"--add-host={name}:{Lab.address(number)}" for number, name in enumerate(names, 1)]
 
 
 def format_options(container: Container) -> list[str]:
@@ -194,10 +206,8 @@ def all_succeed(path: str) -> bool:
         return False
 
 
-def test_image_has_its_python_and_the_compiled_reader(storage: Path) -> None:
-    buildah = in_storage("buildah", storage)
-    name = run(*buildah, "from", "--pull-never", "quorumdns").strip()
-    python = [*buildah, "run", "--isolation=chroot", name, "/opt/quorumdns/bin/python"]
+def test_image_has_its_python_and_the_compiled_reader(buildah_run: Callable[[list[str]], list[str]]) -> None:
+    python = [*buildah_run([]), "/opt/quorumdns/bin/python"]
     (version,) = re.findall(r"python:([\d.]+)-slim", (DEPLOY / "Containerfile").read_text())
     assert run(*python, "--version").startswith(f"Python {version}."), "change the version in .ci/run, too"
     run(*python, "-c", f"{CHECK_READER}import node.cli.sources.octodns")
@@ -205,15 +215,14 @@ def test_image_has_its_python_and_the_compiled_reader(storage: Path) -> None:
 
 @pytest.mark.parametrize("prepare", [prepare_compose, prepare_pods], ids=["compose", "kubernetes"])
 def test_containers_find_each_other_by_name(
-    storage: Path, lab: Lab, tmp_path: Path, prepare: Callable[[Path], list[Container]]
+    buildah_run: Callable[[list[str]], list[str]],
+    lab: Lab,
+    tmp_path: Path,
+    prepare: Callable[[Path], list[Container]],
 ) -> None:
-    buildah = in_storage("buildah", storage)
-    containers = prepare(tmp_path)
     with contextlib.ExitStack() as stack:
-        for number, container in enumerate(containers, 1):
-            name = run(*buildah, "from", "--pull-never", *add_hosts(containers), "quorumdns").strip()
-            options = ["--isolation=chroot", "--cap-drop=ALL", *format_options(container)]
-            qdns = [*buildah, "run", *options, name, "qdns"]
+        for number, container in enumerate(prepare(tmp_path), 1):
+            qdns = [*buildah_run(format_options(container)), "qdns"]
             with lab.entered(lab.namespace(number)):
                 set_sysctls(container)
                 stack.enter_context(subprocess.Popen([*qdns, *container.arguments], stdin=subprocess.DEVNULL))
@@ -248,7 +257,11 @@ def test_services_of_compose_become_healthy(podman: list[str], lab: Lab, tmp_pat
             "--read-only",
             f"--network=ns:/run/netns/{lab.namespace(number)}",
         ]
-        options += [f"--name={container.dns_name}", *add_hosts(containers), *format_options(container)]
+        options += [
+            f"--name={container.dns_name}",
+            *add_hosts(list(COMPOSE["services"])),
+            *format_options(container),
+        ]
         options += [f"--sysctl={name}={value}" for name, value in container.sysctls.items()]
         for key in ("tmpfs", "cap_drop", "security_opt"):
             options += [f"--{key.replace('_', '-')}={value.removesuffix(':true')}" for value in service[key]]

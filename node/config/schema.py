@@ -701,6 +701,10 @@ class ApiTlsTable(CertificateTable):
     ca: Annotated[FilePath | None, Key("CA certificate that signed the nodes' API certificates")] = None
 
 
+class PublicTlsTable(CertificateTable):
+    """``public_tls`` of [api]: PEM files from a public CA, read again when they change."""
+
+
 class ApiTable(Table):
     """[api]: the HTTP API."""
 
@@ -709,6 +713,13 @@ class ApiTable(Table):
     ] = None
     socket: Annotated[FilePath | None, Key("path of a Unix socket"), RESTART] = None
     tls: Annotated[ApiTlsTable | None, Key("certificate of the API"), RESTART] = None
+    public_tls: Annotated[
+        PublicTlsTable | None,
+        Key(
+            "[public certificate](operations.md#a-public-certificate-for-the-dashboard) for clients that ask for one of its names"
+        ),
+        RESTART,
+    ] = None
     setup_sha256: Annotated[
         Annotated[str, Meta(pattern=r"^[0-9a-fA-F]{64}$")] | None,
         Key("SHA-256 of the secret in the link that creates the [first account](install.md#first-account)"),

@@ -20,6 +20,7 @@ from typing import Any
 import pytest
 import requests
 
+from tests.docs.commands import QDNS
 from tests.live.deploy.conftest import CHECK_READER, needs
 from tests.live.release import run
 from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
@@ -104,6 +105,8 @@ def _buildah_run(storage: Path) -> Callable[[list[str]], list[str]]:
     buildah = in_storage("buildah", storage)
     hosts = [*add_hosts(list(COMPOSE["services"])), *add_hosts(POD_HOSTS)]
     name = run(*buildah, "from", "--pull-never", *hosts, "quorumdns").strip()
+    # Buildah sometimes mounts the image's own volume over the one that a command names, and all nodes would share it.
+    run(*buildah, "config", "--volume=/var/lib/quorumdns-", name)
     return lambda options: [*buildah, "run", "--isolation=chroot", "--cap-drop=ALL", *options, name]
 
 
@@ -228,13 +231,10 @@ def test_containers_find_each_other_by_name(
                 stack.enter_context(subprocess.Popen([*qdns, *container.arguments], stdin=subprocess.DEVNULL))
             stack.callback(stop_processes_in, lab.namespace(number))
         wait_until(lambda: all_succeed("/readyz"), "the nodes are ready", 300, every_s=0.2)
-        response = requests.post(
-            f"http://{Lab.address(1)}:7380/v1/zones",
-            json={"name": "example.org", "nameservers": ["ns.example.net"]},
-            headers={"Authorization": f"Bearer {(tmp_path / 'secrets/api-token').read_text()}"},
-            timeout=60,
-        )
-        assert response.ok, response.text
+        connection = [f"--api=http://{Lab.address(1)}:7380", f"--token-file={tmp_path}/token"]
+        (tmp_path / "token").touch(0o600)
+        (tmp_path / "token").write_text((tmp_path / "secrets/api-token").read_text())
+        run(QDNS, "zone", "create", "example.org", "--ns", "ns.example.net", *connection)
         wait_until(lambda: ask(Lab.address(3), 53, "example.org", "NS"), "another node answers")
 
 

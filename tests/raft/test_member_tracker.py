@@ -178,6 +178,14 @@ def test_no_vote_during_a_bootstrap_conflict(cluster: RaftCluster) -> None:
     assert not core.members.may_vote(asked)
 
 
+@pytest.mark.parametrize("may_bootstrap", [True, False])
+def test_node_that_only_joins_elects_no_first_leader(cluster: RaftCluster, may_bootstrap: bool) -> None:
+    settings = replace(cluster.settings("n1", ("n2", "n3")), may_bootstrap=may_bootstrap)
+    cluster.nodes["n1"] = RaftNode(settings, RecordingStateMachine())
+    cluster.nodes["n1"].start()
+    assert may_bootstrap == cluster.core("n1").members.may_vote({"bootstrapping": True})
+
+
 def test_unauthenticated_peer_does_not_prevent_bootstrap(cluster: RaftCluster) -> None:
     host, port = cluster.addresses["n3"].split(":")
     refused = threading.Event()

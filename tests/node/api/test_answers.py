@@ -19,6 +19,7 @@ from node.push.delivery import Replacement
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
+from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.tokens import TOKEN
 from node.state.changes.plan import DesiredState, encode
@@ -59,6 +60,7 @@ from tests.support.wait import wait_until
 
 NOW_MS = 1_700_000_000_000
 # test_dnssec.py compares the answers on signed zones.
+JOIN_PATHS = ("/v1/join", "/v1/join/cancel")  # see test_join.py
 NO_JSON = ("/v1/zones/{zone}/file", "/v1/backup")
 
 
@@ -87,6 +89,7 @@ def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
         *(KINDS[name].put(EXAMPLES[name].spec) for name in ("oidc", "status-page", "incident")),
         PutUser("alice", ("read",)),
+        JOIN_TOKEN.put(EXAMPLES["join-token"].spec),
     ):
         cluster.do(command)
     cluster.vote("192.0.2.11", False)
@@ -158,7 +161,7 @@ def _described(full: Api) -> Description:
 
 def test_reads_match_openapi(full: Api, described: Description) -> None:
     """What a cluster with some of everything shows is described to the last key."""
-    paths = [path for path in described.gets() if path not in NO_JSON and "dnssec" not in path]
+    paths = [path for path in described.gets() if path not in (*NO_JSON, *JOIN_PATHS) and "dnssec" not in path]
     for path in paths:
         answer = full.get(filled(path))
         assert 200 == answer.status_code, (path, answer.text)
@@ -228,6 +231,8 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/batch", {"json": {"operations": [{"method": "DELETE", "path": "/v1/zones/example.org/rrsets/b.example.org/A"}]}}),
     ("PUT", "/v1/tokens/{name}", {"json": {"sha256": "ab" * 32, "scopes": ["admin"]}}),
     ("PATCH", "/v1/tokens/{name}", {"json": {"expires_in_s": 600}}),
+    ("PUT", "/v1/join-tokens/{name}", {"json": {"sha256": "cd" * 32}}),
+    ("DELETE", "/v1/join-tokens/{name}", {}),
     ("PUT", "/v1/users/{name}", {"json": {"scopes": ["write"]}}),
     ("DELETE", "/v1/users/{name}/sessions", {}),
     ("DELETE", "/v1/users/{name}", {}),
@@ -264,6 +269,7 @@ def test_writes_match_openapi(full: Api, described: Description) -> None:
     """Answers to writes, too, every one of them, one after the other, on what the ones before left."""
     known = {(method, path.partition("?")[0]) for method, path, _ in WRITES}
     written = {(each.method, each.pattern) for each in ROUTES if each.documented and each.method != "GET"}
+    written -= {("POST", path) for path in JOIN_PATHS}
     is_tested_here = {
         (method, path) for method, path in written if path.startswith("/v1/") and "dnssec" not in path
     }

@@ -1,8 +1,9 @@
-"""Refusals of /v1/join. The live tests have the joins that succeed."""
+"""/v1/join. The live tests have the joins of real machines."""
 
 import hashlib
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import tomli
@@ -20,7 +21,9 @@ from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command_types import JoinToken
 from raft.certificates import create_key, signing_request
 from raft.formats import FORMAT
+from raft.proposal import Committed
 from tests.node.api.conftest import NOW_MS, Api
+from tests.node.api.described import Description
 
 
 @pytest.fixture(name="config")
@@ -34,7 +37,11 @@ def _config(tmp_path: Path) -> Config:
 def _voter(api: Api, config: Config) -> Api:
     for name, expires_ms in (("valid", NOW_MS + 3_600_000), ("old", NOW_MS - 1)):
         api.cluster.do(JOIN_TOKEN.put(JoinToken(name, hashlib.sha256(name.encode()).digest(), expires_ms)))
-    return Api(api.cluster, file=FileSettings(config=config))
+    return Api(
+        api.cluster,
+        file=FileSettings(config=config),
+        cluster__change_nodes=AsyncMock(return_value=Committed(77, None)),
+    )
 
 
 def join(voter: Api, **changes: Any) -> Any:
@@ -72,6 +79,20 @@ def test_refusal_costs_no_log_entry(voter: Api, changes: dict[str, Any], status:
     response = join(voter, **changes)
     assert (status, True) == (response.status_code, detail in response.json()["detail"]), response.text
     assert index == voter.cluster.state.index
+
+
+def test_responses_match_openapi(voter: Api) -> None:
+    described = Description(voter.get("/openapi.json").json())
+    responses = {
+        ("get", "/v1/join"): voter.get("/v1/join"),
+        ("post", "/v1/join"): join(voter),
+        ("post", "/v1/join/cancel"): voter.call(
+            "POST", "/v1/join/cancel", json={"token": "valid", "attempt": "secret"}
+        ),
+    }
+    for (method, path), response in responses.items():
+        assert (200, []) == (response.status_code, described.faults(method, path, response.json())), path
+    assert "ns9" == voter.cluster.state.join_tokens["valid"].node
 
 
 def test_wrong_tokens_are_limited(voter: Api) -> None:

@@ -13,6 +13,7 @@ NAMES = {
     "tsig": "push",
     "catalogs": "catalog.invalid",
     "incidents": "slow",
+    "join-tokens": "a1b2c3",
 }
 QUERIES = {
     "/v1/search": "?q=example",

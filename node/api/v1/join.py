@@ -39,6 +39,7 @@ from raft.identity import NodeIdentity
 from raft.proposal import Committed
 
 CLOCK_OFFSET_S_MAX = 60
+PROPOSAL_TIMEOUT_S = 15.0
 FILE_BYTES_MAX = 1024 * 1024
 """Larger files, such as GeoIP databases, are not sent."""
 _Text = Annotated[str, Meta(max_length=300)]
@@ -110,7 +111,9 @@ async def join_cluster(context: ApiContext, request: Request) -> Response:
 
     actor = join_actor(token.name)
     command = UseJoinToken(token.sha256, hash_secret(body.attempt), member.name, member.raft)
-    outcome = await context.cluster.propose(command, actor=actor, reason=f"from {request.client}")
+    outcome = await context.cluster.propose(
+        command, actor=actor, reason=f"from {request.client}", timeout_s=PROPOSAL_TIMEOUT_S, request_id=None
+    )
     if not isinstance(outcome, Committed):
         raise outcome_problem(outcome)
     if isinstance(outcome.result, Refused):

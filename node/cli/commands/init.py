@@ -380,9 +380,8 @@ def _rehearsal_options(machine: Machine, installation: Installation, number: int
     address = join(str(ipaddress.ip_address(machine.host) + number - 1), port_of(machine.raft))
     name = f"{machine.name.rstrip('0123456789')}{number}"
     name = f"{machine.name}-{number}" if name == machine.name else name
-    out = shlex.quote(
-        str(installation.directory.with_name(f"{installation.directory.name.removesuffix(machine.name)}{name}"))
-    )
+    folder = installation.directory
+    out = shlex.quote(str(folder.with_name(name if folder.name == machine.name else f"{folder.name}-{name}")))
     return f" --name {name} --address {address.removesuffix(f':{RAFT_PORT}')} --out {out}"
 
 

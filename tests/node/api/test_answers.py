@@ -29,6 +29,7 @@ from node.state.model.command_types import (
     ApiToken,
     EndpointKey,
     HoldPush,
+    JoinToken,
     LeaseRequest,
     PutRRset,
     PutUser,
@@ -60,7 +61,8 @@ from tests.support.wait import wait_until
 
 NOW_MS = 1_700_000_000_000
 # test_dnssec.py compares the answers on signed zones.
-JOIN_PATHS = ("/v1/join", "/v1/join/cancel")  # see test_join.py
+NEED_CA = ("/v1/join", "/v1/join/cancel", "/v1/nodes/{name}/renew-certificate")
+"""These need an online CA: see test_join.py, and the live tests of the online CA."""
 NO_JSON = ("/v1/zones/{zone}/file", "/v1/backup")
 
 
@@ -89,7 +91,7 @@ def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
         *(KINDS[name].put(EXAMPLES[name].spec) for name in ("oidc", "status-page", "incident")),
         PutUser("alice", ("read",)),
-        JOIN_TOKEN.put(EXAMPLES["join-token"].spec),
+        JOIN_TOKEN.put(JoinToken("a1b2c3", b"\x03" * 32, NOW_MS + 60_000)),
     ):
         cluster.do(command)
     cluster.vote("192.0.2.11", False)
@@ -161,7 +163,7 @@ def _described(full: Api) -> Description:
 
 def test_reads_match_openapi(full: Api, described: Description) -> None:
     """What a cluster with some of everything shows is described to the last key."""
-    paths = [path for path in described.gets() if path not in (*NO_JSON, *JOIN_PATHS) and "dnssec" not in path]
+    paths = [path for path in described.gets() if path not in (*NO_JSON, *NEED_CA) and "dnssec" not in path]
     for path in paths:
         answer = full.get(filled(path))
         assert 200 == answer.status_code, (path, answer.text)
@@ -269,7 +271,7 @@ def test_writes_match_openapi(full: Api, described: Description) -> None:
     """Answers to writes, too, every one of them, one after the other, on what the ones before left."""
     known = {(method, path.partition("?")[0]) for method, path, _ in WRITES}
     written = {(each.method, each.pattern) for each in ROUTES if each.documented and each.method != "GET"}
-    written -= {("POST", path) for path in JOIN_PATHS}
+    written -= {("POST", path) for path in NEED_CA}
     is_tested_here = {
         (method, path) for method, path in written if path.startswith("/v1/") and "dnssec" not in path
     }

@@ -92,7 +92,10 @@ def test_responses_match_openapi(voter: Api) -> None:
     }
     for (method, path), response in responses.items():
         assert (200, []) == (response.status_code, described.faults(method, path, response.json())), path
-    assert "ns9" == voter.cluster.state.join_tokens["valid"].node
+    state = voter.cluster.state
+    assert "ns9" == state.join_tokens["valid"].node
+    entry = state.audit.entries[max(state.audit.entries)]
+    assert ("join:valid", "from 127.0.0.1") == (entry.actor, entry.reason)
 
 
 def test_wrong_tokens_are_limited(voter: Api) -> None:

@@ -47,7 +47,7 @@ def _shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
     """Start the node of the README's quick start; return a shell beside it."""
     folder = tmp_path_factory.mktemp("documentation")
     folder.chmod(0o755)
-    (start, *_) = blocks(README, "", heading="Quick start")
+    (start, *_) = blocks(README, "")
     (_, command) = start.strip().split(" && ")
     with (folder / "node.log").open("wb") as log:
         process = subprocess.Popen([QDNS, *shlex.split(command)[1:]], stdout=log, stderr=log, cwd=folder)

@@ -37,7 +37,7 @@ def test_three_nodes_on_one_machine(tmp_path: Path) -> None:
 
 def test_quick_start(shell: Shell) -> None:
     """A failed web server leaves DNS and returns; the printed commands create what they say."""
-    _, demo, own = blocks(README, "", heading="Quick start")
+    demo, own = blocks(README, "", heading="Quick start")
     query, fail, show, _, recover = demo.splitlines()
     addresses = ["127.0.0.11", "127.0.0.12", "127.0.0.13"]
 

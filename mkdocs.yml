@@ -30,7 +30,11 @@ theme:
     - navigation.sections
     - search.highlight
 
+extra_css:
+  - site.css
+
 markdown_extensions:
+  - sane_lists  # a numbered list goes on after a block of code
   - tables
   - toc:
       permalink: true

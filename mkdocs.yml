@@ -45,6 +45,7 @@ markdown_extensions:
 
 nav:
   - Home: index.md
+  - tutorial.md
   - How-to guides:
       - Set up:
           - install.md

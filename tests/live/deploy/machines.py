@@ -1,4 +1,4 @@
-"""Machines that boot systemd, in the networks of a lab."""
+"""Machines with their own files and processes, in the networks of a lab."""
 
 import contextlib
 import subprocess
@@ -8,6 +8,42 @@ from pathlib import Path
 from tests.live.deploy.conftest import run
 from tests.support.netns import Lab
 from tests.support.wait import wait_until
+
+_SHELL = ("env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "sh", "-ec")
+
+
+@contextlib.contextmanager
+def overlay(folder: Path, *layers: Path) -> Iterator[Path]:
+    """Yield a root with the files of all layers. Changes stay in memory, so it is cheaper than a copy."""
+    folder.mkdir()
+    # The changes cannot be stored on another overlay, which is what a container's /tmp is.
+    run("mount", "-t", "tmpfs", "tmpfs", folder)
+    try:
+        for name in ("changes", "work", "root"):
+            (folder / name).mkdir()
+        options = f"lowerdir={':'.join(map(str, layers))},upperdir={folder}/changes,workdir={folder}/work"
+        run("mount", "-t", "overlay", "-o", options, "overlay", folder / "root")
+        yield folder / "root"
+    finally:
+        run("umount", "--lazy", folder)
+
+
+@contextlib.contextmanager
+def boot_without_systemd(lab: Lab, number: int, root: Path) -> Iterator[list[str]]:
+    """Like ``boot``, but it also works in a container. At the end, all processes are killed, as by a power cut."""
+    # The first process only waits, which also collects the processes that have ended.
+    script = """
+        cd "$1"; mount -t proc proc proc; mount --rbind /dev dev; mount -t tmpfs tmpfs dev/shm
+        pivot_root . mnt; umount --lazy /mnt
+        echo started; sleep infinity & wait
+    """
+    unshare = ["unshare", "--mount", "--uts", "--pid", "--kill-child", "sh", "-ec", script, "-", str(root)]
+    with subprocess.Popen(lab.command(number, *unshare), stdout=subprocess.PIPE, text=True) as parent:
+        try:
+            assert "started\n" == parent.stdout.readline()
+            yield ["nsenter", "--all", "--target", run("pgrep", "-P", parent.pid).strip(), *_SHELL]
+        finally:
+            parent.kill()
 
 
 @contextlib.contextmanager
@@ -30,8 +66,7 @@ def boot(lab: Lab, number: int, root: Path) -> Iterator[list[str]]:
     ):
         try:
             wait_until(lambda: _systemd_of(nspawn.pid), "systemd listens", 60)
-            path = "PATH=/usr/sbin:/usr/bin:/sbin:/bin"
-            yield ["nsenter", "--all", "--target", _systemd_of(nspawn.pid), "env", "-i", path, "sh", "-ec"]
+            yield ["nsenter", "--all", "--target", _systemd_of(nspawn.pid), *_SHELL]
         finally:
             nspawn.terminate()
 

@@ -63,6 +63,7 @@ nav:
           - integrations.md
       - Operate:
           - operations.md
+          - upgrade.md
           - monitoring.md
           - statistics.md
   - Reference:

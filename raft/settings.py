@@ -10,6 +10,9 @@ from raft.identity import is_loopback
 from raft.resolver import Lookup, system_lookup
 from raft.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
 
+PROGRAM_TAG = "program"
+"""The key in ``RaftSettings.tags`` that identifies the rules of the state machine. Repairs need equal values."""
+
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
@@ -41,6 +44,8 @@ class RaftSettings:
     """The same on every node; see ``raft.secret``. Without secret and ``tls``, all addresses must be on loopback."""
     replicas: frozenset[str] = frozenset()
     """Members that hold the log but never vote."""
+    may_bootstrap: bool = True
+    """Whether ``members`` may create a cluster. If not, they only lead this node to an existing one."""
     tls: TlsFiles | None = None
     """Certificates; if given, the secret is not used."""
     proposals_max: int = 10_000

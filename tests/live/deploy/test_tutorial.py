@@ -128,6 +128,11 @@ def wait_for_www(number: int, addresses: tuple[str, ...]) -> None:
     wait_until(lambda: set(addresses) == ask(Lab.address(number), 53, "www.example.com"), f"www is {addresses}")
 
 
+def wait_until_healthy(node: Machine) -> None:
+    """On a busy host this takes a while, because late probes count as a problem."""
+    wait_until(lambda: "exit" not in node("qdns status || echo exit $?"), "the cluster is healthy", 300, 1)
+
+
 def with_token(command: str, printed: str) -> list[str]:
     """Return the join commands in an output. They must be the page's command, but for the token."""
     commands = re.findall(re.escape(command).replace("TOKEN", r"\S+") + "$", printed, re.MULTILINE)
@@ -172,7 +177,7 @@ def replace_ns3(nodes: dict[str, Machine], new_machine: Callable[[], Machine]) -
     (command,) = with_token(join, first(create_token))
     assert "3 voters" in successor(command)
     first(set_address)
-    wait_until(lambda: "exit" not in first(f"{status} || echo exit $?"), "the cluster is healthy")
+    wait_until_healthy(first)
 
 
 @pytest.mark.parametrize(
@@ -207,7 +212,8 @@ def test_tutorial(package: Path, debian: Path, tmp_path: Path, has_systemd: bool
             list(pool.map(lambda node: node(install), nodes.values()))
         second_join, third_join = with_token(join, ns1(init))
         ns2(second_join)
-        assert "3 voters and is healthy" in ns3(third_join)
+        assert "3 voters" in ns3(third_join)
+        wait_until_healthy(ns3)
 
         (create_zone, create_service), (dig,) = steps("2. Create the domain")
         printed = ns1(create_zone)

@@ -51,6 +51,7 @@ nav:
           - install.md
           - migration.md
           - sites.md
+          - anycast.md
       - Serve zones:
           - zones.md
           - health.md

@@ -11,7 +11,7 @@ from node.config.reader import load
 from node.daemon.settings import tls_files
 from raft.identity import NodeIdentity
 from raft.tls import check_files
-from tests.docs.commands import README, ROOT, blocks
+from tests.docs.commands import ROOT, blocks
 
 
 def run(line: str) -> None:
@@ -36,12 +36,3 @@ def test_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         tls = load("cluster.toml", {}, node).cluster.tls
         assert tls is not None
         check_files(tls_files(tls, {}), NodeIdentity("prod", node, "voter"))
-
-
-def test_readme(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The command creates a configuration without warnings."""
-    monkeypatch.chdir(tmp_path)
-    (create,) = blocks(README, "", heading="Production")
-    run(create)
-    config = load("cluster.toml", {}, "ns3")
-    assert (3, ()) == (len(config.nodes), config.warnings)

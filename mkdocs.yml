@@ -64,6 +64,7 @@ nav:
           - integrations.md
       - Operate:
           - operations.md
+          - dashboard.md
           - upgrade.md
           - monitoring.md
           - statistics.md

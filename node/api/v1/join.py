@@ -155,7 +155,7 @@ async def cancel_join(context: ApiContext, request: Request) -> Response:
     """
     row, state = _accepted_token(context, read_model(JoinSecrets, request)), context.state()
     if any(member.name == row.node for member in state.members):
-        raise Problem("conflict", f"{row.node} is already a voter", f"qdns node remove {row.node}")
+        raise Problem("conflict", f"{row.node} is already a voter", f"qdns node delete {row.node}")
     if row.spec.replaces or row.node not in _members(context):
         return json_response(NodesChanged(state.index, changed=False))
     outcome = await context.cluster.change_nodes(
@@ -171,7 +171,7 @@ def _joinable_config(context: ApiContext) -> Config:
         raise Problem(
             "conflict",
             "this cluster lists its nodes in cluster.toml or has no online CA, so machines cannot join it with a token",
-            "add a node with qdns cert issue and qdns node add",
+            "add a node with qdns cert issue and qdns node create",
         )
     if config.node.role == "replica":
         raise Problem("conflict", f"{context.node} is a replica, and only voters admit machines", "use a voter")

@@ -121,7 +121,7 @@ def issue(session: Session, ca: CaDirectory, node: str, replica: bool, hosts: tu
     option = " --replica" if replica else ""
     say(f"next: add {node} to [[nodes]] in {CONFIG_NAME}{role}")
     say(f"then: {copy}")
-    say(f"then: qdns node add {node} --raft HOST:PORT{option}, and start it")
+    say(f"then: qdns node create {node} --raft HOST:PORT{option}, and start it")
 
 
 @cert.command("renew", example="qdns cert renew ns1")
@@ -189,7 +189,7 @@ def new_ca(session: Session, ca: CaDirectory) -> None:
         say(f"next: copy {ca.ca} to all nodes")
         say(f"then: move {ca.new_ca_key} to {ca.ca_key}, and copy that to all voters")
         say("then, for each replica: qdns cert issue NODE --replica --api-host HOST, and move the files to it")
-        say("then, when qdns status is healthy: qdns cert drop-old-ca")
+        say("then, when every node has loaded its new certificate: qdns cert drop-old-ca")
         return
     say(f"next: copy {ca.ca} to all nodes; then run qdns cert renew NODE for each node and copy its files")
     say("then: qdns cert drop-old-ca")

@@ -105,7 +105,7 @@ def test_wrong_tokens_are_limited(voter: Api) -> None:
 
 def test_cluster_with_an_offline_ca_admits_no_machine(api: Api) -> None:
     response = join(api)
-    assert (409, True) == (response.status_code, "qdns node add" in response.json()["hint"])
+    assert (409, True) == (response.status_code, "qdns node create" in response.json()["hint"])
 
 
 def test_only_shared_files_are_sent(config: Config) -> None:

@@ -35,7 +35,7 @@ def _voter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_revoke_names_the_steps_that_work(capsys: pytest.CaptureFixture[str]) -> None:
     assert ExitCode.CONFLICT == main(["cert", "revoke", "ns1"])
-    assert "qdns node remove ns1" in capsys.readouterr().err
+    assert "qdns node delete ns1" in capsys.readouterr().err
 
 
 def test_new_ca_does_not_sign_yet_and_is_not_overwritten() -> None:

@@ -183,7 +183,7 @@ class CaDirectory:
             raise Failure(
                 "with an online CA, revoking a certificate does not keep a node out: nodes renew their own",
                 ExitCode.CONFLICT,
-                hint=f"qdns node remove {node}; if it was a voter, also replace the CA: qdns cert new-ca",
+                hint=f"qdns node delete {node}; if it was a voter, also replace the CA: qdns cert new-ca",
             )
         if self.revoked is None:
             raise Failure(

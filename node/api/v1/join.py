@@ -39,6 +39,7 @@ from raft.identity import NodeIdentity
 from raft.proposal import Committed
 
 CLOCK_OFFSET_S_MAX = 60
+PROPOSAL_TIMEOUT_S = 15.0
 FILE_BYTES_MAX = 1024 * 1024
 """Larger files, such as GeoIP databases, are not sent."""
 _Text = Annotated[str, Meta(max_length=300)]
@@ -110,7 +111,9 @@ async def join_cluster(context: ApiContext, request: Request) -> Response:
 
     actor = join_actor(token.name)
     command = UseJoinToken(token.sha256, hash_secret(body.attempt), member.name, member.raft)
-    outcome = await context.cluster.propose(command, actor=actor, reason=f"from {request.client}")
+    outcome = await context.cluster.propose(
+        command, actor=actor, reason=f"from {request.client}", timeout_s=PROPOSAL_TIMEOUT_S, request_id=None
+    )
     if not isinstance(outcome, Committed):
         raise outcome_problem(outcome)
     if isinstance(outcome.result, Refused):
@@ -155,7 +158,7 @@ async def cancel_join(context: ApiContext, request: Request) -> Response:
     """
     row, state = _accepted_token(context, read_model(JoinSecrets, request)), context.state()
     if any(member.name == row.node for member in state.members):
-        raise Problem("conflict", f"{row.node} is already a voter", f"qdns node remove {row.node}")
+        raise Problem("conflict", f"{row.node} is already a voter", f"qdns node delete {row.node}")
     if row.spec.replaces or row.node not in _members(context):
         return json_response(NodesChanged(state.index, changed=False))
     outcome = await context.cluster.change_nodes(
@@ -171,7 +174,7 @@ def _joinable_config(context: ApiContext) -> Config:
         raise Problem(
             "conflict",
             "this cluster lists its nodes in cluster.toml or has no online CA, so machines cannot join it with a token",
-            "add a node with qdns cert issue and qdns node add",
+            "add a node with qdns cert issue and qdns node create",
         )
     if config.node.role == "replica":
         raise Problem("conflict", f"{context.node} is a replica, and only voters admit machines", "use a voter")

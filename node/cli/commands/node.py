@@ -74,7 +74,7 @@ def show_node(session: Session, name: str) -> None:
         session.out.fields(_fields(row, status))
         if row["state"] == "unreachable":
             session.out.line(f"next: start {name}; if it runs, read its log and check the firewall for Raft")
-            session.out.line(session.out.commands(f"if it is gone for good: qdns node remove {name}"))
+            session.out.line(session.out.commands(f"if it is gone for good: qdns node delete {name}"))
     else:
         session.out.document(row)
 
@@ -85,7 +85,7 @@ _address_options = combine_options(
 )
 
 
-@node.command("create", example="qdns node add ns4 --raft 10.0.3.1:7300")
+@node.command("create", example="qdns node create ns4 --raft 10.0.3.1:7300")
 @click.argument("name", metavar="NODE")
 @click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the node.")
 @_address_options
@@ -125,7 +125,7 @@ def set_node(session: Session, name: str, raft: str | None, url: str | None, sit
     report(session.out, "changed", f"node {name}", session.client.write_once("PATCH", _path(name), changes))
 
 
-@node.command("delete", example="qdns node remove ns3")
+@node.command("delete", example="qdns node delete ns3")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
 @member_write_options
 def delete_node(session: Session, name: str) -> None:
@@ -267,7 +267,7 @@ def force_new_cluster(session: Session, name: str | None) -> None:
         return
     for other in survey.lost:
         out.line(
-            f"  to let {other} rejoin: empty its data directory, run qdns node add {other} --raft HOST:PORT, and start it"
+            f"  to let {other} rejoin: empty its data directory, run qdns node create {other} --raft HOST:PORT, and start it"
         )
 
 

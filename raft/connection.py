@@ -21,6 +21,8 @@ from raft.tls_session import TlsSession
 HANDSHAKE_MAX_S: Final = 3.0
 BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024
 """A connection with more unsent bytes is closed."""
+_TCP_NOTSENT_LOWAT: Final = 25
+"""The socket option of Linux; portable builds of Python lack its name."""
 _UNSENT_BYTES: Final = 64 * 1024
 """Bulk messages wait while more bytes than this are unsent, here or in the kernel. Heartbeats wait behind these bytes:
 50 ms on a link of 10 Mbit/s."""
@@ -95,9 +97,7 @@ class Connection(asyncio.Protocol):
             transport.abort()
             return
         transport.set_write_buffer_limits(high=_UNSENT_BYTES)
-        transport.get_extra_info("socket").setsockopt(
-            socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES
-        )
+        transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
         if self.dialled is not None:
             self._continue_tls(b"")
 

@@ -90,11 +90,11 @@ class SecretCredentials:
 @contextmanager
 def _readable_at_path(data: bytes) -> Iterator[str]:
     """Yield the path of a private file in memory: the ssl module reads keys only from paths."""
-    if Path("/proc/self/fd").is_dir():
+    if Path("/proc/self/fd").is_dir() and hasattr(os, "memfd_create"):
         with os.fdopen(os.memfd_create("raft-key"), "wb", buffering=0) as file:
             file.write(data)
             yield f"/proc/self/fd/{file.fileno()}"
-    else:  # a strict container
+    else:  # a strict container, or a portable build of Python
         with tempfile.NamedTemporaryFile(dir="/dev/shm", buffering=0) as named:
             named.write(data)
             yield named.name

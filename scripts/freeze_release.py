@@ -40,6 +40,7 @@ def main() -> None:
         "adoption": histories.record_adoption(keys.snapshot_state),
         "failover": histories.record_failover(),
         "aliases": histories.record_aliases(),
+        "conflicts": histories.record_conflicts(),
         "secondaries": histories.record_secondaries(),
         "limits": histories.record_limits(),
     }

@@ -119,7 +119,11 @@ def _explain(error: Exception) -> HttpError:
             return HttpError("host-name", cause.strerror or "unknown host name")
         if isinstance(cause, http.client.BadStatusLine) and not isinstance(cause, ConnectionError):
             return HttpError("not-http", "the response is not valid HTTP")
-        if isinstance(cause, (http.client.LineTooLong, InvalidHeader)):
+        # A plain HTTPException stands for too many header lines, or in newer Pythons too many interim responses.
+        if (
+            isinstance(cause, (http.client.LineTooLong, InvalidHeader))
+            or type(cause) is http.client.HTTPException
+        ):
             return HttpError("not-http", "the response is not valid HTTP")
         if isinstance(cause, OSError) and cause.strerror and not isinstance(cause, ssl.SSLError):
             return HttpError("unreachable", cause.strerror.lower())

@@ -1,12 +1,18 @@
 """Memory that the main process shares with its workers, which it does not trust."""
 
+import ctypes
 import fcntl
 import mmap
 import os
 
 from node.dns.table import layout
 
-_SEALS = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SEAL
+# Portable builds of Python, such as that of conda-forge, have neither these numbers of Linux nor os.memfd_create.
+_MFD_CLOEXEC, _MFD_ALLOW_SEALING = 1, 2
+_F_ADD_SEALS, _F_GET_SEALS = 1033, 1034
+_F_SEAL_SEAL, _F_SEAL_SHRINK, _F_SEAL_GROW = 1, 2, 4
+
+_SEALS = _F_SEAL_SHRINK | _F_SEAL_GROW | _F_SEAL_SEAL
 """These seals fix the size. If a worker could shrink the memory, the next access here would end in SIGBUS."""
 
 
@@ -16,16 +22,20 @@ class BadTable(Exception):
 
 def create_memory(purpose: str, size: int) -> int:
     """Return the descriptor of new memory whose size nobody can change."""
-    fd = os.memfd_create(f"quorumdns-{purpose}", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    libc = ctypes.CDLL(None, use_errno=True)
+    fd: int = libc.memfd_create(f"quorumdns-{purpose}".encode(), _MFD_CLOEXEC | _MFD_ALLOW_SEALING)
+    if fd < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
     os.ftruncate(fd, size)
-    fcntl.fcntl(fd, fcntl.F_ADD_SEALS, _SEALS)
+    fcntl.fcntl(fd, _F_ADD_SEALS, _SEALS)
     return fd
 
 
 def is_memory(fd: int, size: int) -> bool:
     """Return whether a descriptor is from ``create_memory`` with this size, and not that of some file."""
     try:
-        seals: int = fcntl.fcntl(fd, fcntl.F_GET_SEALS)
+        seals: int = fcntl.fcntl(fd, _F_GET_SEALS)
     except OSError:
         return False
     return seals & _SEALS == _SEALS and os.fstat(fd).st_size == size

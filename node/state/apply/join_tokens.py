@@ -40,7 +40,7 @@ def _describe(token: JoinToken) -> str:
 
 
 def _apply(draft: Draft, edit: Edit[JoinToken]) -> Refused | None:
-    """Store a token; a new one removes those that expired long ago, or all expired ones if there is no room."""
+    """Store a token; a new one removes those that expired long ago, or all expired ones at the limit."""
     if edit.before is None:
         is_full = len(draft.state.join_tokens) >= JOIN_TOKENS_MAX
         kept_ms = 0 if is_full else EXPIRED_KEPT_MS

@@ -46,8 +46,10 @@ from node.state.model.command_types import (
     SetMaintenance,
     SetOverrides,
     SignZone,
+    Target,
     UnsignZone,
 )
+from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import (
     Confirmation,
     FinishRefresh,
@@ -56,6 +58,7 @@ from node.state.model.secondary_types import (
     SecondaryZone,
     UpdateTimers,
 )
+from node.state.model.settings_types import ClusterSettings
 from node.state.state import Accepted, Applied, State
 from node.zone.catalog import version_rrset
 from node.zone.key_algorithms import BY_NUMBER
@@ -326,6 +329,27 @@ def record_secondaries() -> Recorder:
     targets = {"good": "lb.cloud.example.", "loop": "loop", "bad": "192.0.2.1."}
     transfer(ZONE, 20, *(rrset(label, "ALIAS", target) for label, target in targets.items()))
     log.require(PromoteZone(catalog))
+    return log
+
+
+def record_conflicts() -> Recorder:
+    """Record refusals that need several objects: a TSIG key in use, and a quota without space for signatures."""
+    log = Recorder()
+    log.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS),)))
+    users_of_key = {
+        "target": Target("far", "rfc2136", "192.0.2.53:53", tsig="key"),
+        "secondary-zone": SecondaryZone(ZONES[1], ("192.0.2.53:53",), "key"),
+        "settings": ClusterSettings(("192.0.2.53:53 key:key",)),
+    }
+    tsig = KINDS["tsig"]
+    for name, spec in users_of_key.items():
+        log.require(tsig.put(EXAMPLES["tsig"].spec), KINDS[name].put(spec))
+        log.do(tsig.delete("key"), KINDS[name].delete(KINDS[name].key(spec), force=True), tsig.delete("key"))
+    log.take_snapshot()
+    key = KEYRING.new_key(ZONE)
+    for size in range(100, 3_000, 100):
+        log.do(KINDS["quota"].put(Quota("zone", "example.org", (("bytes", size),))))
+        log.do(SignZone(ZONE, key, log.now_ms // 1000))
     return log
 
 

@@ -57,6 +57,7 @@ def _decode(text: bytes) -> bytes | None:
     if not re.fullmatch(rb"[0-9A-Za-z+/_-]+={0,2}", text):
         return None
     try:
-        return base64.urlsafe_b64decode(text + b"==")  # takes both alphabets, and ignores extra padding
+        standard = text.replace(b"-", b"+").replace(b"_", b"/")  # both alphabets are accepted
+        return base64.b64decode(standard + b"==")  # extra padding is ignored
     except ValueError:
         return None

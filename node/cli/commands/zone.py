@@ -397,7 +397,7 @@ def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None
     body = _given_settings(options) | {"sign": sign}
     reply = session.client.create(f"zone {name}", _path(name), body, hint=f"qdns zone show {name}")
     report(session.out, "created and signed" if sign else "created", f"zone {name}", reply)
-    if session.out.is_for_people and reply["delegation"]:
+    if session.out.is_for_people and reply.get("delegation"):
         _show_delegation(session, name, reply["delegation"])
 
 

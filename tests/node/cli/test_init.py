@@ -205,7 +205,7 @@ def test_invalid_options(qdns: Qdns, words: tuple[str, ...], message: str) -> No
 
 def test_issue(cluster: Qdns) -> None:
     result = cluster("cert", "issue", "ns4")
-    assert (0, True) == (result.code, "qdns node add ns4" in result.out)
+    assert (0, True) == (result.code, "qdns node create ns4" in result.out)
     certificate_end("ns4")
     assert 7 == cluster("cert", "issue", "ns4").code
 

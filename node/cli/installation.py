@@ -9,7 +9,7 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -294,7 +294,7 @@ class Installation:
             time.sleep(POLL_S)
         raise self._start_failure(reason)
 
-    def remove(self, name: str, files: Mapping[Path, NewFile]) -> None:
+    def remove(self, name: str, files: Collection[Path]) -> None:
         """Stop a node that was just set up, and delete its files and data."""
         if self.uses_systemd:
             _systemctl("disable", "--now", SERVICE)

@@ -8,7 +8,7 @@ import copy
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from node.config.fields import ADDRESS_PLACEHOLDER
 from node.config.model import Config
@@ -17,8 +17,6 @@ from node.config.secret import NODE_PLACEHOLDER, Secret
 from node.config.toml import toml_document
 from node.util.addresses import host_of, join, port_of
 
-CREATED_MARK: Final = "cluster-created"
-"""A file beside the first node's configuration. From then on, an empty data directory means that data was lost."""
 _HEAD = """\
 # The configuration of this machine. Check it with: qdns config check
 # The cluster keeps its own list of members: [[nodes]] only says where this node finds it at its first start.
@@ -79,6 +77,17 @@ def for_machine(
     data.setdefault("raft", {})["data_dir"] = str(machine.data_root / NODE_PLACEHOLDER)
     data.setdefault("dns", {})["listen"] = [dns_address]
     return _HEAD + toml_document(data)
+
+
+def created_mark(config: Config) -> Path | None:
+    """Return the file that the first node writes at its first start; None unless ``qdns init`` has set up this machine.
+
+    From then on, an empty data directory means that data was lost. The file is beside the certificate, where a node can write.
+    """
+    tls = config.cluster.tls
+    if config.cluster.node is None or tls is None or tls.ca_key is None:
+        return None
+    return tls.cert.with_name("cluster-created")
 
 
 def shared_files(config: Config, role: str) -> list[Path]:

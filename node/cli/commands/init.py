@@ -34,7 +34,7 @@ from node.cli.join_token import create_join_token, join_command
 from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE
 from node.cli.session import Session
-from node.config.machine import CREATED_MARK, Machine, for_machine
+from node.config.machine import Machine, created_mark, for_machine
 from node.config.model import Config
 from node.config.nodes import API_PORT, DNS_PORT, RAFT_PORT
 from node.config.toml import toml_value
@@ -344,7 +344,8 @@ def _create_first_node(
     tables = tomli.loads(_cluster(cluster) + _api(admin_token, setup_code))
     tables["cluster"]["tls"]["ca_key"] = "tls/ca.key"
     text = for_machine(tables, machine, dns_port, "voter", ())
-    files = _first_node_files(check_config(text, installation.directory))
+    config = check_config(text, installation.directory)
+    files = _first_node_files(config)
     files[installation.directory / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
     files[installation.config_path] = NewFile(text.encode())
     installation.write(files)
@@ -360,9 +361,10 @@ def _create_first_node(
             installation.wait_ready(machine.name)
             tokens = [create_join_token(installation.client(machine.name), {})[0] for _ in range(_FIRST_TOKENS)]
         except (Failure, KeyboardInterrupt):
-            installation.remove(machine.name, files)
+            mark = created_mark(config)
+            assert mark is not None
+            installation.remove(machine.name, [*files, mark])
             raise
-        write_new({installation.directory / CREATED_MARK: NewFile(_CREATED_TEXT)})
         say(f"Created the cluster {cluster}. {machine.name} answers DNS at {join(machine.host, dns_port)}.")
         installation.show_control(session.out)
         say("")
@@ -374,11 +376,6 @@ def _create_first_node(
     say("")
     _show_setup_link(session, installation.directory, machine.api, setup_code)
     say(f"Keep a copy of {installation.directory / 'secrets/encryption'} with your backups.")
-
-
-_CREATED_TEXT = (
-    b"This node has created its cluster. While this file exists, it does not start without its data.\n"
-)
 
 
 def _rehearsal_options(machine: Machine, installation: Installation, number: int) -> str:

@@ -157,3 +157,11 @@ def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> 
     assert "already used by ns2" in machines.run(3, f"{command} --name ns2", 5)
     assert "ns2 has joined the cluster prod as a voter" in machines.run(2, f"{command} --name ns2")
     assert "join-attempt" not in machines.files(2)
+
+
+def test_first_node_that_was_started_by_hand_creates_no_second_cluster(machines: Machines) -> None:
+    machines.run(1, f"qdns init --name ns1 --address {Lab.address(1)} --no-start")
+    machines.run(1, "qdns cluster up --detach")
+    machines.stop(1)
+    shutil.rmtree(machines.home(1) / "data/ns1")
+    assert "ns1 has lost its data" in machines.run(1, "qdns cluster up --detach", 4)

@@ -1,0 +1,241 @@
+"""docs/tutorial.md, from top to bottom, on empty Debian machines that have only the built package."""
+
+import contextlib
+import json
+import re
+import shutil
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import dns.dnssec
+import dns.message
+import dns.name
+import dns.query
+import dns.rrset
+import pytest
+
+from node.util.version import version
+from tests.docs.commands import ROOT, blocks
+from tests.live.deploy.machines import boot_without_systemd, overlay
+from tests.live.release import run
+from tests.support.netns import Lab
+from tests.support.nodes import ask
+from tests.support.wait import wait_until
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(1800), pytest.mark.xdist_group("package")]
+
+PAGE = ROOT / "docs" / "tutorial.md"
+WEB_SERVERS = (Lab.extra(1), Lab.extra(2))
+NEXT_VERSION = f"{version()}.1"
+REPLACEMENTS = {
+    **{f"192.0.2.{number}": Lab.address(number) for number in (1, 2, 3, 4)},
+    "203.0.113.10": WEB_SERVERS[0],
+    "203.0.113.11": WEB_SERVERS[1],
+    "1.0.0_amd64": "this",
+    "1.0.1_amd64": "next",
+}
+
+
+def steps(heading: str) -> list[list[str]]:
+    """Return the commands of each block in a section, with the addresses and packages of the test."""
+    scripts = blocks(PAGE, "sh", heading=heading)
+    for printed, real in REPLACEMENTS.items():
+        scripts = [script.replace(printed, real) for script in scripts]
+    return [[line for line in script.splitlines() if not line.startswith("#")] for script in scripts]
+
+
+def next_package(package: Path, folder: Path) -> Path:
+    """Return the same package with a higher version."""
+    stage, result = folder / "stage", folder / "next.deb"
+    run("dpkg-deb", "--raw-extract", package, stage)
+    (metadata,) = stage.glob("usr/lib/quorumdns/lib/*/site-packages/quorumdns-*.dist-info/METADATA")
+    for path in (metadata, stage / "DEBIAN/control"):
+        path.write_text(path.read_text().replace(f"\nVersion: {version()}\n", f"\nVersion: {NEXT_VERSION}\n"))
+    run("dpkg-deb", "-Znone", "--build", stage, result)
+    shutil.rmtree(stage)
+    return result
+
+
+class Machine:
+    """An empty Debian with the two packages in its working directory."""
+
+    def __init__(self, shell: list[str], power: contextlib.ExitStack) -> None:
+        self._shell = shell
+        self.switch_off = power.close
+
+    def __call__(self, command: str) -> str:
+        """Run a command that must succeed; return its output."""
+        return run(*self._shell, command)
+
+
+@contextlib.contextmanager
+def web_server(lab: Lab, address: str, folder: Path) -> Iterator[None]:
+    words = [sys.executable, "-m", "http.server", "--bind", address, "--directory", str(folder), "80"]
+    with subprocess.Popen(
+        ["ip", "netns", "exec", lab.router, *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+    ) as server:
+        try:
+            yield
+        finally:
+            server.terminate()
+
+
+@contextlib.contextmanager
+def no_lost_query(lab: Lab, *numbers: int) -> Iterator[None]:
+    """Query these nodes during the block, and require an answer to each query."""
+    is_over = threading.Event()
+
+    def query_all() -> list[set[str] | None]:
+        answers = []
+        with lab.entered():
+            while not is_over.wait(0.05):
+                answers += [ask(Lab.address(number), 53, "www.example.com") for number in numbers]
+        return answers
+
+    with ThreadPoolExecutor(1) as pool:
+        queries = pool.submit(query_all)
+        try:
+            yield
+        finally:
+            is_over.set()
+    assert queries.result()
+    assert all(queries.result())
+
+
+def verified_addresses(number: int, printed_ds: str) -> set[str]:
+    """Return the addresses of www on a node, after verifying them from the DS record as a resolver does."""
+
+    def signed(name: str, type_: str) -> list[dns.rrset.RRset]:
+        query = dns.message.make_query(name, type_, want_dnssec=True)
+        return dns.query.udp(query, Lab.address(number), timeout=10).answer
+
+    zone = dns.name.from_text("example.com")
+    keys, key_signatures = signed("example.com", "DNSKEY")
+    assert printed_ds.lower() in [dns.dnssec.make_ds(zone, key, "SHA256").to_text() for key in keys]
+    dns.dnssec.validate(keys, key_signatures, {zone: keys})
+    addresses, signatures = signed("www.example.com", "A")
+    dns.dnssec.validate(addresses, signatures, {zone: keys})
+    return {rdata.address for rdata in addresses}
+
+
+def wait_for_www(number: int, addresses: tuple[str, ...]) -> None:
+    wait_until(lambda: set(addresses) == ask(Lab.address(number), 53, "www.example.com"), f"www is {addresses}")
+
+
+def wait_until_healthy(node: Machine) -> None:
+    """On a busy host this takes a while, because late probes count as a problem."""
+    wait_until(lambda: "exit" not in node("qdns status || echo exit $?"), "the cluster is healthy", 300, 1)
+
+
+def with_token(command: str, printed: str) -> list[str]:
+    """Return the join commands in an output. They must be the page's command, but for the token."""
+    commands = re.findall(re.escape(command).replace("TOKEN", r"\S+") + "$", printed, re.MULTILINE)
+    assert commands, printed
+    return commands
+
+
+def upgrade(nodes: dict[str, Machine]) -> None:
+    (backup, status), (install,), (finish,) = steps("5. Upgrade")
+    first, waiting = nodes["ns1"], dict(nodes)
+    first(backup)
+
+    def advice() -> dict[str, Any]:
+        return json.loads(first(f"{status} --json || echo {{}}"))  # ns1 may be restarting
+
+    def is_upgraded(name: str) -> bool:
+        rows = advice().get("nodes", [])
+        return any(row["name"] == name and row["version"].startswith(NEXT_VERSION) for row in rows)
+
+    while waiting:
+        wait_until(lambda: advice().get("next_node") in waiting, "the status names a node", 120, 0.5)
+        name = advice()["next_node"]
+        node = waiting.pop(name)
+        node(install)
+        (takeover,) = re.findall("without systemd.*`(.+)`", PAGE.read_text())
+        node(f"{takeover} > /var/log/qdns 2>&1 &")
+        wait_until(lambda name=name: is_upgraded(name), f"{name} runs the new version", 120, 0.5)
+    wait_until(lambda: advice().get("step") == "none", "all nodes are ready", 120, 0.5)
+    assert "nothing to finish" in first(finish)
+
+
+def replace_ns3(nodes: dict[str, Machine], new_machine: Callable[[], Machine]) -> None:
+    (status, create_token), (install, join), (set_address, _) = steps("6. Replace a machine")
+    first = nodes["ns1"]
+    nodes["ns3"].switch_off()
+    successor = new_machine()
+    successor(install)
+    wait_until(
+        lambda: re.search("ns3.*exit 10", first(f"{status} || echo exit $?"), re.DOTALL), "ns3 is missed"
+    )
+    (command,) = with_token(join, first(create_token))
+    assert "3 voters" in successor(command)
+    first(set_address)
+    wait_until_healthy(first)
+
+
+def test_tutorial(package: Path, debian: Path, tmp_path: Path) -> None:
+    lab, packages = Lab(4), tmp_path / "packages"
+    packages.mkdir()
+    shutil.copy(package, packages / "quorumdns_this.deb")
+    next_package(package, tmp_path).rename(packages / "quorumdns_next.deb")
+    with contextlib.ExitStack() as stack:
+
+        def machine(number: int, name: str) -> Machine:
+            power = stack.enter_context(contextlib.ExitStack())
+            root = power.enter_context(overlay(tmp_path / f"machine{number}", packages, debian))
+            started = Machine(power.enter_context(boot_without_systemd(lab, number, root)), power)
+            started(f"hostname {name}")
+            return started
+
+        stack.callback(lab.stop)
+        lab.start()
+        stack.enter_context(lab.entered())  # this is "your computer"
+        first_web_server = stack.enter_context(contextlib.ExitStack())
+        first_web_server.enter_context(web_server(lab, WEB_SERVERS[0], packages))
+        stack.enter_context(web_server(lab, WEB_SERVERS[1], packages))
+        nodes = {f"ns{number}": machine(number, f"ns{number}") for number in (1, 2, 3)}
+        ns1, ns2, ns3 = nodes.values()
+
+        (install,), (init,), (join,) = steps("1. Start the cluster")
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda node: node(install), nodes.values()))
+        second_join, third_join = with_token(join, ns1(init))
+        ns2(second_join)
+        assert "3 voters" in ns3(third_join)
+        wait_until_healthy(ns3)
+
+        (create_zone, create_service), (dig,) = steps("2. Create the domain")
+        printed = ns1(create_zone)
+        for number in (1, 2, 3):
+            assert f"ns{number}.example.com  {Lab.address(number)}\n" in printed
+        (ds,) = re.findall("IN DS (.+)", printed)
+        ns1(create_service)
+        wait_for_www(2, WEB_SERVERS)
+        assert set(WEB_SERVERS) < set(run(*dig.split()).splitlines())
+        assert set(WEB_SERVERS) == verified_addresses(2, ds)
+
+        (dig,), (show,) = steps("3. Try a failover")
+        first_web_server.close()
+        wait_for_www(3, WEB_SERVERS[1:])
+        assert WEB_SERVERS[0] not in run(*dig.split())
+        assert {WEB_SERVERS[1]} == verified_addresses(3, ds)
+        wait_for_www(1, WEB_SERVERS[1:])
+        assert re.search(f"{WEB_SERVERS[0]}.* down", ns1(show))
+        stack.enter_context(web_server(lab, WEB_SERVERS[0], packages))
+        wait_for_www(3, WEB_SERVERS)
+
+        ((show_ds, show_dnssec),) = steps("4. Tell the registrar")
+        assert ds in ns1(show_ds)
+        assert "signed" in ns1(show_dnssec)
+
+        with no_lost_query(lab, 1, 2, 3):
+            upgrade(nodes)
+        with no_lost_query(lab, 1, 2):
+            replace_ns3(nodes, lambda: machine(4, "ns3"))
+        assert set(WEB_SERVERS) == verified_addresses(4, ds)
+        wait_until(lambda: {Lab.address(4)} == ask(Lab.address(4), 53, "ns3.example.com"), "the new address")

@@ -1,0 +1,296 @@
+"""Three nodes are upgraded one by one, and go back, as docs/upgrade.md says. Clients query and write meanwhile."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Literal
+
+import dns.dnssec
+import dns.exception
+import dns.message
+import dns.name
+import dns.query
+import dns.rrset
+import dns.zone
+import pytest
+import requests
+
+from raft.formats import FORMAT
+from scripts.build_native import is_supported
+from tests.live.cluster import versions
+from tests.live.cluster.versions import NEXT_FORMAT, NEXT_VERSION, RULE_TEXT
+from tests.live.dnssec import validators
+from tests.support.netns import why_not
+from tests.support.nodes import API_PORT, API_TOKEN, Nodes, encryption_table, three_nodes
+from tests.support.repository import ROOT
+from tests.support.wait import wait_until
+from tests.support.write_log import ZONE, WriteLog, check
+from tests.support.writers import Writers, threads
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.timeout(480),
+    pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
+    pytest.mark.skipif(bool(validators.missing()), reason=f"not installed: {validators.missing()}"),
+]
+
+WRITE_PAUSE_S = 0.6
+"""Each restart replays all writes. With more of them, a busy machine would fall further and further behind."""
+QUERY_PAUSE_S = 0.05
+QUERY_TIMEOUT_S = 10.0
+"""Far longer than an answer takes. No query is sent again."""
+EXIT_REFUSED = 3
+
+Way = Literal["restart", "takeover"]
+
+
+class SignedQueries:
+    """UDP queries that must all get an answer with a valid signature, also from a node that is being replaced."""
+
+    def __init__(self, nodes: Nodes) -> None:
+        self._nodes = nodes
+        self._keys = {dns.name.from_text(ZONE): self._ask(1, "DNSKEY")[0]}
+        self.answered = Counter[int]()
+        self.failures: list[str] = []
+
+    def _ask(self, number: int, type_: str) -> list[dns.rrset.RRset]:
+        query = dns.message.make_query(ZONE, type_, want_dnssec=True)
+        return dns.query.udp(query, self._nodes.lab.address(number), QUERY_TIMEOUT_S).answer
+
+    def run(self, number: int, stopped: threading.Event) -> None:
+        """Ask one node for the SOA record, which every write changes and signs again."""
+        while not stopped.wait(QUERY_PAUSE_S):
+            try:
+                soa, signatures = self._ask(number, "SOA")
+                dns.dnssec.validate(soa, signatures, self._keys)
+            except (OSError, ValueError, dns.exception.DNSException) as error:
+                self.failures.append(f"ns{number}: {error!r}")
+            else:
+                self.answered[number] += 1
+
+
+class Cluster:
+    """Three nodes with a signed zone."""
+
+    def __init__(self, nodes: Nodes) -> None:
+        self.nodes = nodes
+        self.writes = WriteLog()
+
+    def qdns(self, code: Path, *words: str, exit_code: int = 0, number: int = 1) -> str:
+        """Run the command of a version on the machine of a node; return its output."""
+        api = f"http://{self.nodes.lab.address(number)}:{API_PORT}"
+        done = subprocess.run(
+            self.nodes.lab.command(number, sys.executable, "-m", "node", *words),
+            check=False,
+            capture_output=True,
+            text=True,
+            cwd=self.nodes.folder,
+            env=os.environ
+            | {"PYTHONPATH": str(code), "QDNS_API": api, "QDNS_TOKEN": API_TOKEN, "LOCAL_NODE": f"ns{number}"},
+            timeout=120,
+        )
+        assert exit_code == done.returncode, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def next_node(self, step: str) -> int:
+        """Wait until the cluster says that a node may be restarted; return its number."""
+        status: dict[str, str] = {}
+
+        def is_safe() -> bool:
+            status.update(self.nodes.api("GET", 1, "/v1/upgrade").json())
+            return status["step"] == step and "safe to restart" in status["text"]
+
+        wait_until(is_safe, f"the next step is {step}", every_s=0.2)
+        return int(status["next_node"].removeprefix("ns"))
+
+    def replace(self, number: int, code: Path, way: Way) -> None:
+        """Let a node run another version, and wait until all of its processes do and it takes writes."""
+        if way == "takeover":
+            self.nodes.take_over(number, code)
+        else:
+            self.nodes.signal(number, signal.SIGUSR1)  # as "systemctl restart" does
+            assert 0 == self.nodes.wait_ended(number)
+            self.nodes.start(number, code=code)
+        self.nodes.wait_ready(number)
+        self.wait_for_code(number, code)
+        self.writes.wait_acknowledged(2, *self.nodes.numbers)
+
+    def wait_for_code(self, number: int, code: Path) -> None:
+        """Wait until the workers of a node have only the Python code and the compiled reader of this folder.
+
+        The main process starts them from the folder of its own modules, so this also holds for it.
+        """
+        expected = {str(code), *([str(code / "node/dns/worker/libnative.so")] if is_supported() else [])}
+        wait_until(lambda: self._code_of_workers(number) == expected, f"ns{number} runs {code}", every_s=0.1)
+
+    def _code_of_workers(self, number: int) -> set[str]:
+        words = ["ip", "netns", "pids", self.nodes.lab.namespace(number)]
+        paths = set()
+        for pid in subprocess.run(words, check=True, capture_output=True, text=True).stdout.split():
+            with contextlib.suppress(OSError):  # the process has ended
+                arguments = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+                if "-c" in arguments and "import main" in arguments[arguments.index("-c") + 1]:
+                    paths.add(arguments[arguments.index("-c") + 2])
+                mapped = Path(f"/proc/{pid}/maps").read_text().split()
+                paths |= {path for path in mapped if path.endswith("/libnative.so")}
+        return paths
+
+    def refuse(self, number: int, code: Path, *options: str) -> str:
+        """Start a version that must refuse the data of a node; return its message."""
+        config = str(self.nodes.folder / "cluster.toml")
+        output = self.qdns(code, "run", "-c", config, *options, number=number, exit_code=EXIT_REFUSED)
+        assert "Traceback" not in output
+        return output
+
+    def refuse_both_ways(self, number: int, code: Path, message: str, *, running: Path) -> None:
+        """Check that neither --takeover nor a restart lets a version near the data. The node then runs as before."""
+        pid = self.nodes.pid(number)
+        assert message in self.refuse(number, code, "--takeover")
+        self.writes.wait_acknowledged(2, number)
+        assert pid == self.nodes.pid(number)
+
+        self.nodes.signal(number, signal.SIGUSR1)
+        assert 0 == self.nodes.wait_ended(number)
+        files = self._read_files(number)
+        assert message in self.refuse(number, code)
+        assert files == self._read_files(number)
+        self.nodes.start(number, code=running)
+        self.nodes.wait_ready(number)
+        self.writes.wait_acknowledged(2, number)
+
+    def _read_files(self, number: int) -> dict[str, bytes]:
+        paths = (self.nodes.folder / "data" / f"ns{number}").iterdir()
+        return {path.name: path.read_bytes() for path in paths if path.is_file()}
+
+    def put_short_ttl(self, number: int, name: str) -> requests.Response:
+        """Write a record that the changed rule refuses."""
+        path = f"/v1/zones/{ZONE}/rrsets/{name}.{ZONE}./A"
+        return self.nodes.api("PUT", number, path, json={"ttl": 5, "rdatas": ["192.0.2.5"]}, timeout_s=30)
+
+    def write_short_ttl(self, number: int, name: str) -> None:
+        """Write such a record, again if an election is in the way."""
+
+        def is_written() -> bool:
+            response = self.put_short_ttl(number, name)
+            assert response.ok or response.status_code >= 500, response.text
+            return response.ok
+
+        wait_until(is_written, f"{name} is written", every_s=0.2)
+
+    def wait_for_record(self, name: str) -> None:
+        wait_until(
+            lambda: self.nodes.everywhere({"192.0.2.5"}, name=f"{name}.{ZONE}"), f"all nodes have {name}"
+        )
+
+    def check_zones(self) -> None:
+        """Check all signatures of each node's zone, and that it has every acknowledged write."""
+        for number in self.nodes.numbers:
+            zone = dns.zone.from_xfr(dns.query.xfr(self.nodes.lab.address(number), ZONE, lifetime=60))
+            assert self.writes.acknowledged <= {str(name) for name in zone.nodes}
+            file = self.nodes.folder / f"ns{number}.zone"
+            validators.write_zone(file, zone)
+            assert [] == validators.zone_problems(file, ZONE)
+
+
+@contextlib.contextmanager
+def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
+    """Start a cluster of one version. After the block, no query may be lost, and all nodes must have all writes."""
+    transfers = 'allow_transfer = ["10.99.0.0/16"]'
+    with three_nodes(folder, dns=transfers, more=encryption_table(folder), code=code) as nodes:
+        cluster = Cluster(nodes)
+        cluster.qdns(code, "dnssec", "sign", ZONE, "--yes")
+        for number in nodes.numbers:
+            wait_until(partial(nodes.answer, number, ZONE, "DNSKEY"), f"ns{number} has the signed zone")
+            cluster.wait_for_code(number, code)
+        queries = SignedQueries(nodes)
+        clients = [partial(queries.run, number) for number in nodes.numbers]
+        with Writers(nodes, cluster.writes, len(nodes.numbers), WRITE_PAUSE_S), threads(*clients):
+            cluster.writes.wait_acknowledged(2, *nodes.numbers)
+            yield cluster
+        print(f"{queries.answered.total()} queries answered, {cluster.writes}")
+        assert [] == queries.failures
+        assert set(nodes.numbers) == set(queries.answered)
+        check(nodes, cluster.writes)
+        cluster.check_zones()
+        for number in nodes.numbers:  # a repair would have hidden a difference
+            assert (
+                nodes.api("GET", number, "/v1/status?scope=local").json()["consistency"]["repaired_s"] is None
+            )
+
+
+def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
+    release = versions.extract_last_release(tmp_path / "release")
+    with cluster_under_load(tmp_path, release) as cluster:
+        leader = cluster.nodes.leader()
+        first, second = (number for number in cluster.nodes.numbers if number != leader)
+        cluster.qdns(release, "backup", "create", "before-upgrade.qdns")
+        config = str(cluster.nodes.folder / "cluster.toml")
+        assert "agrees with version" in cluster.qdns(ROOT, "upgrade", "check", "-c", config, number=first)
+        cluster.replace(first, ROOT, "restart")
+        cluster.replace(second, ROOT, "takeover")
+        cluster.replace(leader, ROOT, "restart")
+        cluster.qdns(ROOT, "backup", "verify", "before-upgrade.qdns")
+
+        # This time the leader goes first.
+        leader = cluster.nodes.leader()
+        cluster.replace(leader, release, "takeover")
+        for number in cluster.nodes.numbers:
+            if number != leader:
+                cluster.replace(number, release, "restart")
+
+
+def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) -> None:
+    new = versions.make_next_version(tmp_path / "next")
+    with cluster_under_load(tmp_path, ROOT) as cluster:
+        nodes = cluster.nodes
+
+        def check_old_rules(number: int, name: str) -> None:
+            cluster.write_short_ttl(number, name)
+            assert "finish the upgrade first" in nodes.api("POST", number, "/v1/greet").text
+
+        cluster.write_short_ttl(1, "before")
+        first = cluster.next_node("none")
+        cluster.replace(first, new, "takeover")
+        assert NEXT_VERSION == nodes.api("GET", first, "/v1/status?scope=local").json()["version"]
+        check_old_rules(first, "mixed")
+        assert "cannot be finished" in cluster.qdns(new, "upgrade", "finish", "--yes", exit_code=7)
+        cluster.replace(cluster.next_node("upgrade"), new, "restart")
+        cluster.replace(cluster.next_node("upgrade"), new, "restart")
+        check_old_rules(nodes.leader(), "upgraded")
+
+        # The old version reads what a cluster of new nodes has written.
+        cluster.replace(first, ROOT, "restart")
+        assert first == cluster.next_node("upgrade")
+        cluster.replace(first, new, "restart")
+
+        wait_until(lambda: nodes.api("GET", 1, "/v1/upgrade").json()["step"] == "finish", "all are upgraded")
+        assert f"has format {NEXT_FORMAT}" in cluster.qdns(new, "upgrade", "finish", "--yes")
+        assert RULE_TEXT in cluster.put_short_ttl(1, "after").text
+        nodes.api("POST", 1, "/v1/greet").raise_for_status()
+        for number in nodes.numbers:
+            wait_until(partial(nodes.answer, number, f"greeting.{ZONE}", "TXT"), f"ns{number} has the greeting")
+
+        too_new = f"reads formats up to {FORMAT}: "
+        cluster.refuse_both_ways(first, ROOT, too_new, running=new)
+        for name in ("before", "mixed", "upgraded"):
+            cluster.wait_for_record(name)
+        assert set() == nodes.answer(first, f"after.{ZONE}")
+
+
+def test_careless_and_skipped_versions_are_refused(tmp_path: Path) -> None:
+    careless = versions.make_careless_version(tmp_path / "careless")
+    after_next = versions.make_version_after_next(tmp_path / "after-next")
+    with cluster_under_load(tmp_path, ROOT) as cluster:
+        cluster.write_short_ttl(1, "confirmed")
+        cluster.wait_for_record("confirmed")
+        cluster.refuse_both_ways(1, careless, "so confirmed changes could be lost", running=ROOT)
+        skipped = f"first run a version with formats {FORMAT} and {NEXT_FORMAT}, and `qdns upgrade finish`"
+        cluster.refuse_both_ways(2, after_next, skipped, running=ROOT)
+        cluster.wait_for_record("confirmed")

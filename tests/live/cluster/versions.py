@@ -1,0 +1,120 @@
+"""Other versions of quorumdns, each in a folder of its own: the last release, and made-up later ones."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from raft.formats import FORMAT
+from tests.support.repository import ROOT
+
+NEXT_VERSION = "99.0.0"
+NEXT_FORMAT = FORMAT + 1
+RULE_TEXT = "a TTL is at least 10 seconds"
+"""The changed rule refuses shorter ones with this text."""
+
+_RULE = """\
+    if {condition}any(0 < change.rrset.ttl < 10 for change in command.changes if hasattr(change, "rrset")):
+        return draft.refused("invalid", "{text}")
+"""
+_COMMAND = f'''\
+class Greet(ZoneCommand, frozen=True):
+    """Write a TXT record at the name "greeting"."""
+
+    since_format = {NEXT_FORMAT}
+
+
+'''
+_HANDLER = r"""
+
+from node.state.model.command import Greet
+from node.state.model.command_types import PutRRset
+from node.zone.rrset import make_rrset
+
+
+@applies(Greet)
+def _greet(draft: Draft, command: Greet) -> Result:
+    rrset = make_rrset(b"\x08greeting" + command.zone, 16, 30, [b"\x05hello"])
+    return zones.change_zone(draft, ChangeZone(command.zone, (PutRRset(rrset),)))
+"""
+_ROUTE = r'''
+from node.api.http.http_types import Proposal, json_response
+from node.api.http.routes import Route
+from node.state.model.command import Greet
+
+
+@Route("POST", "/v1/greet", "cluster:admin", documented=False)
+def greet(_context, _request):
+    """Greet."""
+    return Proposal(Greet(b"\x07example\x03org\x00"), lambda _state, result: json_response({"index": result.index}))
+'''
+
+
+def extract_last_release(folder: Path) -> Path:
+    """Write the commit that CONTRIBUTING.md names into a new folder, and compile its reader."""
+    (commit,) = re.findall(r"The last release is \S+, commit `(\w+)`", (ROOT / "CONTRIBUTING.md").read_text())
+    paths = ("node", "raft", "pyproject.toml", "scripts/build_native.py")
+    archive = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, check=False, capture_output=True)
+    assert 0 == archive.returncode, f"this test needs a git clone with the commit {commit}: {archive.stderr!r}"
+    folder.mkdir()
+    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    subprocess.run([sys.executable, "scripts/build_native.py"], cwd=folder, check=True, capture_output=True)
+    _mark_workers(folder)
+    return folder
+
+
+def make_next_version(folder: Path) -> Path:
+    """Make a version with a new command and a changed rule, as CONTRIBUTING.md describes it."""
+    _copy_working_tree(folder)
+    _set_formats(folder, FORMAT=NEXT_FORMAT)
+    _change_rule(folder, f"draft.state.format >= {NEXT_FORMAT} and ")
+    _edit(folder / "node/state/model/command.py", r"(?=^class SetFormat\()", _COMMAND)
+    with (folder / "node/state/machine.py").open("a") as machine:
+        machine.write(_HANDLER)
+    (folder / "node/api/v1/greet.py").write_text(_ROUTE)
+    return folder
+
+
+def make_careless_version(folder: Path) -> Path:
+    """Make a version that applies the changed rule to all entries, whatever the format."""
+    _copy_working_tree(folder)
+    _change_rule(folder, "")
+    return folder
+
+
+def make_version_after_next(folder: Path) -> Path:
+    """Make a version that no longer has the rules of the present format."""
+    _copy_working_tree(folder)
+    _set_formats(folder, FORMAT=NEXT_FORMAT + 1, OLDEST_FORMAT=NEXT_FORMAT)
+    return folder
+
+
+def _copy_working_tree(folder: Path) -> None:
+    for package in ("node", "raft"):
+        shutil.copytree(ROOT / package, folder / package)
+    shutil.copy(ROOT / "pyproject.toml", folder)
+    _edit(folder / "pyproject.toml", r'^version = ".*"$', f'version = "{NEXT_VERSION}"')
+    _mark_workers(folder)
+
+
+def _mark_workers(folder: Path) -> None:
+    """Add a comment to the code of the workers. A node keeps those with equal code, and the test wants them replaced."""
+    with (folder / "node/dns/worker/udp_worker.py").open("a") as code:
+        code.write(f"# {folder.name}\n")
+
+
+def _set_formats(folder: Path, **formats: int) -> None:
+    for name, number in formats.items():
+        _edit(folder / "raft/formats.py", rf"^{name} = \d+$", f"{name} = {number}")
+
+
+def _change_rule(folder: Path, condition: str) -> None:
+    rule = _RULE.format(condition=condition, text=RULE_TEXT)
+    _edit(folder / "node/state/machine.py", r"^def _change_zone\(.*\n", rf"\g<0>{rule}")
+
+
+def _edit(path: Path, pattern: str, replacement: str) -> None:
+    text, count = re.subn(pattern, replacement, path.read_text(), flags=re.MULTILINE)
+    assert 1 == count, f"{path.name} has changed: adapt the pattern {pattern}"
+    path.write_text(text)

@@ -29,8 +29,10 @@ from node.api.monitoring.zone_problems import ZoneChecks
 from node.api.name_order import NameOrder
 from node.api.peers import PeerDirectory, Peers
 from node.api.record_index import RecordIndexes
+from node.certificates.renewer import RenewalSettings
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
+from node.config.model import Config
 from node.dns.server.component import DnsComponent
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.notify.alarms import Alarms
@@ -138,6 +140,8 @@ class FileSettings:
     """The CA certificates of the API."""
     setup_sha256: str = ""
     """Hash of the secret of the link that creates the first account, in lower case; empty without a link."""
+    config: Config | None = field(default=None, repr=False)
+    """The whole configuration, of which machines that join get a copy."""
 
 
 @dataclass(slots=True)
@@ -198,6 +202,8 @@ class ApiContext:
     """Raft address of each node in the configuration of this node, by name."""
     node_token: str | None = None
     """Token with which other nodes read the status and statistics of this node; it permits nothing else."""
+    renewal: RenewalSettings | None = None
+    """None unless the cluster has an online CA."""
     signed_by_file: Collection[Name] = ()
     """Zones that the configuration of this node signs."""
     file: FileSettings = field(default_factory=FileSettings)

@@ -25,7 +25,7 @@ def test_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page = ROOT / "docs" / "operations.md"
     (create,) = blocks(page, "", heading="Certificates")
     run(create)
-    section = page.read_text().partition("\n## Certificates\n")[2].partition("\n## ")[0]
+    section = page.read_text().partition("\n### Offline CA\n")[2].partition("\n## ")[0]
     steps = re.findall(r"`(qdns cert [^`]+)`", section)
     assert 6 == len(steps)
     nodes = ("ns1", "ns2", "ns3")

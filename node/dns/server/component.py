@@ -173,7 +173,7 @@ class DnsComponent:
         self._tasks.append(start_task(self.freshness.keep_saved(), "saves the time of the last quorum"))
         if self._certificate is not None:
             self._tasks.append(start_task(self._certificate.watch(), "reloads the certificate of DNS"))
-            expiry = watch_expiry(self._certificate, "DNS over TLS")
+            expiry = watch_expiry(self._certificate)
             self._tasks.append(start_task(expiry, "reports the end of the certificate of DNS"))
 
     async def _await_readiness(self) -> None:
@@ -260,6 +260,10 @@ class DnsComponent:
         if self._tcp is not None and self._tcp.is_hanging():
             problems.append("the TCP worker hangs")
         return "; ".join(problems)
+
+    def datagram_count(self) -> int:
+        """Return about how many datagrams the UDP workers have read."""
+        return 0 if self.udp_workers is None else stats.datagram_count(self.udp_workers.counts())
 
     def has_former_answers(self) -> bool:
         """Return whether the UDP workers still answer as they did before this process started."""

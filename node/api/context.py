@@ -200,6 +200,8 @@ class ApiContext:
     """URL of the API of this node, from its configuration."""
     configured: Mapping[str, str] = field(default_factory=dict)
     """Raft address of each node in the configuration of this node, by name."""
+    raft_address: str | None = None
+    """Raft address of this node, from its configuration; None in development mode."""
     node_token: str | None = None
     """Token with which other nodes read the status and statistics of this node; it permits nothing else."""
     renewal: RenewalSettings | None = None

@@ -58,7 +58,9 @@ def local_row(context: ApiContext, *, has_digest: bool = True) -> NodeStatus:
         applied, digest = max(context.state().index, replica.applied_index), ""
     return NodeStatus(
         **_member_row(context.state(), replica, context.node, context.api_url),
-        configured_raft=context.configured.get(context.node),
+        configured_raft=context.raft_address,
+        has_shared_config=bool(context.configured),
+        renews_api_certificate=context.renewal is not None and context.renewal.api is not None,
         role=replica.role,
         leader=replica.leader,
         quorum=replica.has_quorum,

@@ -146,6 +146,8 @@ def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStat
         settings = ", ".join(sorted({setting for setting, _ in not_shared}))
         text = f"the configuration files of {sides} differ in settings that must be equal: {settings}"
         yield problem_row("config_drift", "warning", text, "qdns config show")
+    for row in nodes:
+        yield from _address_problems(row)
     if not context.configured or not state.members:
         return
     voters = {member.name: member.raft for member in state.members}
@@ -154,19 +156,20 @@ def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStat
         *(f"{name} is in the file but not a member" for name in context.configured if name not in addresses),
         *(f"{name} is a member but not in the file" for name in voters if name not in context.configured),
     ]
-    # The addresses of other nodes in the file are not used any more, so only the own one matters.
-    listed, configured = addresses.get(context.node), context.configured.get(context.node)
-    if listed and configured and listed != configured:
-        text = f"{context.node} runs at {configured}, but the list of members has {listed}"
-        is_move = port_of(listed) == port_of(configured) and not any(
-            is_host_name(host_of(address)) for address in (listed, configured)
-        )
-        command = (
-            f"move {context.node} {host_of(configured)}"
-            if is_move
-            else f"set {context.node} --raft {configured}"
-        )
-        yield problem_row("config_differs", "warning", text, f"qdns node {command}")
     if differences:
         text = f"the configuration of {context.node} differs from the cluster: {'; '.join(differences)}"
         yield problem_row("config_differs", "warning", text, "qdns node list")
+
+
+def _address_problems(node: NodeStatus) -> Iterator[StatusProblem]:
+    """Report an unfinished move. The addresses of other nodes in a file do not matter: the log has them."""
+    listed, configured = node.raft, node.configured_raft
+    if not listed or not configured or listed == configured:
+        return
+    has_host_name = is_host_name(host_of(listed)) or is_host_name(host_of(configured))
+    if has_host_name or port_of(listed) != port_of(configured):
+        command = f"qdns node set {node.name} --raft {configured}"
+    else:
+        command = f"qdns node move {node.name} {host_of(configured)}"
+    text = f"{node.name} runs at {configured}, but the list of members has {listed}"
+    yield problem_row("config_differs", "warning", text, command)

@@ -60,6 +60,8 @@ class NodeStatus(Struct):
     site: str = ""
     raft: Annotated[str, doc("Raft address in the list of members")] = ""
     configured_raft: Annotated[str | None, doc("Raft address in its own configuration")] = None
+    has_shared_config: Annotated[bool | None, doc("whether its configuration must list all voters")] = None
+    renews_api_certificate: Annotated[bool | None, doc("true with an online CA")] = None
     api: str = ""
     role: str | None = None
     leader: str | None = None

@@ -1,6 +1,6 @@
 """The command ``qdns node move``.
 
-It runs twice. The first run prints the steps on the machines, and changes nothing in the cluster: a mistyped address does
+It runs twice. The first run prints the steps on the machines, and leaves the node's address as it is: a mistyped address does
 no harm. The moved node dials the others, so it rejoins although they still have its old address. The second run sees
 that, and changes the name servers' addresses and the list of members.
 """
@@ -67,6 +67,11 @@ class Move:
         url = urlsplit(self.node["api"])
         return url.scheme == "https" and url.hostname in (self.old, self.new)
 
+    def in_urls(self, text: str) -> str:
+        """Replace the old address in the URLs of a text."""
+        old, new = (f"//[{host}]:" if ":" in host else f"//{host}:" for host in (self.old, self.new))
+        return text.replace(old, new)
+
 
 @dataclass(frozen=True, slots=True)
 class Step:
@@ -83,8 +88,8 @@ class Step:
 def move_node(session: Session, name: str, address: str) -> int:
     """Move a node to another IP address.
 
-    Prints the steps for the machines, and exits with 12. With an offline CA, it also renews the certificate if the key is
-    here. Run it again when the node has started at the new address. Then it changes the address in the list of members
+    Prints the steps for the machines, and exits with 12. With an offline CA, it also renews the API certificate if the key
+    is here. Run it again when the node has started at the new address. Then it changes the address in the list of members
     and in the records of name servers, and prints the steps for the registrar.
     """
     new = _parse_address(address)
@@ -135,9 +140,7 @@ def _prepare(session: Session, move: Move, status: Json) -> None:
     others = [row for row in status["nodes"] if row["name"] != name]
     edit = f"sed -i {shlex.quote(_substitution(old, new))}"
     # A command that reached the node at its old address must use the new one afterwards.
-    again = session.out.commands(f"qdns node move {name} {new}").replace(
-        f"//{join(old, 0)[:-1]}", f"//{join(new, 0)[:-1]}"
-    )
+    again = move.in_urls(session.out.commands(f"qdns node move {name} {new}"))
     steps = [
         *_access_steps(session, move, others),
         *_quorum_steps(others),
@@ -146,23 +149,20 @@ def _prepare(session: Session, move: Move, status: Json) -> None:
             f"Give the machine the address {new}. For another machine, install quorumdns there and move {HOME} and the "
             "data directory (/var/lib/quorumdns) to it. Never start the old copy again."
         ),
-        *_certificate_steps(session, move),
+        *_certificate_steps(session, move, status),
         Step(
             f"Change the addresses in the configuration of {name}, and start it. On its machine:",
             [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl start quorumdns"],
         ),
     ]
-    if others:
-        commands = [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl restart quorumdns"]
-        text = "Change the configuration of the other nodes, one at a time and while all are ready. On each of them:"
-        steps.append(Step(text, commands))
-    steps += [
-        Step(
-            f"If you keep other copies of {CONFIG_NAME}, change them. Beside each copy:",
-            [f"{edit} {CONFIG_NAME}"],
-        ),
-        Step(f"Finish the move here, when {name} is ready:", [again]),
-    ]
+    sharing = [row["name"] for row in others if row["has_shared_config"]]
+    if sharing:
+        text = f"Change the configuration of {_listed(sharing)}, one at a time and while all are ready. On each of them:"
+        steps.append(Step(text, [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl restart quorumdns"]))
+    if sharing or move.node["has_shared_config"]:
+        text = f"If you keep other copies of {CONFIG_NAME}, change them. Beside each copy:"
+        steps.append(Step(text, [f"{edit} {CONFIG_NAME}"]))
+    steps.append(Step(f"Finish the move here, when {name} is ready:", [again]))
     if move.node["configured_raft"] == move.new_raft or move.node["state"] != "ready":
         state = ": ".join(filter(None, (move.node["state"], move.node["error"])))
         headline = f"{name} is not ready at {new} ({state}). The steps from {old} to {new} are:"
@@ -205,9 +205,20 @@ def _quorum_steps(others: Sequence[Json]) -> Iterator[Step]:
         )
 
 
-def _certificate_steps(session: Session, move: Move) -> Iterator[Step]:
+def _certificate_steps(session: Session, move: Move, status: Json) -> Iterator[Step]:
     """Renew the certificate of the API if the key of its CA is here, and yield what is left to do."""
     if not move.needs_certificate:
+        return
+    renews = move.node["renews_api_certificate"]
+    if renews is None:  # the node does not answer, and it is probably like the others
+        renews = any(row["renews_api_certificate"] for row in status["nodes"])
+    if renews:
+        if move.node["member_role"] == "replica" and not session.settings.dry_run:
+            # Voters certify only hosts in the list of members. The URL that the replica announces has priority
+            # over this one, so it stays reachable until it moves.
+            body = {"api": move.in_urls(move.node["api"])}
+            session.client.write_once("PATCH", f"/v1/nodes/{segment(move.name)}", body)
+            session.undo_command = f"qdns node set {move.name} --url {move.node['api']}"
         return
     path = config_path(session.settings.config, session.environ)
     files = None if path is None or session.settings.dry_run else _renew_certificate(path, move)

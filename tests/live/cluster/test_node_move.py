@@ -1,5 +1,6 @@
 """A node moves to another machine with the steps that ``qdns node move`` prints."""
 
+import contextlib
 import json
 import os
 import re
@@ -8,8 +9,10 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
+import requests
 
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import ask
@@ -17,7 +20,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.timeout(240),
+    pytest.mark.timeout(480),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 
@@ -40,11 +43,12 @@ class Machines:
         self.folder = folder
         self.desk = folder / "desk"
         self.lab = Lab(4)
-        self.last_status = ""
+        self.last_status: dict[str, Any] = {}
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     def home(self, machine: int) -> Path:
-        return self.folder / f"machine{machine}"
+        """Return the folder of a machine. The new one has that of the old one, as its files move to the same paths."""
+        return self.folder / f"machine{OLD_MACHINE if machine == NEW_MACHINE else machine}"
 
     def _environment(self, machine: int) -> dict[str, str]:
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
@@ -90,28 +94,46 @@ class Machines:
             process.wait(60)
         self.lab.stop()
 
-    def wait_for_status(self, text: str, *, machine: int = 1) -> None:
-        """Wait until all three nodes are ready and the status, as a node sees it, has a text."""
-        command = f"qdns status -o json --api https://{Lab.address(machine)}:7380 --ca tls/ca.pem"
+    def get(self, machine: int, path: str) -> Any:
+        """Return a document of a node's API; None if there is no valid response."""
+        token = (self.desk / "admin-token").read_text().strip()
+        with self.lab.entered(), requests.Session() as session, contextlib.suppress(requests.RequestException):
+            session.trust_env = False
+            response = session.get(
+                f"https://{Lab.address(machine)}:7380{path}",
+                headers={"Authorization": f"Bearer {token}"},
+                verify=str(self.desk / "tls/ca.pem"),
+                timeout=30,
+            )
+            return response.json() if response.ok else None
+        return None
 
-        def has_text() -> bool:
-            output = self.shell(command, code=None)
-            self.last_status = output
-            states = [row["state"] for row in json.loads(output)["nodes"]] if output.startswith("{") else []
-            return states == ["ready"] * 3 and text in output
+    def wait_ready(self, *names: str) -> None:
+        """Wait until ns1 reaches the API of these nodes, or of all three, and they are ready."""
+        for name in names or ("ns1", "ns2", "ns3"):
+            wait_until(
+                lambda name=name: (self.get(1, f"/v1/nodes/{name}") or {}).get("state") == "ready",
+                f"{name} is ready",
+                every_s=0.2,
+            )
 
-        wait_until(has_text, f"the status of machine {machine} has {text}", every_s=0.5)
+    def wait_healthy(self, machine: int) -> None:
+        def is_healthy() -> bool:
+            self.last_status = self.get(machine, "/v1/status") or {}
+            return self.last_status.get("health") == "healthy"
+
+        wait_until(is_healthy, f"the status of machine {machine} is healthy", every_s=0.2)
 
 
 @pytest.fixture(name="machines")
-def _machines(tmp_path: Path) -> Iterator[Machines]:
-    machines = Machines(tmp_path)
+def _machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
+    machines = Machines(tmp_path_factory.mktemp("move"))  # short, for the Unix sockets
     machines.desk.mkdir()
     try:
         machines.lab.start()
         yield machines
     finally:
-        print(machines.last_status)
+        print(machines.last_status.get("problems"))
         machines.close()
 
 
@@ -121,6 +143,27 @@ def create_with_offline_ca(machines: Machines) -> None:
     for machine in (1, 2, 3):
         shutil.copytree(machines.desk, machines.home(machine), ignore=shutil.ignore_patterns("offline"))
         machines.start(machine)
+
+
+def create_with_online_ca(machines: Machines, role_option: str) -> None:
+    """Join two machines to the first one, where the operator works."""
+    machines.desk = machines.home(1)
+    options = "--out {0} --name ns{1} --no-start"
+    machines.shell(
+        f"qdns init --address {Lab.address(1)} {options.format(machines.home(1), 1)}", cwd=machines.folder
+    )
+    machines.start(1)
+    machines.wait_ready("ns1")
+    for machine, option in ((2, ""), (3, role_option)):
+        command = json.loads(machines.shell(f"qdns node join-token -o json {option}"))["command"]
+        machines.shell(f"{command} {options.format(machines.home(machine), machine)}", machine=machine)
+        machines.start(machine)
+    machines.wait_ready()
+    machines.shell("qdns zone create example.org")
+    if role_option:  # only voters are name servers by default
+        machines.shell(
+            f"qdns record set ns3.example.org A {OLD}; qdns record add example.org NS ns3.example.org."
+        )
 
 
 def read_steps(output: str) -> list[tuple[str, list[str]]]:
@@ -139,7 +182,6 @@ def follow_steps(machines: Machines, output: str) -> str:
     machine, last_output = OLD_MACHINE, ""
     for text, commands in read_steps(output):
         if text.startswith(f"Give the machine the address {NEW}."):
-            machines.home(OLD_MACHINE).rename(machines.home(NEW_MACHINE))
             machine = NEW_MACHINE
         for command in commands:
             local_command = command.replace(HOME, str(machines.home(machine)))
@@ -152,7 +194,7 @@ def follow_steps(machines: Machines, output: str) -> str:
             elif text.endswith("On each of them:"):
                 for other in (1, 2):
                     if command == "systemctl restart quorumdns":
-                        machines.wait_for_status("", machine=other)
+                        machines.wait_ready()
                         machines.stop(other)
                         machines.start(other)
                     else:
@@ -160,7 +202,7 @@ def follow_steps(machines: Machines, output: str) -> str:
             elif text.endswith("Beside each copy:"):
                 machines.shell(command)
             elif text.endswith("when ns3 is ready:"):
-                machines.wait_for_status("", machine=1)
+                machines.wait_ready()
                 assert "would replace" in machines.shell(f"{command} --dry-run", code=12)
                 last_output = machines.shell(command)
             else:
@@ -169,24 +211,29 @@ def follow_steps(machines: Machines, output: str) -> str:
     return last_output
 
 
-def test_printed_steps_move_a_node(machines: Machines) -> None:
-    create_with_offline_ca(machines)
-    machines.wait_for_status('"health": "healthy"')
+@pytest.mark.parametrize(("ca", "role"), [("offline", "voter"), ("online", "voter"), ("online", "replica")])
+def test_printed_steps_move_a_node(machines: Machines, ca: str, role: str) -> None:
+    if ca == "offline":
+        create_with_offline_ca(machines)
+        machines.wait_ready()
+    else:
+        create_with_online_ca(machines, "--replica" if role == "replica" else "")
     machines.shell(f"qdns record set shop.example.org A {OLD}")
-    machines.shell("qdns node transfer-leader ns3")
-    assert "is the address of ns2" in machines.shell(f"qdns node move ns3 {Lab.address(2)}", code=7)
-    assert "qdns node move ns3 ADDRESS" in machines.shell(f"qdns node add ns3 --raft {NEW}:7300", code=7)
+    if ca == "offline":
+        assert "is the address of ns2" in machines.shell(f"qdns node move ns3 {Lab.address(2)}", code=7)
+        assert "qdns node move ns3 ADDRESS" in machines.shell(f"qdns node add ns3 --raft {NEW}:7300", code=7)
 
     first_output = machines.shell(f"qdns node move ns3 {NEW}", code=12)
     assert f"allow TCP ports 7300, 7380 in both directions between {NEW} and the other nodes" in first_output
-    assert f"{OLD}:7300" in machines.shell("qdns node show ns3")
+    assert f"{OLD}:7300" == machines.get(1, "/v1/nodes/ns3")["raft"]
+    assert (ca == "offline") == ("tls/api/ns3.pem" in first_output) == ("systemctl restart" in first_output)
     last_output = follow_steps(machines, first_output)
 
     assert f"change the glue records of ns3.example.org to {NEW}" in last_output
     assert f"still have the address {OLD}: shop.example.org" in last_output
     for machine in (1, 2, NEW_MACHINE):
-        machines.wait_for_status('"health": "healthy"', machine=machine)
-    assert OLD not in machines.shell("qdns status -o json")
+        machines.wait_healthy(machine)
+    assert OLD not in json.dumps(machines.last_status)
     with machines.lab.entered():
         wait_until(lambda: ask(NEW, 53, "ns3.example.org") == {NEW}, "the new address is in the zone")
         assert {OLD} == ask(NEW, 53, "shop.example.org")

@@ -167,7 +167,7 @@ def test_configuration_differs_from_members(cluster: FakeCluster) -> None:
     ],
 )
 def test_node_runs_at_another_address(cluster: FakeCluster, configured: str, command: str) -> None:
-    api = Api(cluster, configured={"ns1": configured, "ns2": "127.0.0.8:7300", "ns3": "127.0.0.3:7300"})
+    api = Api(cluster, raft_address=configured)
     status = api.call("GET", "/v1/status").json()
     (problem,) = [problem for problem in status["problems"] if problem["code"] == "config_differs"]
     assert f"ns1 runs at {configured}, but the list of members has 127.0.0.1:7300" == problem["text"]

@@ -152,12 +152,14 @@ class Nodes:
         for number in numbers or self.numbers:
             self._processes[number] = self._run(number, code, *program, "run")
 
-    def take_over(self, number: int, code: Path) -> None:
+    def take_over(self, number: int, code: Path, timeout_s: float) -> None:
         """Replace a running node by the program in a folder, and wait until the old process has ended."""
         old = self._processes[number]
         new = self._run(number, code, "-m", "node", "run", "--takeover")
         try:
-            wait_until(lambda: old.poll() is not None or new.poll() is not None, f"ns{number} is taken over")
+            wait_until(
+                lambda: old.poll() is not None or new.poll() is not None, f"ns{number} is taken over", timeout_s
+            )
         finally:
             if old.poll() is None:
                 new.kill()
@@ -254,12 +256,14 @@ class Nodes:
                 return number
         return None
 
-    def wait_ready(self, *numbers: int) -> None:
+    def wait_ready(self, *numbers: int, timeout_s: float = START_S) -> None:
         """Wait until these nodes are ready and there is a leader."""
         chosen = numbers or tuple(self.numbers)
         for number in chosen:
             wait_until(
-                lambda n=number: (self.status(n) or {}).get("state") == "ready", f"ns{number} is ready", START_S
+                lambda n=number: (self.status(n) or {}).get("state") == "ready",
+                f"ns{number} is ready",
+                timeout_s,
             )
         self.leader()
 

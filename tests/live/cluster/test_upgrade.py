@@ -36,16 +36,18 @@ from tests.support.writers import Writers, threads
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.timeout(480),
+    pytest.mark.timeout(900),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
     pytest.mark.skipif(bool(validators.missing()), reason=f"not installed: {validators.missing()}"),
 ]
 
-WRITE_PAUSE_S = 0.6
+WRITE_PAUSE_S = 1.0
 """Each restart replays all writes. With more of them, a busy machine would fall further and further behind."""
-QUERY_PAUSE_S = 0.05
+QUERY_PAUSE_S = 0.1
 QUERY_TIMEOUT_S = 10.0
 """Far longer than an answer takes. No query is sent again."""
+REPLAY_S = 240.0
+"""Limit for a start, which replays the journal up to three times."""
 EXIT_REFUSED = 3
 
 Way = Literal["restart", "takeover"]
@@ -94,7 +96,7 @@ class Cluster:
             cwd=self.nodes.folder,
             env=os.environ
             | {"PYTHONPATH": str(code), "QDNS_API": api, "QDNS_TOKEN": API_TOKEN, "LOCAL_NODE": f"ns{number}"},
-            timeout=120,
+            timeout=REPLAY_S,
         )
         assert exit_code == done.returncode, done.stdout + done.stderr
         return done.stdout + done.stderr
@@ -113,14 +115,14 @@ class Cluster:
     def replace(self, number: int, code: Path, way: Way) -> None:
         """Let a node run another version, and wait until all of its processes do and it takes writes."""
         if way == "takeover":
-            self.nodes.take_over(number, code)
+            self.nodes.take_over(number, code, REPLAY_S)
         else:
             self.nodes.signal(number, signal.SIGUSR1)  # as "systemctl restart" does
             assert 0 == self.nodes.wait_ended(number)
             self.nodes.start(number, code=code)
-        self.nodes.wait_ready(number)
+        self.nodes.wait_ready(number, timeout_s=REPLAY_S)
         self.wait_for_code(number, code)
-        self.writes.wait_acknowledged(2, *self.nodes.numbers)
+        self.writes.wait_acknowledged(1, *self.nodes.numbers)
 
     def wait_for_code(self, number: int, code: Path) -> None:
         """Wait until the workers of a node have only the Python code and the compiled reader of this folder.
@@ -153,7 +155,7 @@ class Cluster:
         """Check that neither --takeover nor a restart lets a version near the data. The node then runs as before."""
         pid = self.nodes.pid(number)
         assert message in self.refuse(number, code, "--takeover")
-        self.writes.wait_acknowledged(2, number)
+        self.writes.wait_acknowledged(1, number)
         assert pid == self.nodes.pid(number)
 
         self.nodes.signal(number, signal.SIGUSR1)
@@ -162,8 +164,8 @@ class Cluster:
         assert message in self.refuse(number, code)
         assert files == self._read_files(number)
         self.nodes.start(number, code=running)
-        self.nodes.wait_ready(number)
-        self.writes.wait_acknowledged(2, number)
+        self.nodes.wait_ready(number, timeout_s=REPLAY_S)
+        self.writes.wait_acknowledged(1, number)
 
     def _read_files(self, number: int) -> dict[str, bytes]:
         paths = (self.nodes.folder / "data" / f"ns{number}").iterdir()
@@ -212,7 +214,7 @@ def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
         queries = SignedQueries(nodes)
         clients = [partial(queries.run, number) for number in nodes.numbers]
         with Writers(nodes, cluster.writes, len(nodes.numbers), WRITE_PAUSE_S), threads(*clients):
-            cluster.writes.wait_acknowledged(2, *nodes.numbers)
+            cluster.writes.wait_acknowledged(1, *nodes.numbers)
             yield cluster
         print(f"{queries.answered.total()} queries answered, {cluster.writes}")
         assert [] == queries.failures

@@ -30,7 +30,11 @@ theme:
     - navigation.sections
     - search.highlight
 
+extra_css:
+  - site.css
+
 markdown_extensions:
+  - sane_lists  # a numbered list goes on after a block of code
   - tables
   - toc:
       permalink: true
@@ -41,6 +45,7 @@ markdown_extensions:
 
 nav:
   - Home: index.md
+  - tutorial.md
   - How-to guides:
       - Set up:
           - install.md
@@ -59,6 +64,7 @@ nav:
           - integrations.md
       - Operate:
           - operations.md
+          - dashboard.md
           - upgrade.md
           - monitoring.md
           - statistics.md

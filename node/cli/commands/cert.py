@@ -121,7 +121,7 @@ def issue(session: Session, ca: CaDirectory, node: str, replica: bool, hosts: tu
     option = " --replica" if replica else ""
     say(f"next: add {node} to [[nodes]] in {CONFIG_NAME}{role}")
     say(f"then: {copy}")
-    say(f"then: qdns node add {node} --raft HOST:PORT{option}, and start it")
+    say(f"then: qdns node create {node} --raft HOST:PORT{option}, and start it")
 
 
 @cert.command("renew", example="qdns cert renew ns1")

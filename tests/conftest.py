@@ -80,7 +80,7 @@ def _use_the_event_loop_of_nodes(request: pytest.FixtureRequest):
 def _stop_udp_workers(tmp_path_factory: pytest.TempPathFactory):
     """UDP workers survive killed nodes: stop those of these tests."""
     yield
-    ours = str(tmp_path_factory.getbasetemp()).encode()
+    ours = f"{tmp_path_factory.getbasetemp()}/".encode()  # without the slash, pytest-1 would match pytest-12
     for process in Path("/proc").iterdir():
         with contextlib.suppress(OSError):
             words = (process / "cmdline").read_bytes().split(b"\0")

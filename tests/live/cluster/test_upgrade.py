@@ -234,7 +234,7 @@ def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
         first, second = (number for number in cluster.nodes.numbers if number != leader)
         cluster.qdns(release, "backup", "create", "before-upgrade.qdns")
         config = str(cluster.nodes.folder / "cluster.toml")
-        assert "agrees with version" in cluster.qdns(ROOT, "upgrade", "check", "-c", config, number=first)
+        assert "reads the data in" in cluster.qdns(ROOT, "upgrade", "check", "-c", config, number=first)
         cluster.replace(first, ROOT, "restart")
         cluster.replace(second, ROOT, "takeover")
         cluster.replace(leader, ROOT, "restart")

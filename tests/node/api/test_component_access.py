@@ -26,6 +26,7 @@ ALLOWED = {
     "dns.freshness",
     "dns.server.addresses",
     "dns.has_former_answers",
+    "liveness.answer_problem",
     "liveness.check",
     # These concern one object, which the handler has found in ``context.state()``.
     "leases.left_s",

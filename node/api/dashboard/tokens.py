@@ -95,7 +95,7 @@ def post_token(context: ApiContext, request: Request) -> Reply:
         raise invalid_body([("/name", "enter a name")])
     secret, no_undo = "", "You can revoke the token later."
     if action == "revoke":
-        title, command = f"Revoke token {name}", f"qdns token revoke {quote(name)}"
+        title, command = f"Revoke token {name}", f"qdns token delete {quote(name)}"
         proposal = call_api(delete_token, context, request, {"name": name})
         no_undo = "A revoked token cannot be restored."
     elif action == "change":

@@ -70,7 +70,7 @@ def create_token(session: Session, name: str, scopes: tuple[str, ...], for_s: fl
     body: Json = {"sha256": hashlib.sha256(secret.encode()).hexdigest(), "scopes": list(scopes)}
     if for_s is not None:
         body["expires_in_s"] = max(1, round(for_s))
-    hint = f"qdns token revoke {name}   or choose another name"
+    hint = f"qdns token delete {name}   or choose another name"
     reply = create(session, TOKEN, name, body, hint=hint)
     if not session.out.is_for_people:
         session.out.document({"name": name, "token": secret, **reply})

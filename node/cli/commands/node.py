@@ -98,13 +98,13 @@ def create_node(
 
     It votes after it has caught up with the log.
     """
+    body = {"raft": raft, "api": _api_url(url), "site": site, "role": "replica" if replica else "voter"}
+    body = {key: value for key, value in body.items() if value is not None}
     if session.client.find(_path(name)) is not None:
         hint = (
             f"for a new address: qdns node move {name} ADDRESS; if it lost its data: qdns node replace {name}"
         )
         raise Failure(f"{name} is already a node of this cluster", ExitCode.CONFLICT, hint=hint)
-    body = {"raft": raft, "api": _api_url(url), "site": site, "role": "replica" if replica else "voter"}
-    body = {key: value for key, value in body.items() if value is not None}
     reply = session.client.write_once("PUT", _path(name), body)
     session.undo_command = f"qdns node delete {name}"
     note = "start it now" if replica else "start it now; it votes after it has caught up"

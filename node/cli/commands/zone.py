@@ -394,7 +394,9 @@ def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None
     With --template, the new zone gets the records and settings of another zone. Names in that zone become names in the new one,
     and {zone} in a record becomes the name of the new zone.
     """
-    body = _given_settings(options) | {"sign": sign}
+    body = _given_settings(options)
+    if sign:
+        body["sign"] = True
     reply = session.client.create(f"zone {name}", _path(name), body, hint=f"qdns zone show {name}")
     report(session.out, "created and signed" if sign else "created", f"zone {name}", reply)
     if session.out.is_for_people and reply.get("delegation"):

@@ -162,7 +162,7 @@ def test_zones(api: Api) -> None:
     assert 200 == api.call("DELETE", path).status_code
     assert 404 == api.get(path).status_code
     assert 409 == api.call("DELETE", "/v1/zones/example.org").status_code
-    assert 422 == api.put(path, json={"nameservers": []}).status_code
+    assert 422 == api.put("/v1/zones/example.org", json={"nameservers": []}).status_code
 
 
 @pytest.mark.parametrize(

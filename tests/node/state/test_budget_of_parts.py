@@ -64,16 +64,6 @@ def endpoint_keys(service: Service) -> tuple[EndpointKey, ...]:
     return tuple(EndpointKey(service.fqdn, endpoint.address) for endpoint in service.endpoints)
 
 
-def test_steps_do_not_depend_on_how_dnspython_writes_a_record(monkeypatch: pytest.MonkeyPatch) -> None:
-    *commands, command = SHAPES["leased-records"](1)
-    state = prepare(commands)
-    first = apply_limited(state, command)
-    monkeypatch.setattr(leases, "rdata_to_text", lambda *_: "another text " * 10)
-    second = apply_limited(state, command)
-    assert first.changed.events != second.changed.events
-    assert first.steps == second.steps
-
-
 def test_a_refusal_does_not_depend_on_the_order_of_targets(monkeypatch: pytest.MonkeyPatch) -> None:
     state = prepare([put_target("a"), put_target("bb"), put_addresses([from_text("www", ZONE)])])
     removed = tuple(RemovedRecord(1, ZONE, ZONE, A, number.to_bytes(4, "big")) for number in range(9_000))

@@ -26,7 +26,7 @@ class ProbeSummary:
     probes: int = 0
     failures: int = 0
     started_late: int = 0
-    """Probes that started more than 100 ms late."""
+    """Probes that started late by more than half their interval and 100 ms."""
     overdue: int = 0
     """Endpoints whose probe is overdue by more than an interval."""
     late_percent: float = 0.0

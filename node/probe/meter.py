@@ -3,7 +3,12 @@
 from dataclasses import dataclass
 
 LATE_S = 0.1
-"""Seconds of delay after which a probe counts as late."""
+LATE_SHARE = 0.5
+"""A probe is late if its delay exceeds both ``LATE_S`` seconds and this share of its check's interval.
+
+With two endpoints, one probe is 5 % of all. Installing a package can delay it by 300 ms, which does no harm to a check
+that runs every 2 seconds, and must not make the cluster degraded.
+"""
 WINDOW_S = 10.0
 BEHIND_PERCENT = 1.0
 """Percentage of late probes above which a warning is logged."""
@@ -33,9 +38,9 @@ class Meter:
         self._since: tuple[float, float] | None = None
         """Clock time and processor time in seconds at the start of the window."""
 
-    def start(self, delay_s: float) -> None:
-        """Count a probe that starts ``delay_s`` seconds after it was due."""
-        window, is_late = self._window, delay_s > LATE_S
+    def start(self, delay_s: float, interval_s: float) -> None:
+        """Count a probe that starts ``delay_s`` seconds after it was due, and runs every ``interval_s`` seconds."""
+        window, is_late = self._window, delay_s > max(LATE_S, LATE_SHARE * interval_s)
         self.started_late += is_late
         window.started += 1
         window.late += is_late

@@ -330,14 +330,15 @@ class Prober:
             if probe.needs_addresses and probe.trial_result is None:
                 self._update_addresses(probe)
             if probe.limited_zone is None:
-                self._meter.start(now_s - probe.due_s)
+                self._meter.start(now_s - probe.due_s, probe.config.interval_s)
                 self._start_probe(probe, None)
             else:
                 self._shares.put(probe.limited_zone, probe)
         if len(self._running) >= self._limits.probes_max:
             return
         for probe, share in self._shares.iter_ready():
-            self._meter.start(0.0)  # a zone that waits for its share does not show that the node is behind
+            # A zone that waits for its share does not show that the node is behind.
+            self._meter.start(0.0, probe.config.interval_s)
             self._start_probe(probe, share)
             if len(self._running) >= self._limits.probes_max:
                 break

@@ -125,7 +125,11 @@ def _node_metrics(context: ApiContext) -> Iterator[Metric]:
     yield _gauge("probe_late_endpoints", "Endpoints whose probe is overdue.", probes.overdue)
     yield _counter("probes", "Completed probes.", probes.probes)
     yield _counter("probe_failures", "Probes that found an endpoint down.", probes.failures)
-    yield _counter("probe_started_late", "Probes that started more than 100 ms late.", probes.started_late)
+    yield _counter(
+        "probe_started_late",
+        "Probes that started late by more than half their interval and 100 ms.",
+        probes.started_late,
+    )
     text = "Longest delay of a probe in the last 10 to 20 s."
     yield _gauge("probe_delay_seconds", text, probes.schedule_delay_ms / 1000)
     yield _gauge("probe_load_factor", "Probe load; 1 means no spare capacity.", probes.load_factor)

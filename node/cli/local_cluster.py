@@ -1,7 +1,7 @@
 """Run all nodes of a configuration as local processes.
 
 A pid file counts only while ``/proc/<pid>/cmdline`` (without ``/proc``: ``ps``) has the command that was started, as the
-system can reuse the number.
+system can reuse the number. After ``qdns run --takeover`` the command is another one, and is in a file beside the pid file.
 """
 
 import contextlib
@@ -24,7 +24,7 @@ from node.cli.errors import ConfigFailure, ExitCode, Failure
 if TYPE_CHECKING:
     import requests
 
-    from node.config.model import Node
+    from node.config.model import Config, Node
 
 POLL_S = 0.05
 KILL_TIMEOUT_S = 5.0
@@ -47,7 +47,23 @@ class Program:
     def pid(self) -> int | None:
         """Return the process ID if the process runs."""
         pid = self.last_pid()
-        return pid if pid is not None and _is_running(pid, self.words) else None
+        return pid if pid is not None and _is_running(pid, self._current_words()) else None
+
+    @property
+    def _successor_path(self) -> Path:
+        return self.pid_path.with_suffix(".command")
+
+    def _current_words(self) -> Sequence[str]:
+        try:
+            return os.fsdecode(self._successor_path.read_bytes()).split("\0")
+        except OSError:
+            return self.words
+
+    def record_takeover(self) -> None:
+        """Record that this process has replaced the one in the pid file, if there is such a file."""
+        if self.pid_path.exists():
+            self._successor_path.write_bytes(os.fsencode("\0".join(sys.orig_argv)))
+            self.pid_path.write_text(f"{os.getpid()}\n", "ascii")
 
     def last_pid(self) -> int | None:
         """Return the process ID in the pid file."""
@@ -59,6 +75,7 @@ class Program:
     def start(self, directory: Path, environ: Mapping[str, str]) -> "subprocess.Popen[bytes]":
         """Start the process in its own session, so that Ctrl-C does not reach it."""
         self.pid_path.parent.mkdir(parents=True, exist_ok=True)
+        self.forget()
         with self.log_path.open("ab") as log:
             process = subprocess.Popen(  # noqa: S603
                 self.words,
@@ -93,6 +110,7 @@ class Program:
     def forget(self) -> None:
         """Remove the pid file."""
         self.pid_path.unlink(missing_ok=True)
+        self._successor_path.unlink(missing_ok=True)
 
     def started_s(self) -> float | None:
         """Return the start time in seconds since 1970, from the pid file."""
@@ -365,18 +383,31 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
         raise ConfigFailure(f"error: {NO_FILE}\nhint: qdns cluster up -c FILE   or a single node: qdns dev")
     config_file = config_file.absolute()
     config = load_config(config_file, environ, None, needs_node=False)
-    directory = config.data_dir.absolute().parent
+    directory = _directory(config)
     local_nodes = config.nodes if config.cluster.node is None else (config.node,)
     members = [_member(node, config_file, directory, command, environ) for node in local_nodes]
     tls = config.api.tls
     return LocalCluster(members, directory, environ, tls.ca if tls is not None else None)
 
 
+def record_takeover(config: "Config") -> None:
+    """Let ``qdns cluster`` find this process, which has taken over the node of ``config``. Raises ``OSError``."""
+    _program(config.node.name, (), _directory(config)).record_takeover()
+
+
+def _directory(config: "Config") -> Path:
+    return config.data_dir.absolute().parent
+
+
+def _program(name: str, words: tuple[str, ...], directory: Path) -> Program:
+    return Program(name, words, directory / f"{name}.pid", directory / f"{name}.log")
+
+
 def _member(
     node: "Node", path: Path, directory: Path, command: Sequence[str], environ: Mapping[str, str]
 ) -> Member:
     words = (*command, "run", "-c", str(path), "--node", node.name)
-    program = Program(node.name, words, directory / f"{node.name}.pid", directory / f"{node.name}.log")
+    program = _program(node.name, words, directory)
     listens = [("tcp", node.bind), ("tcp", node.api_listen)]
     for address in node.dns:
         listens += [("udp", address), ("tcp", address)]

@@ -74,7 +74,11 @@ def run(session: Session, node: str | None, *, takeover: bool) -> int:
     config = load_config(session.settings.config, os.environ, node)
     from node.daemon import run as daemon
 
-    return daemon.run(config, takeover=takeover)
+    if not takeover:
+        return daemon.run(config)
+    from node.cli.local_cluster import record_takeover
+
+    return daemon.run(config, takeover=True, on_takeover=record_takeover)
 
 
 @click.command(cls=Command, example="qdns restore /var/backups/quorumdns/today.qdns")

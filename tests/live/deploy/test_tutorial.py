@@ -157,7 +157,7 @@ def upgrade(nodes: dict[str, Machine]) -> None:
         node = waiting.pop(name)
         node(install)
         (takeover,) = re.findall("without systemd.*`(.+)`", PAGE.read_text())
-        node(f"{takeover} > /var/log/qdns 2>&1 &")
+        node(takeover)
         wait_until(lambda name=name: is_upgraded(name), f"{name} runs the new version", 120, 0.5)
     wait_until(lambda: advice().get("step") == "none", "all nodes are ready", 120, 0.5)
     assert "nothing to finish" in first(finish)

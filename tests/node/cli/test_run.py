@@ -56,7 +56,7 @@ def test_restore(qdns: Qdns, arguments: list[Any]) -> None:
 
 def test_run_with_takeover(qdns: Qdns, arguments: list[Any]) -> None:
     qdns("run", "-c", str(DATA / "cluster.toml"), "--node", "ns2", "--takeover")
-    assert {"takeover": True} == arguments[1]
+    assert arguments[1]["takeover"]
 
 
 def test_dev(qdns: Qdns, arguments: list[Any]) -> None:

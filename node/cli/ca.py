@@ -133,6 +133,8 @@ class CaDirectory:
     def __init__(self, config: "Config", ca_key: Path | None) -> None:
         self.cluster = config.cluster.name
         self.nodes = tuple(node.name for node in config.nodes)
+        self.own_node = config.cluster.node
+        """The node of this machine; None if the configuration is for several nodes."""
         self._roles: dict[str, Role] = {node.name: node.role for node in config.nodes}
         self._config = config
         tls = self._tls(config.node.name)

@@ -135,7 +135,14 @@ def renew(session: Session, ca: CaDirectory, node: str, hosts: tuple[str, ...]) 
     files = ca.renew(node)
     session.out.line(f"created {files.certificate} and {files.key}, valid until {ca.expiry_date(node)}")
     _issue_api_certificate(session, ca, node, hosts)
-    session.out.line(f"next: copy these to {node}; a running node reloads them")
+    if node == ca.own_node:
+        session.out.line("a running node reloads them; there is nothing to copy")
+    else:
+        session.out.line(f"next: copy these to {node}; a running node reloads them")
+    if ca.is_online:
+        from node.certificates.authority import LIFETIME_DAYS
+
+        session.out.line(f"{node} then renews the certificates by itself, for {LIFETIME_DAYS} days at a time")
 
 
 def _check_names(ca: CaDirectory, node: str, hosts: tuple[str, ...]) -> None:

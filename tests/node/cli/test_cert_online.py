@@ -47,6 +47,14 @@ def test_new_ca_does_not_sign_yet_and_is_not_overwritten() -> None:
     assert (old_key, new_key) == (Path("tls/ca.key").read_bytes(), Path("tls/new-ca.key").read_bytes())
 
 
+def test_renewal_on_the_node_itself_needs_no_copy(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("cluster.toml").write_text(f'{CONFIG}node = "ns1"\n')
+    assert 0 == main(["cert", "renew", "ns1"])
+    printed = capsys.readouterr().out
+    assert "nothing to copy" in printed
+    assert "by itself, for 90 days" in printed
+
+
 @pytest.fixture(name="service_id")
 def _service_id(open_folder: Path, monkeypatch: pytest.MonkeyPatch) -> int:
     """Give ``tls`` to another user, as ``qdns init`` does."""

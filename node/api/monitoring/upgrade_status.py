@@ -100,7 +100,7 @@ def _next_step(nodes: list[NodeStatus], *, is_unfinished: bool) -> tuple[Upgrade
     return (
         "none",
         first.name,
-        f"{progress}; begin an upgrade with {first.name}: {_restart_effect(nodes, first)}",
+        f"{progress}; for a newer version, begin an upgrade with {first.name}: {_restart_effect(nodes, first)}",
     )
 
 

@@ -33,7 +33,7 @@ def rows(*nodes: dict[str, Any]) -> list[NodeStatus]:
 @pytest.mark.parametrize(
     ("nodes", "step", "next_node", "advice"),
     [
-        ((OLD, OLD, OLD), "none", "ns2", "begin an upgrade with ns2: it is safe"),
+        ((OLD, OLD, OLD), "none", "ns2", "for a newer version, begin an upgrade with ns2: it is safe"),
         ((OLD, OLD, AWAY), "none", None, "do not begin an upgrade now: ns3 is unreachable"),
         ((OLD, NEW, OLD), "upgrade", "ns3", "1 of 3 nodes run version 1.10.0; upgrade ns3 next: it is safe"),
         ((OLD, PATCHED, PATCHED), "upgrade", "ns1", "upgrade ns1 next"),

@@ -21,7 +21,8 @@ import pytest
 
 from node.util.version import version
 from tests.docs.commands import ROOT, blocks
-from tests.live.deploy.machines import boot_without_systemd, overlay
+from tests.live.deploy.conftest import needs
+from tests.live.deploy.machines import boot, boot_without_systemd, overlay
 from tests.live.release import run
 from tests.support.netns import Lab
 from tests.support.nodes import ask
@@ -128,7 +129,6 @@ def wait_for_www(number: int, addresses: tuple[str, ...]) -> None:
 
 
 def wait_until_healthy(node: Machine) -> None:
-    """On a busy host this takes a while, because late probes count as a problem."""
     wait_until(lambda: "exit" not in node("qdns status || echo exit $?"), "the cluster is healthy", 300, 1)
 
 
@@ -139,7 +139,7 @@ def with_token(command: str, printed: str) -> list[str]:
     return commands
 
 
-def upgrade(nodes: dict[str, Machine]) -> None:
+def upgrade(nodes: dict[str, Machine], *, has_systemd: bool) -> None:
     (backup, status), (install,), (finish,) = steps("5. Upgrade")
     first, waiting = nodes["ns1"], dict(nodes)
     first(backup)
@@ -155,9 +155,10 @@ def upgrade(nodes: dict[str, Machine]) -> None:
         wait_until(lambda: advice().get("next_node") in waiting, "the status names a node", 120, 0.5)
         name = advice()["next_node"]
         node = waiting.pop(name)
-        node(install)
-        (takeover,) = re.findall("without systemd.*`(.+)`", PAGE.read_text())
-        node(takeover)
+        assert "0 zones" not in node(install)
+        if not has_systemd:
+            (takeover,) = re.findall("without systemd.*`(.+)`", PAGE.read_text())
+            node(takeover)
         wait_until(lambda name=name: is_upgraded(name), f"{name} runs the new version", 120, 0.5)
     wait_until(lambda: advice().get("step") == "none", "all nodes are ready", 120, 0.5)
     assert "nothing to finish" in first(finish)
@@ -178,7 +179,10 @@ def replace_ns3(nodes: dict[str, Machine], new_machine: Callable[[], Machine]) -
     wait_until_healthy(first)
 
 
-def test_tutorial(package: Path, debian: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "has_systemd", [False, pytest.param(True, marks=[pytest.mark.machines, needs("systemd-nspawn")])]
+)
+def test_tutorial(package: Path, debian: Path, tmp_path: Path, has_systemd: bool) -> None:
     lab, packages = Lab(4), tmp_path / "packages"
     packages.mkdir()
     shutil.copy(package, packages / "quorumdns_this.deb")
@@ -188,7 +192,8 @@ def test_tutorial(package: Path, debian: Path, tmp_path: Path) -> None:
         def machine(number: int, name: str) -> Machine:
             power = stack.enter_context(contextlib.ExitStack())
             root = power.enter_context(overlay(tmp_path / f"machine{number}", packages, debian))
-            started = Machine(power.enter_context(boot_without_systemd(lab, number, root)), power)
+            start = boot if has_systemd else boot_without_systemd
+            started = Machine(power.enter_context(start(lab, number, root)), power)
             started(f"hostname {name}")
             return started
 
@@ -234,7 +239,7 @@ def test_tutorial(package: Path, debian: Path, tmp_path: Path) -> None:
         assert "signed" in ns1(show_dnssec)
 
         with no_lost_query(lab, 1, 2, 3):
-            upgrade(nodes)
+            upgrade(nodes, has_systemd=has_systemd)
         with no_lost_query(lab, 1, 2):
             replace_ns3(nodes, lambda: machine(4, "ns3"))
         assert set(WEB_SERVERS) == verified_addresses(4, ds)

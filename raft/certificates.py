@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from raft.identity import ROLES, NodeIdentity
+from raft.identity import ROLES, NodeIdentity, Role
 from raft.secret import derive_key
 
 AUTHORITY_DAYS: Final = 3650
@@ -108,13 +108,14 @@ def issue_server_certificate(
     name: str,
     hosts: Sequence[str],
     *,
+    role: Role | None = None,
     days: int = NODE_DAYS,
     now: Callable[[], dt.datetime] = _now,
 ) -> KeyPair:
     """Create key and certificate of a server with these host names and addresses. Raises ``ValueError``."""
     key = create_key()
     validity = Validity.starting(now(), days)
-    return KeyPair(certify_server(authority, name, hosts, key.public_key(), validity), key_pem(key))
+    return KeyPair(certify_server(authority, name, hosts, key.public_key(), validity, role), key_pem(key))
 
 
 def certify_node(
@@ -123,19 +124,27 @@ def certify_node(
     """Return a node's certificate for its key, in PEM. Raises ``ValueError`` if the CA's PEM cannot be read."""
     usages = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)
     uri = f"raft://{quote(who.cluster, safe='')}/{who.role}/{quote(who.node, safe='')}"
-    return _certify(authority, who.node, [x509.UniformResourceIdentifier(uri)], usages, key, validity)
+    return _certify(authority, _name(who.node), [x509.UniformResourceIdentifier(uri)], usages, key, validity)
 
 
 def certify_server(
-    authority: KeyPair, name: str, hosts: Sequence[str], key: CertificatePublicKeyTypes, validity: Validity
+    authority: KeyPair,
+    name: str,
+    hosts: Sequence[str],
+    key: CertificatePublicKeyTypes,
+    validity: Validity,
+    role: Role | None,
 ) -> bytes:
     """Return the certificate of a server with these host names and addresses, in PEM. Raises ``ValueError``.
 
-    It cannot be used between nodes: it has no node URI and is no client certificate.
+    It cannot be used between nodes: it has no node URI and is no client certificate. ``role`` becomes the organizational
+    unit of the subject. With it, a client can tell a voter from a replica that has claimed the same host.
     """
     if not hosts:
         raise ValueError(f"no name or address of {name} is given")
-    return _certify(authority, name, [*map(_host, hosts)], (ExtendedKeyUsageOID.SERVER_AUTH,), key, validity)
+    unit = [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, role)] if role else []
+    subject = x509.Name([*unit, *_name(name)])
+    return _certify(authority, subject, [*map(_host, hosts)], (ExtendedKeyUsageOID.SERVER_AUTH,), key, validity)
 
 
 def derive_certificate(secret: bytes) -> KeyPair:
@@ -167,6 +176,12 @@ def hosts_in(certificate: x509.Certificate | x509.CertificateSigningRequest) -> 
     return (*map(str, addresses), *names.get_values_for_type(x509.DNSName))
 
 
+def role_in(certificate: x509.Certificate) -> str:
+    """Return the role in a server's certificate; empty if it has none."""
+    units = certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)
+    return str(units[0].value) if units else ""
+
+
 def _host(text: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(text))
@@ -176,7 +191,7 @@ def _host(text: str) -> x509.GeneralName:
 
 def _certify(
     authority: KeyPair,
-    name: str,
+    subject: x509.Name,
     names: list[x509.GeneralName],
     usages: tuple[x509.ObjectIdentifier, ...],
     key: CertificatePublicKeyTypes,
@@ -186,7 +201,7 @@ def _certify(
     issuer_key = cast(
         "ec.EllipticCurvePrivateKey", serialization.load_pem_private_key(authority.key, password=None)
     )
-    builder = _begin(_name(name), issuer.subject, key, validity)
+    builder = _begin(subject, issuer.subject, key, validity)
     for extension, critical in (
         (x509.BasicConstraints(ca=False, path_length=None), True),
         (_usage(signs=False), True),

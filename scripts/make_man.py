@@ -22,6 +22,7 @@ ENVIRONMENT = (
     ("QDNS_API", "Nodes to ask: URLs, or unix:PATH."),
     ("QDNS_CA", "The authorities that the certificates of these nodes are checked by."),
     ("QDNS_TOKEN, QDNS_TOKEN_FILE", "The API token, or the file that holds it."),
+    ("QDNS_TRUST_REPLICAS", "With 1, replicas of a cluster with an online CA get the token, too."),
     ("QDNS_OUTPUT", "The usual output format."),
     ("NO_COLOR", "Write without colour."),
 )

@@ -78,7 +78,7 @@ def issue_certificates(
     """
     validity = Validity.starting(dt.datetime.now(dt.UTC), LIFETIME_DAYS)
     try:
-        api = certify_server(authority, identity.node, hosts, api_key, validity)
+        api = certify_server(authority, identity.node, hosts, api_key, validity, identity.role)
     except ValueError as error:
         raise CertificateError(f"cannot create a certificate for {', '.join(hosts)}: {error}") from None
     return NodeCertificates(certify_node(authority, identity, raft_key, validity), api)

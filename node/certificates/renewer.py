@@ -24,7 +24,7 @@ from node.util.files import replace_file
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.timers import next_period
 from node.util.tls import CertificateFiles, parse_certificates, read_certificates, trusting_context
-from raft.certificates import hosts_in, is_issued_by, signing_request
+from raft.certificates import hosts_in, is_issued_by, role_in, signing_request
 from raft.identity import NodeIdentity
 from raft.settings import TlsFiles
 from raft.status import RaftStatus
@@ -142,8 +142,9 @@ class _Attempt:
     def _renew_as_voter(self, path: Path, present: x509.Certificate, hosts: set[str]) -> None:
         authority = load_authority(self._settings.raft.authority, self._settings.ca_key)
         is_from_old_ca = not is_issued_by(present, x509.load_pem_x509_certificate(authority.certificate))
-        if is_from_old_ca or is_due(present, self._time) or hosts != set(hosts_in(present)):
-            _install(path, present, issue_successor(authority, present, self._name, hosts, self._time))
+        lacks_role = bool(hosts) and role_in(present) != "voter"  # no machine could join through it
+        if is_from_old_ca or lacks_role or is_due(present, self._time) or hosts != set(hosts_in(present)):
+            _install(path, present, issue_successor(authority, present, self._name, "voter", hosts, self._time))
 
     def _renew_as_replica(
         self,

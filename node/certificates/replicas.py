@@ -61,4 +61,4 @@ def renew_for_replica(
     """Return the successor of a proven certificate, in PEM. Raises ``CertificateError``."""
     by_member = member_hosts(state)
     hosts = next_hosts(hosts_in(present), by_member.get(name, ()), by_member)
-    return issue_successor(authority, present, name, hosts, time)
+    return issue_successor(authority, present, name, "replica", hosts, time)

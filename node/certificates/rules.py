@@ -22,7 +22,7 @@ from raft.certificates import (
     read_identity,
 )
 from raft.clocks import AGREEMENT_S
-from raft.identity import NodeIdentity
+from raft.identity import NodeIdentity, Role
 from raft.status import RaftStatus
 
 RENEW_DAYS: Final = 60
@@ -92,9 +92,17 @@ def identity_in(certificate: x509.Certificate) -> NodeIdentity | None:
 
 
 def issue_successor(
-    authority: KeyPair, certificate: x509.Certificate, node: str, hosts: Collection[str], time: ClusterTime
+    authority: KeyPair,
+    certificate: x509.Certificate,
+    node: str,
+    role: Role,
+    hosts: Collection[str],
+    time: ClusterTime,
 ) -> bytes:
-    """Return a certificate for the same key, in PEM; only one of the API gets ``hosts``. Raises ``CertificateError``."""
+    """Return a certificate for the same key, in PEM. Raises ``CertificateError``.
+
+    Only one of the API gets ``role`` and ``hosts``.
+    """
     identity, key, validity = (
         identity_in(certificate),
         certificate.public_key(),
@@ -103,6 +111,6 @@ def issue_successor(
     if identity is not None:
         return certify_node(authority, identity, key, validity)
     try:
-        return certify_server(authority, node, sorted(hosts), key, validity)
+        return certify_server(authority, node, sorted(hosts), key, validity, role)
     except ValueError as error:
         raise CertificateError(f"cannot create a certificate for {', '.join(sorted(hosts))}: {error}") from None

@@ -48,7 +48,9 @@ class ApiCertificates:
             return None
         return CertificateFiles(node, tls.cert, Path(key))
 
-    def make(self, ca: "KeyPair", node: str, more_hosts: Sequence[str]) -> CertificateFiles | None:
+    def make(
+        self, ca: "KeyPair", node: str, role: "Role | None", more_hosts: Sequence[str]
+    ) -> CertificateFiles | None:
         """Create or renew an API certificate and key; replaced files go to ``old``.
 
         Returns None without an API certificate of this CA, or without a known name. Raises ``Failure`` for an invalid name.
@@ -60,7 +62,7 @@ class ApiCertificates:
         hosts = self._hosts(node, present, more_hosts)
         if not hosts:
             return None
-        pair = _issued(ca, node, hosts)
+        pair = _issued(ca, node, role, hosts)
         if present is None:
             _write_pair(files, pair, self._config.base)
         else:
@@ -99,11 +101,11 @@ class ApiCertificates:
         return list(dict.fromkeys([*hosts, node]))
 
 
-def _issued(ca: "KeyPair", node: str, hosts: Sequence[str]) -> "KeyPair":
+def _issued(ca: "KeyPair", node: str, role: "Role | None", hosts: Sequence[str]) -> "KeyPair":
     from raft.certificates import issue_server_certificate
 
     try:
-        return issue_server_certificate(ca, node, hosts)
+        return issue_server_certificate(ca, node, hosts, role=role)
     except ValueError as error:
         raise usage(f"cannot create a certificate for {', '.join(hosts)}: {error}") from None
 
@@ -172,7 +174,11 @@ class CaDirectory:
 
     def issue_api_certificate(self, node: str, hosts: Sequence[str] = ()) -> CertificateFiles | None:
         """Create or renew the API certificate of a node; ``hosts`` are additional names and addresses."""
-        return self._apis.make(self._pair(), node, hosts)
+        role = None
+        if self.is_online:
+            path = self.files(node).certificate
+            role = self._certificate_role(path, _read(path)[0])
+        return self._apis.make(self._pair(), node, role, hosts)
 
     def revoke(self, node: str) -> list[str]:
         """Revoke all certificates of a node in this directory; return the new fingerprints. Raises ``Failure``."""

@@ -9,6 +9,7 @@ whether a failed write was sent.
 
 import json
 import socket
+import ssl
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -19,7 +20,7 @@ from urllib.parse import unquote, urlencode, urlsplit
 import requests
 from requests import PreparedRequest
 from requests.adapters import HTTPAdapter
-from urllib3.connection import HTTPConnection
+from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.connectionpool import HTTPConnectionPool
 
 from node.cli import api_errors
@@ -31,6 +32,7 @@ from node.cli.stored_login import Login
 from node.cli.write_state import Writes
 
 T = TypeVar("T")
+TRUST_REPLICAS_VARIABLE = "QDNS_TRUST_REPLICAS"
 
 
 class _Connection(HTTPConnection):
@@ -78,6 +80,35 @@ class UnixAdapter(HTTPAdapter):
         """Return path and query."""
         del proxies
         return request.path_url
+
+
+class _TokenConnection(HTTPSConnection):
+    """A connection that may carry a token, so it must not end at a replica.
+
+    A replica that has joined chose the host in its certificate, which may be that of a voter. With the token of an
+    administrator, it could join a voter and get the key of the CA.
+    """
+
+    def connect(self) -> None:
+        """Connect, and check the role in the certificate."""
+        from node.util.tls import peer_role, refused_certificate  # it imports asyncio, which is slow
+
+        super().connect()
+        assert isinstance(self.sock, ssl.SSLSocket)
+        if peer_role(self.sock) == "replica":
+            raise refused_certificate(
+                f"it belongs to a replica, which gets your token only with {TRUST_REPLICAS_VARIABLE}=1"
+            )
+
+
+class _TokenAdapter(HTTPAdapter):
+    """Sends HTTPS requests with a token."""
+
+    def get_connection_with_tls_context(self, *arguments: Any, **options: Any) -> Any:
+        """Return the connections to one host."""
+        connections: Any = super().get_connection_with_tls_context(*arguments, **options)
+        connections.ConnectionCls = _TokenConnection
+        return connections
 
 
 class Upload:
@@ -181,6 +212,8 @@ class Client:
         # No proxy and no ~/.netrc for our own nodes.
         self._session.trust_env = False
         self._session.mount(UNIX_SCHEME, UnixAdapter())
+        if (token or login) and environ.get(TRUST_REPLICAS_VARIABLE) != "1":
+            self._session.mount("https://", _TokenAdapter())
         self._session.hooks["response"] += [self._note_unconfirmed, self._note_warnings, self._note_undo]
         self._ca = ca
         self._session.headers["Accept"] = "application/json"

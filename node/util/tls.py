@@ -6,7 +6,7 @@ from asyncio.sslproto import SSLProtocol
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from node.util.faults import Fault, faults
 
@@ -18,6 +18,7 @@ DOT = ("dot",)
 HTTP = ("http/1.1",)
 """The ALPN name of HTTP/1.1 (RFC 7301 section 6)."""
 _POLL_S = 5.0
+_X509_V_ERR_APPLICATION_VERIFICATION = 50
 
 Marks = tuple[tuple[int, int, int], ...]
 
@@ -96,6 +97,20 @@ def _new_client_context(ca: Path | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     load_authorities(context, ca)
     return context
+
+
+def peer_role(connection: ssl.SSLSocket) -> str:
+    """Return the role in the verified certificate of an API; empty if it has none."""
+    certificate: dict[str, Any] = connection.getpeercert() or {}
+    subject = dict(attribute for attributes in certificate.get("subject", ()) for attribute in attributes)
+    return str(subject.get("organizationalUnitName", ""))
+
+
+def refused_certificate(reason: str) -> ssl.SSLCertVerificationError:
+    """Return the error that OpenSSL would give for a certificate that the application refuses."""
+    error = ssl.SSLCertVerificationError(reason)
+    error.verify_code, error.verify_message = _X509_V_ERR_APPLICATION_VERIFICATION, reason
+    return error
 
 
 class Certificate:

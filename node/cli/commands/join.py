@@ -45,6 +45,7 @@ from node.config.secret import SecretError
 from node.util.addresses import host_of, is_host_name, parse_node_address, port_of
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import pluralize
+from node.util.tls import peer_role, refused_certificate
 from raft.certificates import create_key, key_pem, signing_request
 from raft.formats import FORMAT, OLDEST_FORMAT
 
@@ -59,8 +60,20 @@ class JoinRefused(Failure):
     """The cluster has refused a request, and has not used up the token for it."""
 
 
+class _VoterSocket(ssl.SSLSocket):
+    """A connection whose handshake fails unless the server is a voter.
+
+    The host in a certificate does not prove that. A replica chooses its own, such as that of a future voter.
+    """
+
+    def do_handshake(self, block: bool = False) -> None:
+        super().do_handshake(block)
+        if peer_role(self) != "voter":
+            raise refused_certificate("it does not belong to a voter")
+
+
 class Voter:
-    """The node through which this machine joins. It has proved that it belongs to the CA of the token."""
+    """The node through which this machine joins. It has proved that it is a voter under the CA of the token."""
 
     def __init__(self, address: str, token: JoinTokenText) -> None:
         """Raises ``Failure``."""
@@ -85,6 +98,7 @@ class Voter:
             )
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._tls.load_verify_locations(cadata=certificates)
+        self._tls.sslsocket_class = _VoterSocket
         self.dns_port = int(self.request("GET", "/v1/join")["dns_port"])
 
     def request(self, method: str, path: str, body: Json | None = None) -> Json:

@@ -96,7 +96,9 @@ class Machines:
         dates: dict[str, Any] = {"days": 90, "now": lambda: days_ago(age_days)}
         write_pair(self.tls(name) / name, issue(ca, NodeIdentity("lab", name, ROLES[name]), **dates))
         hosts = [self.address(name), name, f"{name}.example.net"]
-        write_pair(self.tls(name) / "api" / name, issue_server_certificate(ca, name, hosts, **dates))
+        write_pair(
+            self.tls(name) / "api" / name, issue_server_certificate(ca, name, hosts, role=ROLES[name], **dates)
+        )
 
     def write_public_certificate(self, name: str, host: str) -> None:
         write_pair(self.folder / name / "public", issue_server_certificate(self.public_ca, "public", [host]))

@@ -26,6 +26,7 @@ from raft.certificates import (
     hosts_in,
     issue,
     issue_server_certificate,
+    role_in,
     signing_request,
 )
 from raft.clocks import ClockStatus
@@ -65,7 +66,10 @@ def test_renewals_over_years_keep_two_months_left() -> None:
     for number in range(1000):
         time = ClusterTime(day(number), is_confirmed=True)
         if is_due(certificate, time):
-            certificate, renewals = parse(issue_successor(CA, certificate, "ns1", (), time)), renewals + 1
+            certificate, renewals = (
+                parse(issue_successor(CA, certificate, "ns1", "voter", (), time)),
+                renewals + 1,
+            )
         assert day(number - 121) < certificate.not_valid_before_utc < day(number)
         assert day(number + 60) <= certificate.not_valid_after_utc <= day(number + 90)
     assert 32 == renewals
@@ -76,7 +80,7 @@ def test_wrong_clock_only_extends_a_certificate(clock_days: int) -> None:
     present = parse(issue(CA, VOTER, days=90, now=lambda: NOW).certificate)
     wrong = ClusterTime(day(clock_days), is_confirmed=False)
     assert is_due(present, wrong)
-    extended = parse(issue_successor(CA, present, "ns1", (), wrong))
+    extended = parse(issue_successor(CA, present, "ns1", "voter", (), wrong))
     assert extended.not_valid_before_utc <= present.not_valid_before_utc
     assert extended.not_valid_after_utc >= present.not_valid_after_utc
     assert not is_due(extended, wrong)
@@ -104,7 +108,7 @@ def test_replica_gets_only_its_own_hosts() -> None:
     present = proven_certificate(CA, REPLICA, pair.certificate, request, frozenset())
     renewed = parse(renew_for_replica(CA, present, "r1", STATE, ClusterTime(NOW, is_confirmed=True)))
     assert {"r1", "192.0.2.9", "r1.example.net", "extra.example.net"} == set(hosts_in(renewed))
-    assert (present.subject, present.public_key()) == (renewed.subject, renewed.public_key())
+    assert ("replica", present.public_key()) == (role_in(renewed), renewed.public_key())
 
 
 @pytest.mark.parametrize(
@@ -149,6 +153,11 @@ def test_voter_follows_its_addresses_and_keeps_its_key(tmp_path: Path) -> None:
     assert {"ns1", "new.example.net", "192.0.2.1"} == set(hosts_in(renewed))
     assert parse(api.certificate).public_key() == renewed.public_key()
     assert api.key == (tmp_path / "api.key").read_bytes()
+
+
+def test_voter_adds_its_role(tmp_path: Path) -> None:
+    api = issue_server_certificate(CA, "ns1", ["ns1", "new.example.net", "192.0.2.1"], days=90)
+    assert "voter" == role_in(renew_voter(tmp_path, CA, api))
 
 
 def test_certificate_of_another_ca_stays(tmp_path: Path) -> None:

@@ -1,0 +1,80 @@
+"""``qdns`` and a replica that has a valid certificate for the host of a voter."""
+
+import contextlib
+import json
+import ssl
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+
+from node.certificates.authority import issue_certificates
+from node.cli.client import Client
+from node.cli.commands.join import Voter
+from node.cli.errors import Failure
+from node.cli.join_token import JoinTokenText, ca_certificates, pin_of
+from raft.certificates import create_ca, create_key, key_pem
+from raft.identity import NodeIdentity, Role
+
+CA = create_ca("lab")
+JOIN_TOKEN = JoinTokenText("secret", pin_of(ca_certificates(CA.certificate.decode())))
+
+
+@contextlib.contextmanager
+def api_of(role: Role, folder: Path) -> Iterator[tuple[str, list[str]]]:
+    """Yield the address of a server with the certificate of a join, and the tokens that it receives."""
+    key, tokens = create_key(), []
+    identity = NodeIdentity("lab", "edge", role)
+    issued = issue_certificates(CA, identity, ["127.0.0.1"], key.public_key(), key.public_key())
+    (folder / "api.pem").write_bytes(issued.api + key_pem(key))
+    (folder / "ca.pem").write_bytes(CA.certificate)
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            tokens.extend(self.headers.get_all("Authorization", []))
+            body = json.dumps({"ca": CA.certificate.decode(), "dns_port": 53}).encode()
+            self.send_response(200)
+            self.send_header("Content-Type", "application/json")
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(folder / "api.pem")
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"127.0.0.1:{server.server_port}", tokens
+        finally:
+            server.shutdown()
+
+
+def client_of(address: str, folder: Path, token: str | None, **environ: str) -> Client:
+    return Client((f"https://{address}",), token=token, timeout_s=30, environ=environ, ca=f"{folder}/ca.pem")
+
+
+def test_voter_gets_tokens(tmp_path: Path) -> None:
+    with api_of("voter", tmp_path) as (address, tokens):
+        assert 53 == Voter(address, JOIN_TOKEN).dns_port
+        client_of(address, tmp_path, "admin").get("/v1/status")
+    assert ["Bearer admin"] == tokens
+
+
+def test_machine_does_not_join_through_a_replica(tmp_path: Path) -> None:
+    with api_of("replica", tmp_path) as (address, _), pytest.raises(Failure, match="not belong to a voter"):
+        Voter(address, JOIN_TOKEN)
+
+
+def test_replica_gets_a_token_only_on_request(tmp_path: Path) -> None:
+    with api_of("replica", tmp_path) as (address, tokens):
+        with pytest.raises(Failure) as refusal:
+            client_of(address, tmp_path, "admin").write("PUT", "/v1/zones/example.org", {})
+        assert "QDNS_TRUST_REPLICAS=1" in refusal.value.render()
+        with pytest.raises(Failure):
+            client_of(address, tmp_path, "admin").get("/v1/status")
+        client_of(address, tmp_path, None).get("/v1/join")
+        client_of(address, tmp_path, "reader", QDNS_TRUST_REPLICAS="1").get("/v1/status")
+    assert ["Bearer reader"] == tokens

@@ -116,6 +116,8 @@ class MembershipChanges:
         matched = core.engine.match_index.get(node, 0)
         needed = max(core.engine.base_index, core.engine.commit_index - BEHIND_MAX)
         # A halted node confirms nothing. As the second voter, it would take the majority from the first.
-        if member.role == "learner" and matched >= needed and node in core.halts.working_peers:
+        # A new connection says nothing about that yet. The node announces a halt before it answers the first ping.
+        is_working = node in core.halts.working_peers and node in core.timeouts.round_trips_s
+        if member.role == "learner" and matched >= needed and is_working:
             return Change("promote", name)
         return None

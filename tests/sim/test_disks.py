@@ -280,3 +280,26 @@ def test_learner_whose_disk_fills_near_the_end_gets_no_vote(monkeypatch: pytest.
         cluster.write(leader)
         disk.is_full = False
         cluster.wait(lambda: cluster.checker.members()["n2"] == "voter", 60.0)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_halted_learner_gets_no_vote_when_it_connects_again(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    with fault_free_cluster(seed=seed, nodes=1) as cluster:
+        leader = cluster.find_leader()
+        disk = cluster.fresh_machine("n2", "voter").disk
+        with monkeypatch.context() as patch:
+            patch.setattr("raft.membership_changes.BEHIND_MAX", -1)  # it has not caught up yet
+            added = cluster.change(leader, Change("add", "n2", cluster.address("n2")))
+            assert isinstance(cluster.outcome(added), Committed)
+            cluster.start("n2")
+            cluster.wait(lambda: any(cluster.driver(leader).core.engine.match_index.values()))
+            disk.is_full = True
+            cluster.write(leader)
+            wait_for_halt(cluster, "n2")
+            cluster.run_until(cluster.now_s + 0.1)
+        cluster.network.break_connection(frozenset((leader, "n2")))
+        cluster.run_until(cluster.now_s + 5.0)
+        assert cluster.driver(leader).core.halts.of_peers
+        assert "n2" not in cluster.driver(leader).core.members.log.current.voters
+        disk.is_full = False
+        cluster.wait(lambda: cluster.checker.members()["n2"] == "voter", 60.0)

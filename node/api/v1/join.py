@@ -6,6 +6,8 @@ its join token before it sends that token. A token that this node does not accep
 
 import base64
 import time
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Annotated, Literal
 
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -278,11 +280,32 @@ def _issue(config: Config, body: JoinBody, identity: NodeIdentity, member: Membe
 
 def _read_shared_files(config: Config, role: str) -> dict[str, str]:
     try:
-        return {
-            str(path.relative_to(config.base)): base64.b64encode(path.read_bytes()).decode()
+        contents = {
+            path: path.read_bytes()
             for path in shared_files(config, role)
             if path.stat().st_size <= FILE_BYTES_MAX
         }
+        if role == "replica":
+            _require_fit_for_replica(config, contents)
     except OSError as error:
         detail = f"{config.node.name} cannot read {error.filename}: {error.strerror}"
         raise Problem("conflict", detail, "correct its permissions, or join through another voter") from None
+    return {
+        str(path.relative_to(config.base)): base64.b64encode(content).decode()
+        for path, content in contents.items()
+    }
+
+
+def _require_fit_for_replica(config: Config, contents: Mapping[Path, bytes]) -> None:
+    """Refuse files with which a replica could make itself a voter. Raises ``Problem`` and ``OSError``."""
+    assert config.cluster.tls is not None
+    assert config.cluster.tls.ca_key is not None
+    ca_key = config.cluster.tls.ca_key.read_bytes().strip()
+    token_references = {table.token.reference for table in config.api.tokens if table.token is not None}
+    for path, content in contents.items():
+        if ca_key in content:
+            detail = f"{path} on {config.node.name} contains the key of the CA, which a replica must not get"
+            raise Problem("conflict", detail, "remove the key from that file")
+        if f"file:{path}" in token_references:
+            detail = f"{path} on {config.node.name} is an API token, which a replica must not get"
+            raise Problem("conflict", detail, "in [[api.tokens]], replace token with its sha256")

@@ -154,3 +154,28 @@ def test_own_keys_are_not_sent_if_their_paths_have_no_placeholder(config: Config
     config.path.write_text(config.path.read_text().replace("{node}.", "ns1."))
     names = {path.name for path in shared_files(load(config.path, {}), "replica")}
     assert {"encryption", "nodes", "ca.pem", "revoked"} == names
+
+
+@pytest.mark.parametrize("secret", ["token", "key"])
+def test_replica_gets_no_file_that_makes_it_a_voter(api: Api, config: Config, secret: str) -> None:
+    if secret == "token":
+        path = config.base / "secrets/admin"
+        path.write_text(f"qdns_admin_{'0f' * 32}")
+        path.chmod(0o600)
+        with config.path.open("a") as file:
+            file.write('[[api.tokens]]\nname = "robot"\ntoken = "file:secrets/admin"\n')
+    else:
+        path = config.base / "tls/ca.pem"
+        path.write_text(path.read_text() + (config.base / "tls/ca.key").read_text())
+    for role in ("replica", "voter"):
+        digest = hashlib.sha256(role.encode()).digest()
+        api.cluster.do(JOIN_TOKEN.put(JoinToken(role, digest, NOW_MS + 3_600_000, role=role)))
+    voter = Api(
+        api.cluster,
+        file=FileSettings(config=load(config.path, {})),
+        cluster__change_nodes=AsyncMock(return_value=Committed(77, None)),
+    )
+    refused = join(voter, token="replica")
+    assert (409, True) == (refused.status_code, path.name in refused.json().get("detail", ""))
+    assert not api.cluster.state.join_tokens["replica"].node
+    assert str(path.relative_to(config.base)) in join(voter, token="voter").json()["files"]

@@ -23,6 +23,7 @@ EVENTS_MAX = 1_000
 PART_BYTES_MAX = 16 * 1024 * 1024
 _SECRETS = (
     re.compile(r"qdns_[A-Za-z0-9.@+/-]+_[0-9a-f]{16,}"),
+    re.compile(r"qdnsjoin_[0-9a-f_]+"),
     re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL),
     re.compile(r"(?<=://)[^/@\s\"']+:[^/@\s\"']+(?=@)"),
     re.compile(r"(?i)(?:(?<=bearer )|(?<=basic ))[A-Za-z0-9._~+/=-]{8,}"),

@@ -130,6 +130,7 @@ def test_bugreport_does_not_quote_invalid_configuration(
     [
         TOKEN,
         f"qdns_a.b+c@example.org/laptop_{'0f' * 32}",
+        f"qdnsjoin_01234567_{'0f' * 16}_{'ab' * 32}",
         "Authorization: Bearer abcdefgh12345678",
         "https://user:hunter2@hooks.example.net/x",
         "-----BEGIN EC PRIVATE KEY-----\nMHcCAQ\n-----END EC PRIVATE KEY-----",

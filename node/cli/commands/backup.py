@@ -180,7 +180,10 @@ def backup_fetch(session: Session, node: str | None, *, stale: bool) -> Fetch:
 def _api_url(session: Session, node: str) -> str:
     from node.cli.commands.node import find_node
 
-    url = find_node(session.client.get("/v1/status"), node).get("api")
+    row = find_node(session.client.get("/v1/status"), node)
+    if row["member_role"] == "replica":  # it announces any URL that it likes, and would get the token there
+        raise usage(f"{node} is a replica", "choose a voter, or run this on its machine without --node")
+    url = row.get("api")
     if not url:
         raise usage(f"the API address of {node} is unknown", "use --api URL")
     return str(url)

@@ -149,7 +149,10 @@ def check_nodes(session: Session, config: "Config | None", status: Json) -> Iter
     raft_addresses = {} if config is None else {node.name: node.raft for node in config.nodes}
     for row in status["nodes"]:
         name = row["name"]
-        if row["api"]:
+        if row["api"] and row["member_role"] == "replica":
+            # A replica announces any URL that it likes, so a request would give it the token.
+            yield _check_port(f"API of {name}", row["api"].partition("://")[2])
+        elif row["api"]:
             yield from _check_api(session, name, row["api"])
         if name in raft_addresses:
             yield _check_port(f"Raft port of {name}", raft_addresses[name])

@@ -7,11 +7,16 @@ import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from node.certificates.authority import issue_certificates
 from node.cli.client import Client
+from node.cli.commands.backup import backup_fetch
+from node.cli.commands.doctor import check_nodes
 from node.cli.commands.join import Voter
 from node.cli.errors import Failure
 from node.cli.join_token import JoinTokenText, ca_certificates, pin_of
@@ -78,3 +83,15 @@ def test_replica_gets_a_token_only_on_request(tmp_path: Path) -> None:
         client_of(address, tmp_path, None).get("/v1/join")
         client_of(address, tmp_path, "reader", QDNS_TRUST_REPLICAS="1").get("/v1/status")
     assert ["Bearer reader"] == tokens
+
+
+def test_url_that_a_replica_announces_gets_no_token(tmp_path: Path) -> None:
+    # The certificate is no protection here: an offline CA writes no role, and the URL may have plain HTTP.
+    with api_of("voter", tmp_path) as (address, tokens):
+        status = {"nodes": [{"name": "edge", "member_role": "replica", "api": f"https://{address}"}]}
+        client = client_of(address, tmp_path, "admin")
+        session: Any = SimpleNamespace(client=Mock(at=client.at, get=Mock(return_value=status)))
+        results = [(result.subject, result.verdict) for result in check_nodes(session, None, status)]
+        assert ([], [("API of edge", "ok")]) == (tokens, results)
+        with pytest.raises(Failure, match="edge is a replica"):
+            backup_fetch(session, "edge", stale=False)

@@ -222,6 +222,7 @@ FRESH_S = 1.0
 """A result is reused for this time."""
 FLOOD_DATAGRAMS_MIN = 1000
 """A socket's buffer holds about this many queries. If workers read fewer during a test, no buffer was full."""
+_CLOSED_ERRORS = (errno.ECONNREFUSED, errno.EADDRNOTAVAIL, errno.ENETUNREACH, errno.EHOSTUNREACH)
 _ANY = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - it is read here, not listened on
 
 
@@ -240,6 +241,8 @@ class SelfCheck:
         """
         self.was_flooded = False
         """Whether the workers read so much during the last test that a full buffer can explain a lost query."""
+        self.closed: tuple[str, ...] = ()
+        """The addresses at which nothing listened during the last test. No flood explains that."""
         self._datagram_count = datagram_count
         self._addresses = addresses
         self._zone = zone
@@ -261,20 +264,23 @@ class SelfCheck:
     async def _ask_all(self) -> tuple[str, ...]:
         addresses = tuple(self._addresses())
         zone = self._zone() or ROOT
+        closed: set[str] = set()
         queries = []
         for address in addresses:
-            queries += [self._ask(address, zone) for _ in range(QUESTIONS)]
+            queries += [self._ask(address, zone, closed) for _ in range(QUESTIONS)]
         count_before = self._datagram_count()
         answered = await asyncio.gather(*queries)
         self.was_flooded = self._datagram_count() - count_before >= FLOOD_DATAGRAMS_MIN
-        return tuple(
+        silent = tuple(
             address
             for number, address in enumerate(addresses)
             if not all(answered[number * QUESTIONS : (number + 1) * QUESTIONS])
         )
+        self.closed = tuple(address for address in silent if address in closed)
+        return silent
 
-    async def _ask(self, address: str, zone: Name) -> bool:
-        """Query once, and again if the datagram may be lost."""
+    async def _ask(self, address: str, zone: Name, closed: set[str]) -> bool:
+        """Query once, and again if the datagram may be lost. Add the address to ``closed`` if the kernel refuses it."""
         for _ in range(2):
             try:
                 async with asyncio.timeout(PATIENCE_S / 2):
@@ -285,6 +291,8 @@ class SelfCheck:
             except OSError as error:
                 if error.errno == errno.EADDRNOTAVAIL and read_address(address).is_wildcard:
                     return True  # [::] without IPv6: no client can reach it either
+                if error.errno in _CLOSED_ERRORS:
+                    closed.add(address)
         return False
 
 

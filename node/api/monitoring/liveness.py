@@ -49,7 +49,8 @@ class LivenessChecks:
     async def answer_problem(self) -> str:
         """Return which addresses do not answer a test query, or an empty text; a flood that loses it is no problem."""
         silent = await self._dns.silent()
-        return "" if self._dns.was_flooded or self._is_overloaded() else _dns_problem(silent)
+        is_flooded = self._dns.was_flooded or self._is_overloaded()
+        return _dns_problem(self._dns.closed if is_flooded else silent)
 
     async def reason_to_restart(self) -> str:
         """Return why the process should be restarted, or an empty text; overdue probes are no reason."""

@@ -7,7 +7,7 @@ import os
 import signal
 import socket
 import threading
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
@@ -259,27 +259,42 @@ def test_blocked_raft_thread_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None
     asyncio.run(block_and_release())
 
 
+@pytest.fixture(name="silent_address")
+def _silent_address() -> Iterator[str]:
+    responder = DnsResponder()
+    with responder.socket:
+        yield responder.address
+
+
 @pytest.mark.parametrize("is_flooded", [False, True])
-def test_flood_does_not_restart_the_node(is_flooded: bool) -> None:
+def test_flood_does_not_restart_the_node(silent_address: str, is_flooded: bool) -> None:
     async def main() -> None:
-        server, closed_port = (
+        server, self_check = (
             DnsServer(DnsSettings(()), None),
-            SelfCheck(lambda: ("127.0.0.1:9",), lambda: None),
+            SelfCheck(lambda: (silent_address,), lambda: None),
         )
         server.reading = TimeBudget(0.2, lambda: 1.0)
         while is_flooded and not server.reading.wait_s():
             server.reading.charge(0.01)
         cluster = SimpleNamespace(blocked_s=lambda: 0.0)
         prober = SimpleNamespace(is_running=False, summary=lambda: None)
-        checks = LivenessChecks(cluster, closed_port, prober, is_overloaded=server.is_overloaded)
-        assert "no answer from 127.0.0.1:9" == (await checks.check())["dns"]
+        checks = LivenessChecks(cluster, self_check, prober, is_overloaded=server.is_overloaded)
+        assert f"no answer from {silent_address}" == (await checks.check())["dns"]
         assert is_flooded != bool(await checks.reason_to_restart())
 
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(("datagrams", "problem"), [(10, "no answer from 127.0.0.1:9"), (50_000, "")])
-def test_flood_of_the_workers_explains_a_lost_query(datagrams: int, problem: str) -> None:
+@pytest.mark.parametrize(("datagrams", "has_problem"), [(10, True), (50_000, False)])
+def test_flood_of_the_workers_explains_a_lost_query(
+    silent_address: str, datagrams: int, has_problem: bool
+) -> None:
     counts = itertools.count(1_000_000, datagrams)
-    closed_port = SelfCheck(lambda: ("127.0.0.1:9",), lambda: None, lambda: next(counts))
-    assert problem == asyncio.run(LivenessChecks(None, closed_port, None).answer_problem())
+    check = SelfCheck(lambda: (silent_address,), lambda: None, lambda: next(counts))
+    assert has_problem == bool(asyncio.run(LivenessChecks(None, check, None).answer_problem()))
+
+
+def test_queries_to_another_address_do_not_explain_a_closed_port(silent_address: str) -> None:
+    counts = itertools.count(0, 50_000)
+    check = SelfCheck(lambda: (silent_address, "127.0.0.1:9"), lambda: None, lambda: next(counts))
+    assert "no answer from 127.0.0.1:9" == asyncio.run(LivenessChecks(None, check, None).answer_problem())

@@ -98,7 +98,7 @@ def test_next_node_after_unreachable_one(qdns: Qdns, serve: Serve, free_url: str
 
 def test_node_option(qdns: Qdns, serve: Serve) -> None:
     second = serve(backup(small_backup()))
-    nodes = [{"name": "ns2", "api": second.url}]
+    nodes = [{"name": "ns2", "member_role": "voter", "api": second.url}]
     first = serve({"GET /v1/status": {"body": {"nodes": nodes, "node": "ns1"}}})
     assert 0 == qdns("backup", "create", "--api", first.url, "--node", "ns2", "prod.qdns").code
     assert 6 == qdns("backup", "create", "--api", first.url, "--node", "ns9", "prod.qdns").code

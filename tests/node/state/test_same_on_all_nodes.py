@@ -1,13 +1,16 @@
 """What an entry does must not depend on the version of Python or of a library; see also ``tests/releases``."""
 
 import sys
+import tracemalloc
 import unicodedata
+from typing import cast
 
 import dns.rdatatype
 import msgspec
 import pytest
 
 from node.health.check import Check
+from node.health.hosts import Basis, HostState
 from node.health.service import Service
 from node.state import snapshot
 from node.state.apply.leases import describe_lease
@@ -51,6 +54,43 @@ def test_deep_entry_is_refused_whatever_the_stack_allows(depth: int, cluster: Cl
     result = cluster.do(Put("token", spec)).result
     assert isinstance(result, Refused)
     assert "more than 64 levels" in result.detail
+
+
+def test_repeated_key_does_not_hide_deep_value() -> None:
+    """A decoder keeps only the last value of a key, but needs its stack for all."""
+    with pytest.raises(ValueError, match="more than 64 levels"):
+        stable_msgpack.require_shallow(b"\x82\xa1a" + b"\x91" * 500 + b"\x00\xa1a\x00")
+
+
+def test_depth_is_checked_without_building_values() -> None:
+    data = msgspec.msgpack.encode([()] * 20_000)
+    tracemalloc.start()
+    try:
+        stable_msgpack.require_shallow(data)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 3 * len(data)
+
+
+def test_every_type_of_msgpack_is_skipped_exactly() -> None:
+    """The contents of each value look like arrays, so a wrong length would change the depth."""
+    values: list[object] = [None, True, False, 1.5, msgspec.Raw(b"\xca" + b"\x91" * 4), 5, -5]
+    values += [sign * int("11" * size, 16) for size in (1, 2, 4, 8) for sign in (7, -7)] + [0x91]
+    for size in (0, 1, 2, 3, 4, 8, 15, 16, 300, 70_000):
+        values += [b"\x91" * size, "\u0451" * size, msgspec.msgpack.Ext(1, b"\x91" * size)]
+        values += [[0] * size, dict.fromkeys(range(size))]
+    deep = b"\x91" * (stable_msgpack.DEPTH_MAX - 2) + b"\x90"
+    for value in values:
+        start = b"\x93\x90" + msgspec.msgpack.encode(value)
+        stable_msgpack.require_shallow(b"\x94\x90" + start[1:] + deep)
+        with pytest.raises(ValueError, match="more than 64 levels"):
+            stable_msgpack.require_shallow(start + b"\x91" + deep)
+
+
+def test_defaults_are_left_out_in_dictionaries() -> None:
+    spelled_out = HostState(basis=cast("Basis", "FIRST".lower()))
+    assert stable_msgpack.encode({"a": spelled_out}) == stable_msgpack.encode({"a": HostState()})
 
 
 def test_international_names_must_be_converted_before_the_log(cluster: Cluster) -> None:

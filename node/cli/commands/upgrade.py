@@ -1,6 +1,8 @@
 """The command ``qdns upgrade``."""
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
 
@@ -60,6 +62,7 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
     may keep running. It needs as much memory as the node.
 
     If the node gets its name or its secrets from systemd or from environment variables, give its process with --pid.
+    Then root also checks that the user of that process can read the configuration, secrets and certificates.
     """
     from node.cluster.replay_guard import check_data, has_data
     from node.daemon.settings import StartError, check_certificates, node_settings
@@ -69,6 +72,10 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
         environ = os.environ if pid is None else _environment_of(pid)
         settings = node_settings(load_config(session.settings.config, environ, name), environ)
         check_certificates(settings)
+        if pid is not None:
+            # Root can also read a renewed key that the node cannot.
+            with _rights_of(pid):
+                check_certificates(node_settings(load_config(session.settings.config, environ, name), environ))
         data_dir = settings.raft.data_dir
         if not has_data(settings.raft):
             hint = "run this on the machine of a node, with its configuration"
@@ -91,6 +98,30 @@ def _environment_of(pid: int) -> dict[str, str]:
     """Return the environment with which a process was started. Raises ``OSError``."""
     entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
     return dict(entry.split("=", 1) for entry in entries if "=" in entry)
+
+
+@contextmanager
+def _rights_of(pid: int) -> Iterator[None]:
+    """Open files as the user and groups of a process, if this one runs as root. Raises ``OSError``."""
+    if os.geteuid() != 0:
+        yield
+        return
+    lines = Path(f"/proc/{pid}/status").read_text(errors="replace").split("\n")
+    status = {key: value.split() for key, _, value in (line.partition(":") for line in lines)}
+    own_group, own_groups = os.getegid(), os.getgroups()
+    groups = [int(group) for group in status["Groups"]]
+    has_other_groups = groups != own_groups  # a user namespace may forbid setgroups
+    if has_other_groups:
+        os.setgroups(groups)
+    os.setegid(int(status["Gid"][1]))
+    os.seteuid(int(status["Uid"][1]))
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(own_group)
+        if has_other_groups:
+            os.setgroups(own_groups)
 
 
 @upgrade.command("finish", example="qdns upgrade finish")

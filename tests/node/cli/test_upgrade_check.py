@@ -1,7 +1,9 @@
 """The checks before a restart find what would keep the new process from starting, and nothing else."""
 
+import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ from node.daemon.settings import StartError, node_settings
 from raft.journal import WalJournal
 from tests.node.config.helpers import write_certificate
 
+_NOBODY = 65534
 CONFIG = """
 cluster = { name = "test" }
 nodes = [{ name = "ns1", raft = "127.0.0.1:7300" }]
@@ -42,6 +45,23 @@ def test_secrets_come_from_the_running_process(tmp_path: Path) -> None:
         result = run_check(config, "--pid", str(service.pid))
     assert 0 == result.returncode, result.stderr
     assert before == set(tmp_path.rglob("*"))
+
+
+def test_files_are_read_with_the_rights_of_the_running_process() -> None:
+    """The Debian package runs the check as root, who can also read a certificate that the node cannot."""
+    user = _NOBODY if os.geteuid() == 0 else None
+    with tempfile.TemporaryDirectory() as name:  # only its owner can enter tmp_path
+        folder = Path(name)
+        config = write_node(folder, '[api.tls]\ncert = "api.pem"\nkey = "file:api.key"\n')
+        write_certificate(folder / "api.pem", folder / "api.key")
+        for path in (folder, *folder.rglob("*")):
+            os.chown(path, user or -1, -1)
+        with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE, user=user) as service:
+            before = run_check(config, "--pid", str(service.pid))
+            (folder / "api.pem").chmod(0)
+            after = run_check(config, "--pid", str(service.pid))
+    assert 0 == before.returncode, before.stderr
+    assert (3, True) == (after.returncode, "api.pem" in after.stderr)
 
 
 def test_bad_certificate_is_found_before_the_old_process_stops(

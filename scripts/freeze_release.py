@@ -14,6 +14,11 @@ from raft.formats import FORMAT
 from tests.node.state.examples import command_fields
 from tests.support.releases import histories
 from tests.support.releases.files import CLUSTER, NODE, RELEASES, History
+from tests.support.releases.rules import RULES_FILE, list_rules
+
+
+def write_rules() -> None:
+    RULES_FILE.write_text("".join(f"{line}\n" for line in list_rules()))
 
 
 def main() -> None:
@@ -21,7 +26,15 @@ def main() -> None:
     parser.add_argument(
         "--replace", action="store_true", help="record again; only before the version is released"
     )
+    parser.add_argument(
+        "--rules", action="store_true", help="only write rules.txt, after a review of the changes"
+    )
     arguments = parser.parse_args()
+    if arguments.rules and arguments.replace:
+        parser.error("--replace also writes rules.txt; give only one of the options")
+    if arguments.rules:
+        write_rules()
+        return
     major, minor, *_ = version().split(".")
     folder = RELEASES / f"{major}.{minor}"
     if folder.exists() and not arguments.replace:
@@ -54,6 +67,7 @@ def main() -> None:
     (folder / "backup.xz").write_bytes(lzma.compress(backup_file))
     release = {"format": FORMAT, "fields": command_fields(), "tables": sorted(snapshot.ROW_TABLES)}
     (folder / "release.json").write_text(json.dumps(release, indent=1) + "\n")
+    write_rules()
     entries = sum(len(log.records) for log in logs.values())
     size = sum(path.stat().st_size for path in folder.iterdir())
     print(f"{folder}: {entries} entries, {size // 1024} KiB")

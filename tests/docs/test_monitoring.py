@@ -48,7 +48,7 @@ def event(name: str) -> Event:
 def test_every_event_is_listed_with_its_severity() -> None:
     text = section("Events")
     rows = dict(re.findall(r"^\| `(\w+\.\w+)` \| (\w+) \|", text, re.MULTILINE))
-    listed = set(re.findall(r"`([a-z]+\.[a-z_]+)`", text)) - {"verdict.changed"}
+    listed = set(re.findall(r"`([a-z-]+\.[a-z_]+)`", text)) - {"verdict.changed"}
     assert set(NAMES) == listed
     assert rows == {name: event_severity(event(name)) for name in rows}
     ends = {

@@ -254,7 +254,7 @@ def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     assert "start it now" in cluster.qdns(*add, by=VOTER)
     cluster.start(REPLICA)
     wait_answer(cluster, REPLICA, "before")
-    assert cluster.qdns(*add, by=VOTER).startswith(f"Node {REPLICA} updated")
+    assert "already a node" in cluster.qdns(*add, by=VOTER, code=7)
     assert 200 == put(cluster, "after", "?wait=all").status_code
 
     def is_shown_as_ready() -> bool:

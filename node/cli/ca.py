@@ -49,7 +49,7 @@ class ApiCertificates:
         return CertificateFiles(node, tls.cert, Path(key))
 
     def make(
-        self, ca: "KeyPair", node: str, role: "Role | None", more_hosts: Sequence[str]
+        self, ca: "KeyPair", node: str, role: "Role | None", more_hosts: Sequence[str], days: int
     ) -> CertificateFiles | None:
         """Create or renew an API certificate and key; replaced files go to ``old``.
 
@@ -62,7 +62,7 @@ class ApiCertificates:
         hosts = self._hosts(node, present, more_hosts)
         if not hosts:
             return None
-        pair = _issued(ca, node, role, hosts)
+        pair = _issued(ca, node, role, hosts, days)
         if present is None:
             _write_pair(files, pair, self._config.base)
         else:
@@ -101,11 +101,11 @@ class ApiCertificates:
         return list(dict.fromkeys([*hosts, node]))
 
 
-def _issued(ca: "KeyPair", node: str, role: "Role | None", hosts: Sequence[str]) -> "KeyPair":
+def _issued(ca: "KeyPair", node: str, role: "Role | None", hosts: Sequence[str], days: int) -> "KeyPair":
     from raft.certificates import issue_server_certificate
 
     try:
-        return issue_server_certificate(ca, node, hosts, role=role)
+        return issue_server_certificate(ca, node, hosts, role=role, days=days)
     except ValueError as error:
         raise usage(f"cannot create a certificate for {', '.join(hosts)}: {error}") from None
 
@@ -180,7 +180,7 @@ class CaDirectory:
         if self.is_online:
             path = self.files(node).certificate
             role = self._certificate_role(path, _read(path)[0])
-        return self._apis.make(self._pair(), node, role, hosts)
+        return self._apis.make(self._pair(), node, role, hosts, self._lifetime_days())
 
     def revoke(self, node: str) -> list[str]:
         """Revoke all certificates of a node in this directory; return the new fingerprints. Raises ``Failure``."""
@@ -319,7 +319,14 @@ class CaDirectory:
         from raft.certificates import issue
         from raft.identity import NodeIdentity
 
-        return issue(self._pair(), NodeIdentity(self.cluster, node, role))
+        return issue(self._pair(), NodeIdentity(self.cluster, node, role), days=self._lifetime_days())
+
+    def _lifetime_days(self) -> int:
+        """Return the period of new certificates. It is short if the nodes renew them by themselves."""
+        from node.certificates.authority import LIFETIME_DAYS
+        from raft.certificates import NODE_DAYS
+
+        return LIFETIME_DAYS if self.is_online else NODE_DAYS
 
     def _pair(self) -> "KeyPair":
         """Return the CA's certificate and key. Raises ``Failure``."""

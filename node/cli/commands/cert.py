@@ -140,9 +140,7 @@ def renew(session: Session, ca: CaDirectory, node: str, hosts: tuple[str, ...]) 
     else:
         session.out.line(f"next: copy these to {node}; a running node reloads them")
     if ca.is_online:
-        from node.certificates.authority import LIFETIME_DAYS
-
-        session.out.line(f"{node} then renews the certificates by itself, for {LIFETIME_DAYS} days at a time")
+        session.out.line(f"{node} then renews the certificates by itself")
 
 
 def _check_names(ca: CaDirectory, node: str, hosts: tuple[str, ...]) -> None:

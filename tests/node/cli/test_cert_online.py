@@ -1,6 +1,8 @@
 """``qdns cert`` and ``qdns config check`` on a voter of a cluster with an online CA."""
 
+import datetime as dt
 import os
+import re
 import shutil
 import tomllib
 from pathlib import Path
@@ -52,7 +54,9 @@ def test_renewal_on_the_node_itself_needs_no_copy(capsys: pytest.CaptureFixture[
     assert 0 == main(["cert", "renew", "ns1"])
     printed = capsys.readouterr().out
     assert "nothing to copy" in printed
-    assert "by itself, for 90 days" in printed
+    assert "by itself" in printed
+    valid_until = dt.date.fromisoformat(re.findall(r"valid until (\S+)", printed)[0])
+    assert (valid_until - dt.datetime.now(dt.UTC).date()).days in (89, 90)  # midnight may pass
 
 
 @pytest.fixture(name="service_id")

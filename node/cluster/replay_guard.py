@@ -151,11 +151,12 @@ def check_data(settings: RaftSettings, keyring: Keyring, wait_s: float = WAIT_S_
     """Load and replay all data of a node that may be running, and compare. Raises ``RaftError`` and ``OSError``."""
     assert settings.data_dir is not None
     checkpoint = read_checkpoint(settings.data_dir)
-    if checkpoint is not None and not checkpoint.is_own:
+    # A new node has no checkpoint for its first seconds. Without one, nothing would be compared.
+    if checkpoint is None or not checkpoint.is_own:
         with open_stored_log(settings) as stored:
             last_index = stored.last_index
         until_s = time.monotonic() + wait_s
-        while checkpoint.index < last_index and time.monotonic() < until_s:
+        while (checkpoint.index if checkpoint else 0) < last_index and time.monotonic() < until_s:
             time.sleep(_POLL_S)
             checkpoint = read_checkpoint(settings.data_dir) or checkpoint
     return _replay(settings, keyring, checkpoint)

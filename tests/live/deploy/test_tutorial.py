@@ -195,6 +195,8 @@ def test_tutorial(package: Path, debian: Path, tmp_path: Path, has_systemd: bool
             start = boot if has_systemd else boot_without_systemd
             started = Machine(power.enter_context(start(lab, number, root)), power)
             started(f"hostname {name}")
+            # The package recommends systemd, and the lab has no mirror.
+            started("echo 'APT::Install-Recommends false;' >/etc/apt/apt.conf.d/no-recommends")
             return started
 
         stack.callback(lab.stop)

@@ -360,6 +360,9 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
             if path.startswith("/v1/zones/{zone}/dnssec"):  # a single node has no cluster secret to sign with
                 assert 404 == answer.status_code
                 continue
+            if path == "/v1/join":  # this node has no online CA
+                assert 409 == answer.status_code
+                continue
             assert 200 == answer.status_code, (path, answer.text[:500])
             if path not in NO_JSON:
                 assert [] == described.faults("get", path, answer.json()), path

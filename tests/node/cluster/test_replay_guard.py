@@ -157,14 +157,17 @@ def test_checkpoint_is_on_disk_before_it_replaces_the_previous_one(
     assert tmp_path / "checkpoint.new" in synced
 
 
+@pytest.mark.parametrize("has_checkpoint", [True, False])
 def test_check_waits_for_the_latest_change_of_a_running_node(
-    settings: RaftSettings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    settings: RaftSettings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, has_checkpoint: bool
 ) -> None:
     monkeypatch.setattr(replay_guard, "INTERVAL_S", 1.0)
     has_written, is_checked = threading.Event(), threading.Event()
 
     async def write_after_checkpoint(cluster: Cluster) -> None:
         await asyncio.to_thread(wait_until, lambda: read_checkpoint(tmp_path), "the node", 30)
+        if not has_checkpoint:  # as in the first seconds of a new node
+            (tmp_path / "checkpoint").unlink()
         await commit(cluster, PUT_ZONE)
         has_written.set()
         await asyncio.to_thread(is_checked.wait)

@@ -360,8 +360,8 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
             if path.startswith("/v1/zones/{zone}/dnssec"):  # a single node has no cluster secret to sign with
                 assert 404 == answer.status_code
                 continue
-            if path == "/v1/join":  # this node has no online CA
-                assert 409 == answer.status_code
+            if path in ("/v1/join", "/v1/join-tokens/{name}"):  # this node has no online CA, and so no tokens
+                assert (409 if path == "/v1/join" else 404) == answer.status_code
                 continue
             assert 200 == answer.status_code, (path, answer.text[:500])
             if path not in NO_JSON:

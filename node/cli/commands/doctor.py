@@ -186,6 +186,8 @@ def _check_port(subject: str, address: str) -> CheckResult:
     try:
         with socket.create_connection((host.strip("[]"), int(port)), timeout=TIMEOUT_S):
             return CheckResult(subject, "ok", f"{address} is open")
+    except UnicodeError:  # such as a..b, which a replica may announce
+        return CheckResult(subject, "warning", f"{host} is not a valid host name", "check that node")
     except OSError as error:
         reason = "timed out" if isinstance(error, TimeoutError) else os_reason(error)
         return CheckResult(
@@ -202,8 +204,18 @@ def check_dns(status: Json) -> Iterator[CheckResult]:
     zones = _served_zones(status)
     serials: dict[str, dict[str, int | None]] = {zone: {} for zone in zones[:ZONES_MAX]}
     for row in status["nodes"]:
-        if row["dns"]:
-            yield from _check_server(row["name"], dns_server(row), serials)
+        if not row["dns"]:
+            continue
+        name = row["name"]
+        # A replica reports any address that it likes. That must not end the checks of the other nodes.
+        try:
+            yield from _check_server(name, dns_server(row), serials)
+        except Failure as failure:
+            yield CheckResult(f"DNS of {name}", "critical", failure.message, f"qdns node show {name}")
+        except (ValueError, OverflowError):
+            yield CheckResult(
+                f"DNS of {name}", "critical", "its address is not valid", f"qdns node show {name}"
+            )
     for zone, by_node in serials.items():
         distinct = {serial for serial in by_node.values() if serial is not None}
         if len(distinct) > 1:

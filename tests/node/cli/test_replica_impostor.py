@@ -16,7 +16,7 @@ import pytest
 from node.certificates.authority import issue_certificates
 from node.cli.client import Client
 from node.cli.commands.backup import backup_fetch
-from node.cli.commands.doctor import check_nodes
+from node.cli.commands.doctor import check_dns, check_nodes
 from node.cli.commands.join import Voter
 from node.cli.errors import Failure
 from node.cli.join_token import JoinTokenText, ca_certificates, pin_of
@@ -95,3 +95,16 @@ def test_url_that_a_replica_announces_gets_no_token(tmp_path: Path) -> None:
         assert ([], [("API of edge", "ok")]) == (tokens, results)
         with pytest.raises(Failure, match="edge is a replica"):
             backup_fetch(session, "edge", stale=False)
+
+
+@pytest.mark.parametrize("dns", ["0.0.0.0:53", "a..b:53", "127.0.0.1:99999", "x"])
+def test_doctor_continues_after_invalid_addresses_of_a_replica(dns: str) -> None:
+    replica = {"member_role": "replica", "api": "https://a..b:7380", "dns": [dns]}
+    status = {"zones": [], "nodes": [{"name": name, **replica} for name in ("r1", "r2")]}
+    results = [*check_nodes(Mock(), None, status), *check_dns(status)]
+    assert [
+        ("API of r1", "warning"),
+        ("API of r2", "warning"),
+        ("DNS of r1", "critical"),
+        ("DNS of r2", "critical"),
+    ] == [(result.subject, result.verdict) for result in results]

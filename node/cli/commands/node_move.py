@@ -193,8 +193,8 @@ def _access_steps(session: Session, move: Move, others: Sequence[Json]) -> Itera
         "checks, at push targets, and at the primaries of secondary zones."
     )
     secondaries = sorted({row["secondary"] for row in session.client.items("/v1/secondaries")})
-    known = f" ({_listed(secondaries)})" if secondaries else ", if there are any"
-    yield Step(f"Add {move.new} as a primary on the secondaries{known}.")
+    secondaries_text = f" ({_listed(secondaries)})" if secondaries else ", if there are any"
+    yield Step(f"Add {move.new} as a primary on the secondaries{secondaries_text}.")
 
 
 def _quorum_steps(others: Sequence[Json]) -> Iterator[Step]:

@@ -6,25 +6,25 @@ from typing import Any
 
 import structlog
 
-from raft.commit_file import CommitFile
-from raft.compaction import Compaction
-from raft.core import Core
-from raft.disk_recovery import DiskRecovery
+from raft.consensus.core import Core
+from raft.consensus.membership import Membership
+from raft.consensus.membership_changes import MembershipChanges
+from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
+from raft.consensus.request_dispatcher import RequestDispatcher
 from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, DiskFault, RaftError, Refusal
 from raft.identity import LocalIdentity, is_loopback, peer_node
-from raft.journal import WalJournal
-from raft.membership import Membership
-from raft.membership_changes import MembershipChanges
-from raft.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
-from raft.request_dispatcher import RequestDispatcher
+from raft.network.transport import ClosedTransport, SecureTransport
 from raft.settings import PROGRAM_TAG, RaftSettings
-from raft.snapshot_file import SnapshotDamaged, SnapshotStore
-from raft.snapshot_sender import SnapshotSender
 from raft.state_comparison import StateComparison
 from raft.state_machine import CannotApply, StateMachine
 from raft.state_repair import RepairStatus, StateRepair
 from raft.status import StatusBuilder
-from raft.transport import ClosedTransport, SecureTransport
+from raft.storage.commit_file import CommitFile
+from raft.storage.compaction import Compaction
+from raft.storage.disk_recovery import DiskRecovery
+from raft.storage.journal import WalJournal
+from raft.storage.snapshot_file import SnapshotDamaged, SnapshotStore
+from raft.storage.snapshot_sender import SnapshotSender
 
 logger = structlog.get_logger()
 

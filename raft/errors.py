@@ -20,7 +20,7 @@ class RaftError(Exception):
 
 
 class DiskFault(RaftError):
-    """The disk is full, or a read or write has failed. A running node halts: see ``raft.disk_recovery``."""
+    """The disk is full, or a read or write has failed. A running node halts: see ``raft.storage.disk_recovery``."""
 
     def __init__(self, what: str, error: OSError) -> None:
         advice = "Free some space" if error.errno in (errno.ENOSPC, errno.EDQUOT) else "Repair the disk"

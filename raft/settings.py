@@ -7,8 +7,8 @@ from typing import Literal
 
 from raft.errors import EXIT_WRONG_SETUP, RaftError
 from raft.identity import is_loopback
-from raft.resolver import Lookup, system_lookup
-from raft.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
+from raft.network.resolver import Lookup, system_lookup
+from raft.network.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
 
 PROGRAM_TAG = "program"
 """The key in ``RaftSettings.tags`` that identifies the rules of the state machine. Repairs need equal values."""
@@ -43,7 +43,7 @@ class RaftSettings:
     data_dir: Path | None
     """None keeps everything in memory; only for a cluster of one."""
     secret: bytes | None = field(repr=False)
-    """The same on every node; see ``raft.secret``. Without secret and ``tls``, all addresses must be on loopback."""
+    """The same on every node; see ``raft.network.secret``. Without secret and ``tls``, all addresses must be on loopback."""
     replicas: frozenset[str] = frozenset()
     """Members that hold the log but never vote."""
     may_bootstrap: bool = True

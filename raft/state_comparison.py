@@ -15,9 +15,9 @@ from typing import Final
 
 import structlog
 
-from raft.core import Core
-from raft.member_tracker import by_name
-from raft.pysyncobj_adapter import LEADER, Message, Node, now_s
+from raft.consensus.core import Core
+from raft.consensus.member_tracker import by_name
+from raft.consensus.pysyncobj_adapter import LEADER, Message, Node, now_s
 from raft.state_machine import StateMachine
 
 logger = structlog.get_logger()

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol
 
+from raft.consensus.membership import Membership
 from raft.errors import EXIT_WRONG_SETUP, RaftError
-from raft.membership import Membership
 
 
 class BadSnapshot(Exception):
@@ -14,7 +14,7 @@ class BadSnapshot(Exception):
 class CannotApply(RaftError):
     """The state machine cannot follow the log, although others can: it is too old, for example. It is unchanged.
 
-    A voter or learner ends. A replica halts: see ``raft.halt``.
+    A voter or learner ends. A replica halts: see ``raft.consensus.halt``.
     """
 
     def __init__(self, message: str) -> None:

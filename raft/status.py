@@ -5,16 +5,16 @@ from dataclasses import dataclass, field
 from statistics import median_low
 from typing import Any, Literal
 
-from raft.clocks import ClockStatus
-from raft.core import Core
-from raft.halt import Halt
-from raft.member_tracker import by_name
-from raft.membership import RaftMember
-from raft.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
+from raft.consensus.clocks import ClockStatus
+from raft.consensus.core import Core
+from raft.consensus.halt import Halt
+from raft.consensus.member_tracker import by_name
+from raft.consensus.membership import RaftMember
+from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
+from raft.network.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 from raft.settings import RaftSettings
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
-from raft.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 
 LOSS_SHOWN_S = 300.0
 

@@ -21,8 +21,8 @@ SINGLE_IMPORTERS = {
     "urllib.request": (),
     "dns": (
         "node/zone/rrset.py",
-        "node/zone/zone_file.py",
-        "node/zone/signatures.py",
+        "node/zone/files/zone_file.py",
+        "node/zone/dnssec/signatures.py",
         "node/cluster/replay_guard.py",
         "node/dns/message.py",
         "node/dns/server/transfer_client.py",

@@ -35,7 +35,7 @@ from node.state.model.command_types import SealedKind, SealedTable, Target, purp
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import State
 from node.util.tls import client_context
-from node.zone.keys import CannotDecrypt
+from node.zone.dnssec.keys import CannotDecrypt
 from node.zone.name import ROOT, Name, plain
 
 T = TypeVar("T", TsigTable, NotifyTable, Target)

@@ -7,7 +7,7 @@ from node.state.kinds import SINGLE_KEY
 from node.state.model.command_types import SealedTable, purpose
 from node.state.model.settings_types import SECRET_COMMAND, Oidc
 from node.state.state import State
-from node.zone.keys import CannotDecrypt, Keyring
+from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
 
 @dataclass(frozen=True, slots=True)

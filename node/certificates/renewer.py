@@ -24,8 +24,8 @@ from node.util.files import replace_file
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.timers import next_period
 from node.util.tls import CertificateFiles, parse_certificates, read_certificates, trusting_context
-from raft.certificates import hosts_in, is_issued_by, role_in, signing_request
 from raft.identity import NodeIdentity
+from raft.network.certificates import hosts_in, is_issued_by, role_in, signing_request
 from raft.settings import TlsFiles
 from raft.status import RaftStatus
 

@@ -13,7 +13,9 @@ from cryptography import x509
 from node.certificates.authority import LIFETIME_DAYS, CertificateError
 from node.state.state import State
 from node.util.addresses import node_hosts
-from raft.certificates import (
+from raft.consensus.clocks import AGREEMENT_S
+from raft.identity import NodeIdentity, Role
+from raft.network.certificates import (
     BadCertificate,
     KeyPair,
     Validity,
@@ -21,8 +23,6 @@ from raft.certificates import (
     certify_server,
     read_identity,
 )
-from raft.clocks import AGREEMENT_S
-from raft.identity import NodeIdentity, Role
 from raft.status import RaftStatus
 
 RENEW_DAYS: Final = 60

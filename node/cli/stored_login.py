@@ -55,7 +55,7 @@ def read_login(environ: Mapping[str, str]) -> Login | None:
 
 def write_login(path: Path, urls: tuple[str, ...], token: str, ca: bytes | None) -> None:
     """Replace the stored login. Raises ``Failure``."""
-    from node.cli.atomic_files import PRIVATE, NewFile, unwritable, write_new
+    from node.cli.machine.atomic_files import PRIVATE, NewFile, unwritable, write_new
 
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -16,8 +16,8 @@ from node.util.progress import show_progress
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
+    from node.zone.files.zone_file import ZoneFileContents
     from node.zone.name import Name
-    from node.zone.zone_file import ZoneFileContents
 
 FILE_BYTES_MAX = 256 * 1024 * 1024
 FACTS_MAX = 50
@@ -30,7 +30,7 @@ _SUFFIXES = (".zone", ".db", ".txt", ".dns", ".hosts", ".signed", ".bind", ".axf
 
 def _read(path: Path) -> str:
     """Read a zone file. Raises ``OSError``."""
-    from node.zone.zone_file import open_text
+    from node.zone.files.zone_file import open_text
 
     with path.open("rb") as opened:
         content = opened.read(FILE_BYTES_MAX + 1)
@@ -49,7 +49,7 @@ def read_text(path: Path) -> str:
 
 def zone_files(folder: Path) -> list[Path]:
     """Return the files of a folder that have an SOA record. Raises ``Failure``."""
-    from node.zone.zone_file_outline import outline
+    from node.zone.files.zone_file_outline import outline
 
     try:
         paths = sorted(path for path in folder.iterdir() if path.is_file() and not path.name.startswith("."))
@@ -63,7 +63,7 @@ def zone_of(path: Path, text: str, given: str | None, *, warns: bool = False) ->
 
     With ``warns``, a name that comes from the file name is reported on standard error.
     """
-    from node.zone.zone_file_outline import outline
+    from node.zone.files.zone_file_outline import outline
 
     name = given or outline(text).zone
     if not name:
@@ -93,7 +93,7 @@ def zone_of_file_name(name: str) -> str | None:
 
 def parse_file(path: Path, text: str, origin: "Name", default_ttl: int) -> "ZoneFileContents":
     """Parse a zone file with its $INCLUDE files. Raises ``Failure`` with all errors."""
-    from node.zone.zone_file import BadZoneFile, parse
+    from node.zone.files.zone_file import BadZoneFile, parse
 
     try:
         include = functools.partial(_read_include, path.resolve().parent)

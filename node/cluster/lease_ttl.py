@@ -25,10 +25,10 @@ from node.state.apply.leases import names_below
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.state.state import Changed, State, record_values
 from node.util.timers import next_period
+from node.zone.dnssec.signer import Signer
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, CNAME, NS, SOA, A, RRset
-from node.zone.signer import Signer
 from node.zone.zone import Replacement, Zone, with_served_rrsets
 from raft.proposal import Outcome
 

@@ -25,11 +25,11 @@ from node.state.state import State
 from node.util.files import replace_file
 from node.util.tasks import start_task
 from node.util.version import program_id
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from raft.errors import EXIT_WRONG_SETUP, RaftError
 from raft.settings import RaftSettings
 from raft.state_comparison import INTERVAL_S, TIME_SHARE_MAX
-from raft.stored_log import open_stored_log
+from raft.storage.stored_log import open_stored_log
 
 logger = structlog.get_logger()
 

@@ -23,7 +23,7 @@ from node.state.node_tags import decode
 from node.state.snapshot import BadState
 from node.state.state import Refused, State
 from node.util.progress import show_progress
-from node.zone.keys import NO_KEYRING, CannotSign, Keyring
+from node.zone.dnssec.keys import NO_KEYRING, CannotSign, Keyring
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
 

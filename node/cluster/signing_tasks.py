@@ -21,8 +21,8 @@ from node.state.model.command_types import KeepSignatures, NoteDs, SignZone
 from node.state.state import Accepted, State, ZoneSigning, parent_zone
 from node.util.faults import Fault, faults
 from node.util.timers import next_period
-from node.zone.delegation_signer import matches_no_key
-from node.zone.keys import ALGORITHMS, ZoneKey, is_ds_of
+from node.zone.dnssec.delegation_signer import matches_no_key
+from node.zone.dnssec.keys import ALGORITHMS, ZoneKey, is_ds_of
 from node.zone.name import Name, parent, plain
 from node.zone.rrset import DS
 from raft.proposal import Committed

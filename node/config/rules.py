@@ -265,7 +265,7 @@ def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, envir
 
 
 def _check_cluster_secret(draft: Draft, value: bytes) -> None:
-    from raft import secret  # noqa: PLC0415  # slow to import, and only a cluster needs it
+    from raft.network import secret  # noqa: PLC0415  # slow to import, and only a cluster needs it
 
     weakness = secret.find_weakness(value)
     if weakness is not None:

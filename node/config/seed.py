@@ -38,10 +38,10 @@ from node.state.state import Refused, State
 from node.util.addresses import host_of, is_loopback
 from node.util.fields import keys_of
 from node.zone.check import iter_missing_dots
+from node.zone.dnssec.signatures import Level
+from node.zone.files.zone_file import BadZoneFile, ZoneFileContents, ZoneFilePosition, open_text, parse
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import DEFAULT_TTL, NS, SOA
-from node.zone.signatures import Level
-from node.zone.zone_file import BadZoneFile, ZoneFileContents, ZoneFilePosition, open_text, parse
 
 
 def build_targets(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Target, KeyPath]]:

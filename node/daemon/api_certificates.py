@@ -5,7 +5,7 @@ from collections.abc import Collection
 
 from node.util.faults import Fault, faults
 from node.util.tls import HTTP, BadCertificate, Certificate, CertificateFiles, read_certificates
-from raft.certificates import hosts_in
+from raft.network.certificates import hosts_in
 
 
 class ApiCertificate(Certificate):

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 
 from node.api.context import ApiContext
 from node.api.http.sockets import ApiError, ApiSettings
-from node.api.monitoring.replication_history import RECORD_INTERVAL_S
 from node.api.server import ApiServer
 from node.config.model import Config
 from node.daemon.api_certificates import ApiCertificate, choose_by_server_name, report_unused
 from node.daemon.settings import Secrets
+from node.monitoring.replication_history import RECORD_INTERVAL_S
 from node.util.certificate_expiry import watch_expiry
 from node.util.tasks import start_task
 from node.util.timers import next_period

@@ -1,6 +1,6 @@
 """Looks for the problems of ``qdns status`` without being asked, and passes them to metrics, log and receivers.
 
-A new problem needs no change here: add it to ``node.api.monitoring.cluster_problems``, or report it to ``node.util.faults``.
+A new problem needs no change here: add it to ``node.monitoring.cluster_problems``, or report it to ``node.util.faults``.
 """
 
 import asyncio
@@ -14,10 +14,10 @@ from pathlib import Path
 import structlog
 
 from node.api.context import ApiContext
-from node.api.monitoring.cluster_status import find_own_problems
-from node.api.monitoring.problem_rows import StatusProblem
-from node.api.monitoring.replica_rows import read_replica_problems
 from node.api.peers import PeerAnswer, Peers
+from node.monitoring.cluster_status import find_own_problems
+from node.monitoring.problem_rows import StatusProblem
+from node.monitoring.replica_rows import read_replica_problems
 from node.notify import alarm_file
 from node.notify.alarms import Alarms, ClusterView, Send
 from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem

@@ -37,11 +37,11 @@ from node.util.addresses import node_hosts
 from node.util.faults import Fault, faults
 from node.util.tls import BadCertificate, Certificate, CertificateFiles
 from node.util.version import program_id, version
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from raft.identity import NodeIdentity
-from raft.secret import derive_key
+from raft.network.secret import derive_key
+from raft.network.tls import check_files
 from raft.settings import RaftSettings, TlsFiles
-from raft.tls import check_files
 
 logger = structlog.get_logger()
 

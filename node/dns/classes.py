@@ -22,11 +22,11 @@ from node.state.apply.classes import compile_stack, zone_conflict
 from node.state.model.class_types import ClassRRset, ClassState
 from node.state.state import ServiceState, State, answering_service
 from node.zone.class_map import make_stack
-from node.zone.keys import Keyring, ZoneKey
+from node.zone.dnssec.keys import Keyring, ZoneKey
+from node.zone.dnssec.signer import sign_like
 from node.zone.name import NAME_BYTES_MAX, Name, iter_ancestors, parent
 from node.zone.name_tree import NO_NODE, NameNode
 from node.zone.rrset import AAAA, ANY, CNAME, DNAME, RRSIG, SOA, A, RRset, make_rrset
-from node.zone.signer import sign_like
 from node.zone.zone import Zone
 
 Key = tuple[Name, Name]

@@ -16,9 +16,9 @@ from functools import lru_cache
 
 from node.dns.tree_walk import enabled_rrset, signatures
 from node.zone.budget import charge
+from node.zone.dnssec.signer import hashed_owner, read_parameters
 from node.zone.name import NAME_BYTES_MAX, Name, iter_ancestors, parent
 from node.zone.rrset import NSEC, NSEC3, NSEC3PARAM, RRset
-from node.zone.signer import hashed_owner, read_parameters
 from node.zone.zone import Zone
 
 Proof = tuple[RRset, ...]

@@ -12,19 +12,19 @@ import structlog
 
 from node.health.check import Check, Part
 from node.probe.credentials import REREAD_S, ClientCertificate, CredentialSource, CredentialStore
-from node.probe.datagram import probe_dns, probe_icmp, probe_udp
-from node.probe.exec import probe_exec
-from node.probe.grpc import probe_grpc
 from node.probe.heartbeats import Heartbeats
-from node.probe.http import HttpProbe
-from node.probe.http_request import HttpRequest
 from node.probe.pattern import Patterns
 from node.probe.permissions import CheckPermissions
+from node.probe.protocols.datagram import probe_dns, probe_icmp, probe_udp
+from node.probe.protocols.exec import probe_exec
+from node.probe.protocols.grpc import probe_grpc
+from node.probe.protocols.http import HttpProbe
+from node.probe.protocols.http_request import HttpRequest
+from node.probe.protocols.tcp import explain_os_error, probe_tcp, probe_tls
+from node.probe.protocols.tls import SessionKey, Sessions, load_client_certificate, make_context
+from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, ProbeResult, Progress
 from node.probe.shares import current_share
-from node.probe.tcp import explain_os_error, probe_tcp, probe_tls
-from node.probe.tls import SessionKey, Sessions, load_client_certificate, make_context
-from node.probe.transport import Tls
 from node.zone.name import Name, to_text
 
 _EVIDENCE_CHARACTERS_MAX = 200

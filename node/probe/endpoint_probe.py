@@ -10,8 +10,8 @@ from typing import NamedTuple
 from node.health.check import Check
 from node.health.service import Service, is_host_name
 from node.health.verdict import ProbeStreak
+from node.probe.protocols.tls import RESUMED_S_MAX
 from node.probe.result import ProbeResult
-from node.probe.tls import RESUMED_S_MAX
 from node.zone.name import Name
 
 _LISTENING_INTERVAL_MAX_S = 1.0

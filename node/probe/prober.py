@@ -17,19 +17,19 @@ from node.health.service import Endpoint, is_host_name
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
-from node.probe.address_reporter import AddressReporter
 from node.probe.checks import ProbeResources
 from node.probe.credential_sources import credential_sources
 from node.probe.endpoint_probe import EndpointProbe, Schedule, config_of
 from node.probe.heartbeats import Heartbeats
 from node.probe.history import History
-from node.probe.host_lookups import HostLookup, HostLookups
-from node.probe.host_probe import probe_host, with_host
+from node.probe.hosts.address_reporter import AddressReporter
+from node.probe.hosts.host_lookups import HostLookup, HostLookups
+from node.probe.hosts.host_probe import probe_host, with_host
+from node.probe.hosts.resolver import Resolver
 from node.probe.isolation import IsolationDetector
 from node.probe.meter import BEHIND_PERCENT, Meter
 from node.probe.permissions import CheckPermissions
 from node.probe.probed_endpoints import ProbedEndpoints
-from node.probe.resolver import Resolver
 from node.probe.result import ProbeResult
 from node.probe.shares import PERCENT, Share, Shares, connection_count, current_share
 from node.probe.trials import LOOKUP_S, WAIT_S, Trial

@@ -16,9 +16,9 @@ from node.state.apply.health_evaluation import owned_values
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
 from node.state.state import Delivery, ServiceState, State, is_catalog, record_values
+from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import ALIAS, NS, RRset, served_rrset
-from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone
 
 Key = tuple[Name, int]

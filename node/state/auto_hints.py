@@ -8,9 +8,9 @@ import msgspec
 from node.state.state import State, addresses_of, answering_service
 from node.zone.address_hints import SVCB_TYPES, auto_targets, effective_target, filled_rdata, iter_literal_hints
 from node.zone.budget import charge, scan
+from node.zone.dnssec.signatures import Finding
 from node.zone.name import Name, to_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, charge_comparison
-from node.zone.signatures import Finding
 from node.zone.zone import Replacement, Zone
 
 FOLLOWERS_MAX = 100

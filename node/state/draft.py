@@ -43,7 +43,8 @@ from node.state.state import (
 )
 from node.zone import serial as serials
 from node.zone.budget import can_afford, charge, scan
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
+from node.zone.dnssec.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.lease import LeaseKey
 from node.zone.name import NAME_BYTES_MAX, Name, from_text, is_within, plain, to_text
 from node.zone.rrset import (
@@ -61,7 +62,6 @@ from node.zone.rrset import (
     served_rrset,
     type_to_text,
 )
-from node.zone.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.zone import Delta, Replacement, Zone, with_changes, with_serial
 
 REMOVED_RECORDS_MAX = 10_000

@@ -3,7 +3,7 @@
 from typing import Final
 
 TOLERANCE_MS: Final = 60_000
-"""The times of two nodes that agree on the time differ by less (``raft.clocks``)."""
+"""The times of two nodes that agree on the time differ by less (``raft.consensus.clocks``)."""
 
 
 def is_in_future(time_ms: int, now_ms: int) -> bool:

@@ -6,6 +6,8 @@ from functools import cached_property
 from itertools import chain
 
 from node.zone.address_hints import SVCB_TYPES, auto_targets
+from node.zone.dnssec.signatures import Finding, Level, SignatureCheck
+from node.zone.dnssec.signer import RENEWAL_S
 from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, to_text
 from node.zone.rrset import (
     AAAA,
@@ -27,8 +29,6 @@ from node.zone.rrset import (
     names_in,
     type_to_text,
 )
-from node.zone.signatures import Finding, Level, SignatureCheck
-from node.zone.signer import RENEWAL_S
 from node.zone.zone import free_gradually
 
 FINDINGS_MAX = 1_000

@@ -5,10 +5,10 @@ from heapq import nsmallest
 
 import msgspec
 
+from node.zone.files.zone_file import iter_lines
 from node.zone.name import Name, sort_key
 from node.zone.rrset import NS, SOA, RRset, is_same
 from node.zone.zone import Zone, soa_with_serial
-from node.zone.zone_file import iter_lines
 
 
 class RRsetDifference(msgspec.Struct, frozen=True, gc=False):

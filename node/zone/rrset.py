@@ -26,7 +26,7 @@ from node.util.addresses import write_address
 from node.zone import address_hints
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge
-from node.zone.fast_records import plain_address, plain_text
+from node.zone.files.fast_records import plain_address, plain_text
 from node.zone.name import Name
 from node.zone.rdata_formats import format_problem
 

@@ -17,8 +17,8 @@ from pathlib import Path
 import httpx
 
 import node.api.handlers  # noqa: F401 - registers the routes
-from node.api.dashboard.layout import render_problem_page
 from node.api.http.routes import ROUTES
+from node.dashboard.layout import render_problem_page
 from node.stats.samples import DAY_S, Sample
 from node.stats.store import Store
 from scripts.bench.support.process_usage import memory_mb, processor_s

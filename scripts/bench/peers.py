@@ -21,7 +21,7 @@ from pathlib import Path
 from statistics import median
 from typing import TypeVar
 
-from raft.compaction import QUIET_S
+from raft.storage.compaction import QUIET_S
 from scripts.bench.raft import number_text, show_environment
 from scripts.bench.support import dns_load, dns_servers
 from scripts.bench.support.process_usage import memory_mb, processor_s

@@ -17,8 +17,8 @@ from node.dns.message import opt_record
 from node.dns.query_types import Client
 from node.dns.respond import respond
 from node.dns.worker.batch import SocketBatch
+from node.zone.dnssec.name_hash import hash_label
 from node.zone.name import NAME_BYTES_MAX, Name, from_text, iter_ancestors
-from node.zone.name_hash import hash_label
 from node.zone.rrset import (
     AAAA,
     ANY,

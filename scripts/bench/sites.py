@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from raft.compaction import TRAILING_ENTRIES
+from raft.storage.compaction import TRAILING_ENTRIES
 from scripts.bench.support.dns_load import write_zone
 from scripts.bench.support.dns_servers import ORIGIN
 from tests.support.links import Link

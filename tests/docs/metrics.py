@@ -3,10 +3,10 @@
 import re
 from dataclasses import replace
 
-from node.api.monitoring.metrics import expose
 from node.dns.server.counters import Counters, dns_metrics
 from node.dns.worker.stats import LINE_WORDS
 from node.metrics.counters import NodeCounters, ProbeSummary
+from node.monitoring.metrics import expose
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.model.command_types import ReportPush, SignZone
 from node.state.state import Receiver

@@ -10,7 +10,7 @@ from node.cli.main import main
 from node.config.reader import load
 from node.daemon.settings import tls_files
 from raft.identity import NodeIdentity
-from raft.tls import check_files
+from raft.network.tls import check_files
 from tests.docs.commands import ROOT, blocks
 
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from raft.journal_records import MARK_BYTES, encode_entry, encode_mark, read_header, replay
+from raft.storage.journal_records import MARK_BYTES, encode_entry, encode_mark, read_header, replay
 from tests.live.journals import CommittedEntries
 from tests.live.loaded_cluster import LoadedCluster
 from tests.support.wait import wait_until

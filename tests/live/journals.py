@@ -5,8 +5,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from node.state.model.command import decode
-from raft.journal_records import read_header, replay
-from raft.pysyncobj_adapter import NO_OPERATION, REGULAR
+from raft.consensus.pysyncobj_adapter import NO_OPERATION, REGULAR
+from raft.storage.journal_records import read_header, replay
 from tests.support.nodes import Nodes
 
 WRITE = re.compile(rb"(w[0-9]+)\x07example\x03org")

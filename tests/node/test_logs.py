@@ -118,7 +118,7 @@ def test_lines_left_out_are_told_of() -> None:
         ("node/daemon/reload.py", "load_conf"),
         ("node/push/pusher.py", "push"),
         ("node/dns/server/component.py", "dns"),
-        ("raft/core.py", "raft"),
+        ("raft/consensus/core.py", "raft"),
         ("/usr/lib/python3/asyncio/events.py", "main"),
     ],
 )

@@ -8,8 +8,8 @@ import pytest
 
 from node.api.http.sockets import open_listener
 from node.dns.sockets import open_stream, read_address
-from node.probe.transport import open_socket
-from raft.connection_manager import Listener
+from node.probe.protocols.transport import open_socket
+from raft.network.connection_manager import Listener
 
 
 def has_nodelay(connection: socket.socket) -> bool:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cli import local_cluster
+from node.cli.machine import local_cluster
 from node.dns.worker import ipc, process, udp_workers
 from tests.support.netns import why_not
 from tests.support.nodes import ask

@@ -30,4 +30,4 @@ def _both_event_loops(request: pytest.FixtureRequest, monkeypatch: pytest.Monkey
 @pytest.fixture(autouse=True)
 def _no_silence_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """A busy machine must not end connections."""
-    monkeypatch.setattr("raft.transport.SILENCE_MAX_S", 60.0)
+    monkeypatch.setattr("raft.network.transport.SILENCE_MAX_S", 60.0)

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from raft.certificates import BadCertificate, KeyPair, create_ca, issue, read_identity
 from raft.errors import RaftError
 from raft.identity import NodeIdentity, peer_node
+from raft.network.certificates import BadCertificate, KeyPair, create_ca, issue, read_identity
+from raft.network.tls import FileCredentials
 from raft.settings import TlsFiles
-from raft.tls import FileCredentials
 from tests.raft.transports import SECRET, TransportNode, closing, until
 from tests.support.raft.certificates import files_of
 
@@ -135,8 +135,8 @@ def test_peer_without_valid_certificate_is_refused(
         a = TransportNode("a", security=files_of(tmp_path, "a", authority))
         security, unchecked = invalid_files(tmp_path, authority, what)
         if unchecked is not None:
-            monkeypatch.setattr("raft.tls.FileCredentials._check_own", _unchecked)
-            monkeypatch.setattr("raft.tls.FileCredentials._check_issuer", lambda *_: None)
+            monkeypatch.setattr("raft.network.tls.FileCredentials._check_own", _unchecked)
+            monkeypatch.setattr("raft.network.tls.FileCredentials._check_issuer", lambda *_: None)
         b = TransportNode("b", security=security or unchecked)
         async with closing(a, b):
             known = peer_node("b", "127.0.0.1:1")

@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 import structlog.testing
 
-from raft.commit_file import CommitFile
-from raft.journal import WalJournal
+from raft.consensus.pysyncobj_adapter import NO_OPERATION
 from raft.node import RaftNode
-from raft.pysyncobj_adapter import NO_OPERATION
 from raft.settings import RaftSettings
+from raft.storage.commit_file import CommitFile
+from raft.storage.journal import WalJournal
 from tests.support.ports import free_port
 from tests.support.secrets import CLUSTER_SECRET
 from tests.support.wait import wait_until

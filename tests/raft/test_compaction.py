@@ -3,8 +3,8 @@
 import asyncio
 from pathlib import Path
 
-from raft.compaction import QUIET_BYTES, QUIET_S
 from raft.driver import Driver
+from raft.storage.compaction import QUIET_BYTES, QUIET_S
 from tests.raft.nodes import RecordingStateMachine, single_node_settings
 from tests.raft.single_core import Clock
 

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from raft.connection_manager import PENDING_CONNECTIONS_MAX, socket_address
 from raft.identity import peer_node
+from raft.network.connection_manager import PENDING_CONNECTIONS_MAX, socket_address
 from tests.raft.transports import TransportNode, closing, until
 from tests.support.ports import needs_ipv6
 

@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
+from raft.consensus.membership import Change, Membership, RaftMember, decode_membership, encode_membership
+from raft.consensus.pysyncobj_adapter import NO_OPERATION
 from raft.errors import RaftError
-from raft.force_new_cluster import force_new_cluster, inspect
-from raft.journal import WalJournal
-from raft.membership import Change, Membership, RaftMember, decode_membership, encode_membership
 from raft.proposal import Committed
-from raft.pysyncobj_adapter import NO_OPERATION
-from raft.snapshot_file import SnapshotMeta, SnapshotStore
+from raft.storage.force_new_cluster import force_new_cluster, inspect
+from raft.storage.journal import WalJournal
+from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
 from tests.raft.nodes import RaftCluster, wait_for_voters
 from tests.support.wait import wait_until
 

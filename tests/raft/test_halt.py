@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from raft.consensus.halt import Halt
 from raft.errors import EXIT_WRONG_SETUP
-from raft.halt import Halt
 from raft.node import RaftNode
 from raft.proposal import Committed
 from raft.state_machine import CannotApply

@@ -15,8 +15,8 @@ from structlog.testing import capture_logs
 
 from raft.errors import RaftError
 from raft.identity import is_loopback, parse_address, peer_node
+from raft.network.resolver import ADDRESSES_FILE, Resolution, Resolver
 from raft.proposal import Committed
-from raft.resolver import ADDRESSES_FILE, Resolution, Resolver
 from tests.raft.nodes import NAMES, ThreeNodes
 from tests.raft.transports import TransportNode, closing, until
 from tests.support.wait import wait_until
@@ -132,7 +132,7 @@ def test_last_address_is_used_while_the_resolver_fails(
         async with closing(a, b):
             a.transport.addNode(to_b)
             await until(lambda: a.transport.is_connected(to_b))
-            monkeypatch.setattr("raft.resolver.LOOKUP_WAIT_S", 0.1)
+            monkeypatch.setattr("raft.network.resolver.LOOKUP_WAIT_S", 0.1)
             (names.addresses if failure == "error" else names.answers).clear()
             assert a.transport.send(to_b, {"text": "still"})
             await until(lambda: b.texts() == ["still"])
@@ -161,8 +161,8 @@ def test_localhost_needs_neither_resolver_nor_secret(names: Names) -> None:
 def test_hanging_lookups_are_limited_and_a_late_answer_counts(
     names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raft.resolver.LOOKUP_WAIT_S", 0.01)
-    monkeypatch.setattr("raft.resolver.LOOKUPS_MAX", 2)
+    monkeypatch.setattr("raft.network.resolver.LOOKUP_WAIT_S", 0.01)
+    monkeypatch.setattr("raft.network.resolver.LOOKUPS_MAX", 2)
     names.addresses["a.test"] = ["192.0.2.1"]
     names.answers.clear()
 

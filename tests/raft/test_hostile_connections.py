@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from raft.certificates import create_ca, issue
 from raft.errors import Refusal
 from raft.identity import NodeIdentity, peer_node
+from raft.network.certificates import create_ca, issue
+from raft.network.tls import FileCredentials
 from raft.settings import TlsFiles
-from raft.tls import FileCredentials
 from tests.raft.transports import TransportNode, closing, node_of, until
 from tests.support.raft.certificates import files_of
 
@@ -60,7 +60,7 @@ async def connect(a: TransportNode, b: TransportNode) -> None:
 
 def test_close_notify_ends_the_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise later bytes would pile up unread, and count as signs of life."""
-    monkeypatch.setattr("raft.transport.PING_INTERVAL_S", 3600.0)
+    monkeypatch.setattr("raft.network.transport.PING_INTERVAL_S", 3600.0)
 
     async def run() -> None:
         a, b = TransportNode("a"), TransportNode("b")

@@ -6,13 +6,13 @@ from unittest.mock import patch
 import pytest
 from msgspec import Raw
 
-from raft.election import DEGRADED_TIMEOUTS
-from raft.frames import FRAME_BYTES_MAX
-from raft.membership import Change
-from raft.messages import TERM_STEP_MAX
+from raft.consensus.election import DEGRADED_TIMEOUTS
+from raft.consensus.membership import Change
+from raft.consensus.messages import TERM_STEP_MAX
+from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node
+from raft.consensus.timeouts import ELECTION_TIMEOUT_S
+from raft.network.frames import FRAME_BYTES_MAX
 from raft.proposal import Committed
-from raft.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node
-from raft.timeouts import ELECTION_TIMEOUT_S
 from tests.raft.nodes import RaftCluster
 from tests.raft.single_core import Clock, CoreHarness, acknowledgement, rejection
 from tests.sim.fault_free import NO_FAULTS, FaultFreeCluster, fault_free_cluster
@@ -62,7 +62,7 @@ def test_replica_cannot_end_the_leader_with_nested_lists(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("term", [2**63 - 1, 2**64 - 1])
 def test_largest_term_does_not_end_the_cluster(term: int) -> None:
-    with fault_free_cluster() as cluster, patch("raft.core.logger"):
+    with fault_free_cluster() as cluster, patch("raft.consensus.core.logger"):
         leader, follower = cluster.find_leader(), cluster.followers()[0]
         with cluster.in_turn(leader):
             cluster.driver(leader).core.on_message(cluster.peer(leader, follower), rejection(term, 0, 1))
@@ -71,7 +71,7 @@ def test_largest_term_does_not_end_the_cluster(term: int) -> None:
 
 
 def test_entry_with_a_negative_term_does_not_end_a_follower() -> None:
-    with fault_free_cluster() as cluster, patch("raft.core.logger"):
+    with fault_free_cluster() as cluster, patch("raft.consensus.core.logger"):
         leader, follower = cluster.find_leader(), cluster.followers()[0]
         cluster.run_until(cluster.now_s + 1.0)
         core = cluster.driver(follower).core
@@ -184,7 +184,7 @@ def test_follower_cannot_acknowledge_what_was_not_sent(clock: Clock) -> None:
 
 def test_new_node_can_join_after_a_peer_has_raised_the_term() -> None:
     """The term of the cluster is then more than ``TERM_STEP_MAX`` ahead of an empty node's."""
-    with fault_free_cluster() as cluster, patch("raft.core.logger"):
+    with fault_free_cluster() as cluster, patch("raft.consensus.core.logger"):
         leader, follower = cluster.find_leader(), cluster.followers()[0]
         core = cluster.driver(leader).core
         with cluster.in_turn(leader):
@@ -197,7 +197,10 @@ def test_new_node_can_join_after_a_peer_has_raised_the_term() -> None:
 
 
 def test_halted_replica_does_not_keep_the_log_of_the_leader_long() -> None:
-    with fault_free_cluster(snapshot_entries=10) as cluster, patch("raft.compaction.TRAILING_ENTRIES", 2):
+    with (
+        fault_free_cluster(snapshot_entries=10) as cluster,
+        patch("raft.storage.compaction.TRAILING_ENTRIES", 2),
+    ):
         add_replica(cluster, "n4")
         replica, leader = cluster.driver("n4").core, cluster.find_leader()
         with cluster.in_turn("n4"):

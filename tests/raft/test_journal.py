@@ -16,10 +16,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pysyncobj.journal import MemoryJournal
 
-from raft.disk import AppendFile, RealDisk
 from raft.errors import RaftError
-from raft.journal import WalJournal
-from raft.journal_records import MARK_BYTES, encode_mark
+from raft.storage.disk import AppendFile, RealDisk
+from raft.storage.journal import WalJournal
+from raft.storage.journal_records import MARK_BYTES, encode_mark
 from tests.support.raft.failing_disk import FailingDisk
 
 IDENTITY = ("c1", "ns1")
@@ -531,7 +531,7 @@ def test_journal_of_format_1_is_read(tmp_path: Path) -> None:
 WRITER = """
 import sys
 from pathlib import Path
-from raft.journal import WalJournal
+from raft.storage.journal import WalJournal
 journal = WalJournal(Path(sys.argv[1]) / "journal", "c1", "ns1")
 index = journal[-1][1] if len(journal) else 0
 while True:

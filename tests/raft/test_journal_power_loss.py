@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raft.journal import WalJournal
+from raft.storage.journal import WalJournal
 from tests.sim.disk import SimDisk
 
 PATH = Path("/data/journal")

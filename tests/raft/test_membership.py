@@ -2,8 +2,7 @@
 
 import pytest
 
-from raft.errors import RaftError
-from raft.membership import (
+from raft.consensus.membership import (
     NOTE_BYTES_MAX,
     BadMembership,
     Change,
@@ -17,6 +16,7 @@ from raft.membership import (
     encode_change,
     encode_membership,
 )
+from raft.errors import RaftError
 
 A = RaftMember("a", "127.0.0.1:1", "voter", "da")
 B = RaftMember("b", "127.0.0.1:2", "voter", "db")

@@ -10,13 +10,13 @@ from unittest.mock import patch
 
 import pytest
 
-import raft.disk
-from raft import compaction
+import raft.storage.disk
+from raft.consensus.outbox import Outbox
 from raft.errors import RaftError
 from raft.node import RaftNode
-from raft.outbox import Outbox
 from raft.proposal import Committed, NotCommitted, Unknown
 from raft.settings import RaftSettings
+from raft.storage import compaction
 from tests.raft.nodes import (
     NAMES,
     SECRET,
@@ -73,9 +73,9 @@ def test_followers_sync_while_the_leader_syncs(cluster: ThreeNodes, monkeypatch:
     target = cluster.nodes[leader].status().last_index + 1
     threads = {cluster.nodes[name]._thread: name for name in NAMES}
     is_there, waited = threading.Event(), list[bool]()
-    fdatasync = raft.disk._RealFile.fdatasync
+    fdatasync = raft.storage.disk._RealFile.fdatasync
 
-    def watched(file: raft.disk._RealFile) -> None:
+    def watched(file: raft.storage.disk._RealFile) -> None:
         name = threads.get(threading.current_thread())
         if name is not None and cluster.nodes[name]._driver.core.engine.last_index >= target:  # type: ignore[union-attr]
             if name == leader and not waited:
@@ -84,7 +84,7 @@ def test_followers_sync_while_the_leader_syncs(cluster: ThreeNodes, monkeypatch:
                 is_there.set()
         fdatasync(file)
 
-    monkeypatch.setattr(raft.disk._RealFile, "fdatasync", watched)
+    monkeypatch.setattr(raft.storage.disk._RealFile, "fdatasync", watched)
     assert isinstance(cluster.propose(leader, "x"), Committed)
     assert [True] == waited
 

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-import raft.peer
+import raft.network.peer
 from raft.identity import peer_node
-from raft.peer import Peer
-from raft.resolver import Resolver, system_lookup
+from raft.network.peer import Peer
+from raft.network.resolver import Resolver, system_lookup
 
 
 def peer_with(dial: Any) -> Peer:
@@ -46,7 +46,7 @@ def test_stop_during_a_dial_ends_the_task(turns: int) -> None:
 
 def test_dial_without_answer_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("DIAL_MAX_S", "RETRY_MIN_S"):
-        monkeypatch.setattr(raft.peer, name, 0.02)
+        monkeypatch.setattr(raft.network.peer, name, 0.02)
 
     async def run() -> int:
         dials = 0

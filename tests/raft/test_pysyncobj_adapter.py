@@ -17,7 +17,7 @@ from pysyncobj.serializer import Serializer
 from pysyncobj.tcp_connection import TcpConnection
 from pysyncobj.tcp_server import TcpServer
 
-from raft import pysyncobj_adapter
+from raft.consensus import pysyncobj_adapter
 from raft.errors import EXIT_WRONG_SETUP, RaftError
 from raft.proposal import Committed
 from tests.raft.nodes import ThreeNodes

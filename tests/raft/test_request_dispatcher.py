@@ -5,13 +5,13 @@ from collections.abc import Iterator
 
 import pytest
 
+from raft.consensus.membership_changes import MembershipChanges
+from raft.consensus.pysyncobj_adapter import Message, Node
+from raft.consensus.request_dispatcher import READS_MAX, RequestDispatcher
+from raft.consensus.timeouts import ELECTION_TIMEOUT_S
 from raft.future import RaftFuture
-from raft.membership_changes import MembershipChanges
 from raft.proposal import NotCommitted, Unknown
-from raft.pysyncobj_adapter import Message, Node
-from raft.request_dispatcher import READS_MAX, RequestDispatcher
 from raft.settings import RaftSettings
-from raft.timeouts import ELECTION_TIMEOUT_S
 from tests.raft.single_core import Clock, CoreHarness
 
 
@@ -88,8 +88,8 @@ def test_leader_says_that_it_is_busy(
     harness: CoreHarness, dispatcher: RequestDispatcher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _lead(harness)
-    monkeypatch.setattr("raft.leadership.UNCOMMITTED_BYTES_MAX", 0)
-    monkeypatch.setattr("raft.request_dispatcher.READS_MAX", 0)
+    monkeypatch.setattr("raft.consensus.leadership.UNCOMMITTED_BYTES_MAX", 0)
+    monkeypatch.setattr("raft.consensus.request_dispatcher.READS_MAX", 0)
     dispatcher.on_request(harness.peers["n2"], {"type": "propose", "command": b"x", "number": 1})
     dispatcher.on_request(harness.peers["n2"], {"type": "read_index", "number": 2})
     assert [(None, True)] * 2 == [(reply["index"], reply.get("busy")) for _, reply in harness.transport.take()]

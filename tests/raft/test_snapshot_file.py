@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from raft.disk import AppendFile, RealDisk
 from raft.errors import RaftError
-from raft.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
+from raft.storage.disk import AppendFile, RealDisk
+from raft.storage.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
 from tests.support.raft.failing_disk import FailingDisk
 
 META = SnapshotMeta(90, 4, 89, 3, ("ns1", "ns2"))

@@ -9,14 +9,14 @@ import pytest
 from cryptography import x509
 from structlog.testing import capture_logs
 
-from raft.certificates import KeyPair, create_ca, issue
-from raft.connection import Connection
-from raft.connection_manager import PENDING_CONNECTIONS_MAX
 from raft.errors import RaftError
 from raft.identity import NodeIdentity, peer_node
+from raft.network.certificates import KeyPair, create_ca, issue
+from raft.network.connection import Connection
+from raft.network.connection_manager import PENDING_CONNECTIONS_MAX
+from raft.network.tls import TlsReloader, fingerprint, read_revoked
+from raft.network.tls_session import TlsSession
 from raft.settings import TlsFiles
-from raft.tls import TlsReloader, fingerprint, read_revoked
-from raft.tls_session import TlsSession
 from tests.raft.transports import TransportNode, closing, node_of, until
 
 NS1 = NodeIdentity("c1", "ns1", "voter")
@@ -83,7 +83,7 @@ def test_revoked_certificate_ends_the_connection(tmp_path: Path) -> None:
 
 
 def test_changed_files_are_loaded_automatically(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft.transport.PING_INTERVAL_S", 0.05)
+    monkeypatch.setattr("raft.network.transport.PING_INTERVAL_S", 0.05)
 
     async def run() -> None:
         certificates = CertificateFiles(tmp_path)
@@ -189,7 +189,7 @@ def test_expiry_is_logged_twice_a_day(tmp_path: Path) -> None:
 def test_expired_certificate_keeps_existing_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raft.transport.PING_INTERVAL_S", 0.05)
+    monkeypatch.setattr("raft.network.transport.PING_INTERVAL_S", 0.05)
 
     async def run() -> None:
         certificates = CertificateFiles(tmp_path)

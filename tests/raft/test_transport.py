@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from raft import connection
 from raft.errors import RaftError
 from raft.identity import peer_node
+from raft.network import connection
 from tests.raft.transports import SECRET, TransportNode, closing, until
 
 pytestmark = pytest.mark.usefixtures("both_event_loops")
@@ -56,7 +56,7 @@ def test_message_size_is_limited_to_16_mib(security: bytes | None) -> None:
 def test_simultaneous_dials_end_in_one_connection(
     names: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raft.peer._YIELD_S", 0.0)
+    monkeypatch.setattr("raft.network.peer._YIELD_S", 0.0)
 
     async def run() -> None:
         first, second = TransportNode(names[0]), TransportNode(names[1])

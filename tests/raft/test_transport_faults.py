@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from raft.certificates import create_ca
-from raft.connection_manager import PENDING_CONNECTIONS_MAX
 from raft.identity import peer_node
+from raft.network.certificates import create_ca
+from raft.network.connection_manager import PENDING_CONNECTIONS_MAX
+from raft.network.tls import SecretCredentials
 from raft.settings import TlsFiles
-from raft.tls import SecretCredentials
 from tests.raft.transports import SECRET, TransportNode, closing, until
 from tests.support.raft.certificates import files_of
 
@@ -160,8 +160,8 @@ def test_changed_records_end_the_connection(change: Change) -> None:
 
 
 def test_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft.transport.PING_INTERVAL_S", 0.1)
-    monkeypatch.setattr("raft.transport.SILENCE_MAX_S", 2.0)
+    monkeypatch.setattr("raft.network.transport.PING_INTERVAL_S", 0.1)
+    monkeypatch.setattr("raft.network.transport.SILENCE_MAX_S", 2.0)
 
     async def run() -> None:
         async with between(lambda _count, record: [record]) as (a, b, proxy):
@@ -185,7 +185,7 @@ def test_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_peer_that_does_not_read_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft.connection.BACKLOG_BYTES_MAX", 4 << 20)
+    monkeypatch.setattr("raft.network.connection.BACKLOG_BYTES_MAX", 4 << 20)
 
     async def run() -> None:
         async with between(lambda _count, record: [record]) as (a, _, proxy):
@@ -299,11 +299,11 @@ def test_hello_is_limited_to_64_kib() -> None:
 
 FEW_FILES = """
 import asyncio, resource, sys
-import raft.transport
+import raft.network.transport
 from tests.raft.transports import TransportNode, closing
 from raft.identity import peer_node
 
-raft.transport.SILENCE_MAX_S = 60.0
+raft.network.transport.SILENCE_MAX_S = 60.0
 
 async def run():
     b = TransportNode("b")

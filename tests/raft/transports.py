@@ -8,10 +8,10 @@ from typing import Any
 
 from pysyncobj.node import Node
 
-from raft.connection import PART_RECEIVED
 from raft.identity import LocalIdentity, Role, peer_node
+from raft.network.connection import PART_RECEIVED
+from raft.network.transport import SecureTransport
 from raft.settings import RaftSettings, TlsFiles
-from raft.transport import SecureTransport
 from tests.support.secrets import CLUSTER_SECRET
 
 SECRET = CLUSTER_SECRET.encode()

@@ -16,8 +16,8 @@ from node.state.backup import BackupReader
 from node.state.model.command import decode
 from node.state.model.command_base import command_classes
 from node.state.state import Refused, State
+from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT, OLDEST_FORMAT
-from raft.pysyncobj_adapter import REGULAR
 from tests.node.state.examples import command_fields
 from tests.support.releases.files import History, Release, apply_record, describe, iter_releases
 from tests.support.releases.histories import Recorder, restore_commands

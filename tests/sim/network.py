@@ -8,11 +8,11 @@ from typing import Any
 
 from pysyncobj.transport import Transport
 
-from raft.connection import PART_RECEIVED
+from raft.consensus.pysyncobj_adapter import Node
 from raft.errors import Refusal, RefusalCode
-from raft.frames import decode_message, encode_message
 from raft.identity import LocalIdentity
-from raft.pysyncobj_adapter import Node
+from raft.network.connection import PART_RECEIVED
+from raft.network.frames import decode_message, encode_message
 
 Message = dict[str, Any]
 TCP_TIMEOUT_MIN_S = 0.2

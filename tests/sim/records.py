@@ -3,7 +3,7 @@
 from node.state.model.command import ChangeZone, ZoneSettings
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import State
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import make_rrset
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raft.clocks import ClockStatus
+from raft.consensus.clocks import ClockStatus
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
 from tests.sim.simulation import WALL_S
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from raft.membership import Change
+from raft.consensus.membership import Change
+from raft.consensus.timeouts import ELECTION_TIMEOUT_S
 from raft.proposal import Committed, NotCommitted
-from raft.timeouts import ELECTION_TIMEOUT_S
 from tests.sim.fault_free import NO_FAULTS, FaultFreeCluster, fault_free_cluster
 
 
@@ -266,7 +266,7 @@ def test_learner_whose_disk_fills_near_the_end_gets_no_vote(monkeypatch: pytest.
         leader = cluster.find_leader()
         disk = cluster.fresh_machine("n2", "voter").disk
         with monkeypatch.context() as patch:
-            patch.setattr("raft.membership_changes.BEHIND_MAX", -1)  # it has not caught up yet
+            patch.setattr("raft.consensus.membership_changes.BEHIND_MAX", -1)  # it has not caught up yet
             added = cluster.change(leader, Change("add", "n2", cluster.address("n2")))
             assert isinstance(cluster.outcome(added), Committed)
             cluster.start("n2")
@@ -288,7 +288,7 @@ def test_halted_learner_gets_no_vote_when_it_connects_again(monkeypatch: pytest.
         leader = cluster.find_leader()
         disk = cluster.fresh_machine("n2", "voter").disk
         with monkeypatch.context() as patch:
-            patch.setattr("raft.membership_changes.BEHIND_MAX", -1)  # it has not caught up yet
+            patch.setattr("raft.consensus.membership_changes.BEHIND_MAX", -1)  # it has not caught up yet
             added = cluster.change(leader, Change("add", "n2", cluster.address("n2")))
             assert isinstance(cluster.outcome(added), Committed)
             cluster.start("n2")

@@ -10,13 +10,13 @@ import pytest
 from node.state import machine, snapshot
 from node.state.model.command import Entry
 from node.state.state import Refused
+from raft.consensus.membership import Change
 from raft.errors import DiskFault
-from raft.membership import Change
 from raft.proposal import Committed
 from raft.settings import PROGRAM_TAG
-from raft.snapshot_file import SnapshotStore
 from raft.state_comparison import INTERVAL_S, Divergence
 from raft.state_repair import STALLED_S
+from raft.storage.snapshot_file import SnapshotStore
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
 from tests.sim.records import put, value_of
 

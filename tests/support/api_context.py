@@ -12,7 +12,7 @@ from node.api.http.watchers import Watchers
 from node.api.peers import PeerDirectory, Peers
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.probe.history import History
-from node.probe.host_lookups import HostLookups
+from node.probe.hosts.host_lookups import HostLookups
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from tests.support.probe.resolvers import StubResolver

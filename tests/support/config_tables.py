@@ -10,7 +10,7 @@ from node.config.schema import DnsTable, default_dns_table
 from node.state.apply.settings import OIDC, OIDC_SECRET
 from node.state.model.settings_types import Oidc
 from node.util.addresses import Network
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 
 
 def dns_table(forward_for: Sequence[Network] = (), **keys: Any) -> DnsTable:

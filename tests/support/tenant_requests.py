@@ -35,8 +35,8 @@ from node.state.model.command_types import ApiToken, SignZone
 from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted, State
 from node.zone.catalog import Catalog
+from node.zone.dnssec.keys import ALGORITHMS
 from node.zone.grant import grant_from_text
-from node.zone.keys import ALGORITHMS
 from node.zone.name import ROOT, Name, from_text, plain
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 from raft.proposal import Committed

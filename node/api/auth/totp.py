@@ -17,7 +17,7 @@ from node.api.http.http_types import Request
 from node.api.http.problem_details import Problem, outcome_problem
 from node.state.model.command_types import TryTotpCode, purpose
 from node.state.state import Accepted, UserState
-from node.zone.keys import CannotDecrypt
+from node.zone.dnssec.keys import CannotDecrypt
 from raft.proposal import Committed
 
 STEP_MS = 30_000

@@ -18,7 +18,7 @@ from node.certificates.authority import CertificateError, load_authority
 from node.certificates.rules import ClusterTime
 from raft.errors import RaftError
 from raft.identity import NodeIdentity
-from raft.tls import read_revoked
+from raft.network.tls import read_revoked
 
 logger = structlog.get_logger()
 

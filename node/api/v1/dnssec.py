@@ -31,8 +31,8 @@ from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.zone.check import iter_signing_findings
-from node.zone.key_algorithms import RSA_ALGORITHMS
-from node.zone.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
+from node.zone.dnssec.key_algorithms import RSA_ALGORITHMS
+from node.zone.dnssec.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import NSEC3PARAM
 from node.zone.zone import sort_names

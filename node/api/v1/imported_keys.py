@@ -10,11 +10,11 @@ from node.api.http.request_body import Body
 from node.state.apply.signing import find_own_rrset
 from node.state.draft import KEY_TTL
 from node.state.state import State
-from node.zone.key_algorithms import BadKey
-from node.zone.keys import KSK_FLAGS, Keyring, ZoneKey, key_tag
+from node.zone.dnssec.key_algorithms import BadKey
+from node.zone.dnssec.keys import KSK_FLAGS, Keyring, ZoneKey, key_tag
+from node.zone.dnssec.signer import SIGNING_TYPES, has_signed
 from node.zone.name import Name, plain
 from node.zone.rrset import DNSKEY, NSEC3, RRSIG, SIGNING_STATE, SOA, RRset, make_rrset
-from node.zone.signer import SIGNING_TYPES, has_signed
 from node.zone.zone import Zone
 
 KEY_CHARACTERS_MAX = 10_000

@@ -26,9 +26,9 @@ from node.state.model.class_types import ClassRRsetKey, ClientClass
 from node.state.model.command import PutService, Step
 from node.state.state import ServiceState, State, is_service
 from node.zone.diff import RRsetDifference
+from node.zone.files.zone_file import BadZoneFile, parse
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import ALIAS, RRset, is_same
-from node.zone.zone_file import BadZoneFile, parse
 
 _CLASS_PREFIXES = ("gdnsd-", "tinydns-")
 """The readers of these servers send all classes with such a name, or none."""

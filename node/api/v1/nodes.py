@@ -20,13 +20,13 @@ from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.query_params import list_page
 from node.api.http.request_body import read_model
 from node.api.http.routes import DRY_RUN, Route
-from node.api.monitoring import replication_history
-from node.api.monitoring.cluster_status import node_rows
-from node.api.monitoring.node_status import NodeStatus
-from node.api.monitoring.replication_history import Lags, LeaderTerm
 from node.api.peers import PeerAnswer
 from node.api.v1.models import LogBody, NodeBody, NodeChange, ReplaceBody
 from node.api.v1.rows import format_time, parse_time
+from node.monitoring import replication_history
+from node.monitoring.cluster_status import node_rows
+from node.monitoring.node_status import NodeStatus
+from node.monitoring.replication_history import Lags, LeaderTerm
 from node.state.model.command import Member
 from node.state.state import State
 from node.util import logs

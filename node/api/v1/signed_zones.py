@@ -10,8 +10,8 @@ from node.api.http.field_types import Index, Timestamp, doc
 from node.api.v1.rows import format_time
 from node.state.apply.signing import find_own_rrset, format_minute, zone_for_ds
 from node.state.state import SigningStep, State, ZoneSigning
-from node.zone.key_algorithms import BY_NUMBER
-from node.zone.keys import ZoneKey, key_tag
+from node.zone.dnssec.key_algorithms import BY_NUMBER
+from node.zone.dnssec.keys import ZoneKey, key_tag
 from node.zone.name import Name, plain
 from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
 from node.zone.zone import Zone

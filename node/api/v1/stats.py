@@ -13,9 +13,10 @@ from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit, read_name_pattern
 from node.api.http.routes import LIMIT, LIMIT_MAX, Route, name_parameter
-from node.api.monitoring.last_queried import find_last_queried
-from node.api.monitoring.last_query_cache import LastQueried
-from node.api.monitoring.traffic import (
+from node.api.v1.rows import format_time
+from node.monitoring.last_queried import find_last_queried
+from node.monitoring.last_query_cache import LastQueried
+from node.monitoring.traffic import (
     NODE_PATH,
     MissingNode,
     Traffic,
@@ -23,7 +24,6 @@ from node.api.monitoring.traffic import (
     read_own_report,
     visible_zones,
 )
-from node.api.v1.rows import format_time
 from node.stats.database import Topic
 from node.stats.reader import Question
 from node.stats.samples import DAY_S, RCODES

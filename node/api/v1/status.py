@@ -7,7 +7,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.routes import Route
-from node.api.monitoring.cluster_status import (
+from node.monitoring.cluster_status import (
     ClusterStatus,
     compute_with_status,
     cors_headers,
@@ -15,8 +15,8 @@ from node.api.monitoring.cluster_status import (
     monitor_row,
     readable_row,
 )
-from node.api.monitoring.metrics import CONTENT_TYPE, expose
-from node.api.monitoring.node_status import NodeStatus
+from node.monitoring.metrics import CONTENT_TYPE, expose
+from node.monitoring.node_status import NodeStatus
 from node.util.text import DIVERGED_TEXT, describe_halt
 
 

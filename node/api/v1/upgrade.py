@@ -10,8 +10,8 @@ from node.api.http.field_types import Index, doc
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
-from node.api.monitoring.cluster_status import node_rows
-from node.api.monitoring.upgrade_status import (
+from node.monitoring.cluster_status import node_rows
+from node.monitoring.upgrade_status import (
     UpgradeStatus,
     find_data_conflict,
     newest_read,

@@ -54,14 +54,14 @@ from node.state.state import (
 )
 from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
+from node.zone.dnssec.signatures import Finding
+from node.zone.files.zone_file import DROPPED_HINT, BadZoneFile, ZoneFileContents, iter_lines, open_text, parse
+from node.zone.files.zone_file_outline import HEADER_CHARACTERS, find_cloudflare_zone
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, iter_ancestors, plain
 from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, RRSIG, SOA, A, RRset, served_rrset, type_to_text
 from node.zone.serial import is_newer
-from node.zone.signatures import Finding
 from node.zone.zone import Replacement, Zone, free_gradually, with_served_rrsets
-from node.zone.zone_file import DROPPED_HINT, BadZoneFile, ZoneFileContents, iter_lines, open_text, parse
-from node.zone.zone_file_outline import HEADER_CHARACTERS, find_cloudflare_zone
 
 FILE_BYTES_MAX = 256 * 1024 * 1024
 DIFF_LINES_MAX = 1_000

@@ -28,6 +28,7 @@ from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import Accepted, State
+from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.lease import without_record
 from node.zone.name import BadName, Name, from_text, plain, relative_text
 from node.zone.rrset import (
@@ -40,7 +41,6 @@ from node.zone.rrset import (
     split_records,
     with_records,
 )
-from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone
 
 TEMPLATE_RECORDS_MAX = 300

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from node.cli import terminal
-from node.cli.atomic_files import PRIVATE, is_special, is_standard_output, replacing
 from node.cli.errors import ExitCode, Failure, os_reason, usage
+from node.cli.machine.atomic_files import PRIVATE, is_special, is_standard_output, replacing
 from node.cli.main import Group
 from node.cli.options import client_options, output_options
 from node.cli.output import Printer, size

@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
-from node.cli.atomic_files import open_new
 from node.cli.commands.doctor import run_checks
 from node.cli.errors import ExitCode, Failure, os_reason
+from node.cli.machine.atomic_files import open_new
 from node.cli.main import Command
 from node.cli.options import client_options
 from node.cli.output import write_stderr

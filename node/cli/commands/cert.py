@@ -9,9 +9,9 @@ from typing import Any
 import click
 
 from node.cli.api_address import load_config
-from node.cli.ca import CA_KEY, CaDirectory, check_host
 from node.cli.errors import usage
-from node.cli.installation import CONFIG_NAME, HOME, parse_name
+from node.cli.machine.ca import CA_KEY, CaDirectory, check_host
+from node.cli.machine.installation import CONFIG_NAME, HOME, parse_name
 from node.cli.main import Group
 from node.cli.options import NO_COLOR, VERBOSE, output_options
 from node.cli.output import Column

@@ -9,9 +9,9 @@ from types import FrameType
 
 import click
 
-from node.cli import local_cluster
 from node.cli.errors import ExitCode, Failure
-from node.cli.local_cluster import LocalCluster, Member, Ready
+from node.cli.machine import local_cluster
+from node.cli.machine.local_cluster import LocalCluster, Member, Ready
 from node.cli.main import Group
 from node.cli.options import CONFIG, complete_nodes, daemon_options, output_options
 from node.cli.output import Column

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli.api_address import config_path, load_config
-from node.cli.atomic_files import open_new
-from node.cli.certificate_check import certificate_problems
 from node.cli.errors import ConfigFailure, ExitCode, Failure, os_reason, usage
+from node.cli.machine.atomic_files import open_new
+from node.cli.machine.certificate_check import certificate_problems
 from node.cli.main import Group
 from node.cli.options import CONFIG, output_options
 from node.cli.output import Column, write_stderr

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from node.cli.api_address import segment
-from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.errors import os_reason, usage
+from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.main import Group
 from node.cli.options import client_options, complete_signed_zones, complete_zones
 from node.cli.output import Column, Json, Printer, report, write_stderr

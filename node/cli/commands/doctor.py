@@ -49,7 +49,7 @@ class CheckResult:
 def check_configuration(session: Session) -> "tuple[Config | None, list[CheckResult]]":
     """Load and check the configuration."""
     from node.cli.api_address import config_path
-    from node.cli.certificate_check import certificate_problems
+    from node.cli.machine.certificate_check import certificate_problems
     from node.config.errors import ConfigError
     from node.config.reader import load
 

@@ -14,10 +14,10 @@ import tomli
 
 from node.certificates.authority import issue_certificates
 from node.cli import times
-from node.cli.atomic_files import PRIVATE, NewFile, write_new
-from node.cli.ca import CA_KEY, REVOKED_HEAD
 from node.cli.errors import Failure, usage
-from node.cli.installation import (
+from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
+from node.cli.machine.ca import CA_KEY, REVOKED_HEAD
+from node.cli.machine.installation import (
     ADMIN_TOKEN,
     CONFIG_NAME,
     HOME,
@@ -30,7 +30,7 @@ from node.cli.installation import (
     private_address_failure,
     source_address,
 )
-from node.cli.join_token import create_join_token, join_command
+from node.cli.machine.join_token import create_join_token, join_command
 from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE
 from node.cli.session import Session
@@ -48,8 +48,8 @@ from node.util.addresses import (
     port_of,
 )
 from node.util.text import pluralize
-from raft.certificates import create_ca, create_key, issue, issue_server_certificate, key_pem
 from raft.identity import NodeIdentity
+from raft.network.certificates import create_ca, create_key, issue, issue_server_certificate, key_pem
 
 LOOPBACK_DNS_PORT = 9000
 API_FOLDER = "tls/api"

@@ -21,9 +21,9 @@ import tomli
 from urllib3.exceptions import InsecureRequestWarning
 
 from node.cli.api_errors import EXIT_CODES
-from node.cli.atomic_files import PRIVATE, PUBLIC, NewFile, remove_files, write_new
 from node.cli.errors import ExitCode, Failure, usage
-from node.cli.installation import (
+from node.cli.machine.atomic_files import PRIVATE, PUBLIC, NewFile, remove_files, write_new
+from node.cli.machine.installation import (
     CONFIG_NAME,
     HOME,
     Installation,
@@ -34,7 +34,7 @@ from node.cli.installation import (
     private_address_failure,
     source_address,
 )
-from node.cli.join_token import JoinTokenText, ca_certificates, parse_join_token, pin_of
+from node.cli.machine.join_token import JoinTokenText, ca_certificates, parse_join_token, pin_of
 from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE
 from node.cli.output import Json, write_stderr
@@ -46,8 +46,8 @@ from node.util.addresses import host_of, is_host_name, parse_node_address, port_
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import pluralize
 from node.util.tls import peer_role, refused_certificate
-from raft.certificates import create_key, key_pem, signing_request
 from raft.formats import FORMAT, OLDEST_FORMAT
+from raft.network.certificates import create_key, key_pem, signing_request
 
 TOKEN_VARIABLE = "QDNS_JOIN_TOKEN"  # noqa: S105 - the name of a variable
 ATTEMPT_NAME = "join-attempt"

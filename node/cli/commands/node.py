@@ -181,7 +181,7 @@ def join_token(
 
     Prints the command for the new machine. The token works once, and gives that machine the secrets of the cluster.
     """
-    from node.cli.join_token import create_join_token, join_command
+    from node.cli.machine.join_token import create_join_token, join_command
 
     actions = {"--replica": replica, "--replace": replaces, "--list": is_list, "--revoke": revoke}
     given = [option for option, value in actions.items() if value]
@@ -248,7 +248,7 @@ def force_new_cluster(session: Session, name: str | None) -> None:
     received are lost. The other nodes can join again with empty data directories.
     """
     from node.daemon.settings import node_settings
-    from raft.force_new_cluster import force_new_cluster, inspect
+    from raft.storage.force_new_cluster import force_new_cluster, inspect
 
     config = load_config(session.settings.config, os.environ, name)
     settings = node_settings(config).raft

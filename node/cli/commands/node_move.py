@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 import click
 
 from node.cli.api_address import config_path, load_config, segment
-from node.cli.ca import CA_KEY, CaDirectory, CertificateFiles
 from node.cli.errors import ExitCode, Failure, usage
-from node.cli.installation import CONFIG_NAME, HOME
+from node.cli.machine.ca import CA_KEY, CaDirectory, CertificateFiles
+from node.cli.machine.installation import CONFIG_NAME, HOME
 from node.cli.main import Command
 from node.cli.options import complete_nodes
 from node.cli.output import Json

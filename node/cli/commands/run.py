@@ -76,7 +76,7 @@ def run(session: Session, node: str | None, *, takeover: bool) -> int:
 
     if not takeover:
         return daemon.run(config)
-    from node.cli.local_cluster import record_takeover
+    from node.cli.machine.local_cluster import record_takeover
 
     return daemon.run(config, takeover=True, on_takeover=record_takeover)
 

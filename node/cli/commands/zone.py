@@ -12,7 +12,6 @@ import click
 
 from node.cli import terminal
 from node.cli.api_address import segment
-from node.cli.atomic_files import is_standard_output, replacing, unwritable
 from node.cli.commands.quota import describe_usage
 from node.cli.commands.secondaries import (
     follow_zone,
@@ -23,6 +22,7 @@ from node.cli.commands.secondaries import (
 )
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.last_queried import remark_zone_traffic
+from node.cli.machine.atomic_files import is_standard_output, replacing, unwritable
 from node.cli.main import Command, Group
 from node.cli.options import Seconds, client_options, combine_options, complete_zones
 from node.cli.output import Column, Json, Printer, report
@@ -74,7 +74,7 @@ def import_zone(
     if etcd is not None:
         if what:
             raise usage("--etcd cannot be combined with FILE", _IMPORT.splitlines()[-1])
-        from node.cli.commands.etcd_import import import_tree
+        from node.migrate.etcd_import import import_tree
 
         import_tree(session, etcd, zone)
         return
@@ -141,9 +141,9 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
     """Return the text with its $INCLUDE files inserted, as a node does not read them."""
     if not _INCLUDE.search(text):
         return text
+    from node.zone.files.zone_file import DROPPED_HINT, format_zone_file
     from node.zone.name import from_text
     from node.zone.rrset import DEFAULT_TTL
-    from node.zone.zone_file import DROPPED_HINT, format_zone_file
 
     existing = session.client.find(_path(zone)) or {}
     origin = from_text(zone)

@@ -22,7 +22,7 @@ from node.dns.worker.policy import Policy
 from node.util.addresses import Network, host_of
 from node.util.tls import CertificateFiles
 from node.zone.name import Name, from_text
-from raft.secret import derive_key
+from raft.network.secret import derive_key
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,10 +20,10 @@ from node.dns.lookup import Answer
 from node.dns.tree_walk import enabled_rrset, is_nsec3_only, signatures, targets_of
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
+from node.zone.dnssec.signer import read_parameters
 from node.zone.name import ROOT, Name, is_wildcard, is_within, iter_ancestors, parent
 from node.zone.name_tree import NO_NODE, NameNode, differing_names
 from node.zone.rrset import CNAME, DNAME, NS, NSEC, NSEC3PARAM, RRSIG, SOA, RRset
-from node.zone.signer import read_parameters
 from node.zone.zone import Zone, rrset_hash, soa_with_serial
 
 NodeChange = tuple[Name, NameNode, NameNode]

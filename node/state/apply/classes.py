@@ -39,6 +39,7 @@ from node.zone import class_map
 from node.zone.address_hints import SVCB_TYPES, auto_keys
 from node.zone.budget import charge, scan
 from node.zone.class_map import CLASSES_MAX, MAPS_MAX
+from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, is_canonical, is_within, plain, to_text
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import (
@@ -53,7 +54,6 @@ from node.zone.rrset import (
     rrset_problem,
     type_to_text,
 )
-from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone
 
 NETWORKS_MAX = 5_000

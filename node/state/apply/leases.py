@@ -18,6 +18,7 @@ from node.state.model.command_types import AddRdatas, LeaseRequest, Prerequisite
 from node.state.shares import fits_share
 from node.state.state import Lease, Refused, Result, describe_owner, is_alias, is_read_only
 from node.zone.budget import can_afford, charge, scan
+from node.zone.dnssec.signer import signed_names
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import (
@@ -37,7 +38,6 @@ from node.zone.rrset import (
     stable_rdata_text,
     type_to_text,
 )
-from node.zone.signer import signed_names
 from node.zone.zone import Replacement, Zone
 
 LEASES_MAX = 10_000

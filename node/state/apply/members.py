@@ -10,7 +10,7 @@ from node.state.draft import Draft
 from node.state.model.command import Entry, Member, Seed
 from node.state.state import Applied, Learner, State
 from node.util import stable_msgpack
-from node.zone.keys import NO_KEYRING, Keyring
+from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import ROOT
 
 

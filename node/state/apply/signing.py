@@ -50,8 +50,20 @@ from node.state.state import (
     parent_zone,
 )
 from node.zone.budget import charge, scan
-from node.zone.key_algorithms import RSASHA1, BadKey
-from node.zone.keys import KSK_FLAGS, ZoneKey, is_ds_of, key_problem, key_tag
+from node.zone.dnssec.key_algorithms import RSASHA1, BadKey
+from node.zone.dnssec.keys import KSK_FLAGS, ZoneKey, is_ds_of, key_problem, key_tag
+from node.zone.dnssec.signer import (
+    RECOMMENDED_NSEC3,
+    RENEWAL_S,
+    SIGNATURES_PER_NAME,
+    SPREAD_S,
+    VALIDITY_S,
+    Nsec3Settings,
+    covering_steps,
+    has_signed,
+    hashed_owner,
+    read_parameters,
+)
 from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import (
     AAAA,
@@ -67,18 +79,6 @@ from node.zone.rrset import (
     A,
     RRset,
     make_rrset,
-)
-from node.zone.signer import (
-    RECOMMENDED_NSEC3,
-    RENEWAL_S,
-    SIGNATURES_PER_NAME,
-    SPREAD_S,
-    VALIDITY_S,
-    Nsec3Settings,
-    covering_steps,
-    has_signed,
-    hashed_owner,
-    read_parameters,
 )
 from node.zone.zone import Replacement, Zone
 

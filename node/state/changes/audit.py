@@ -35,10 +35,10 @@ from node.state.state import (
 )
 from node.util import stable_msgpack
 from node.zone.budget import can_afford, try_charge
+from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, from_text, is_within, plain, sort_key, to_text
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import DS, SOA, RRset, unserved_bytes, written_rrset
-from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, serial_of, soa_with_serial
 
 ENTRY_BYTES_MAX: Final = 1024 * 1024

@@ -10,9 +10,9 @@ from node.state.apply.signing import is_kept
 from node.state.changes.plan import Plan, PlanBuilder, record_name
 from node.state.state import State, is_read_only, listed_services, why_read_only
 from node.util.text import Glob
+from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, plain, sort_key
 from node.zone.rrset import AAAA, DS, NS, SOA, A, RRset, lowercase_names, rdata_to_text, with_rdatas
-from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, sort_names
 
 Pair = tuple[RRset | None, RRset | None]

@@ -22,9 +22,9 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State, ZoneSigning
+from node.zone.dnssec.signer import signed_names
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, DS, NS, SOA, A, RRset, comparison_steps, unserved_bytes
-from node.zone.signer import signed_names
 from node.zone.zone import serial_of
 
 ENTRY_RRSETS_MAX = 1_000

@@ -16,8 +16,8 @@ from node.util.addresses import parse_server, parse_url
 from node.util.field_types import Duration, Percent, Word
 from node.util.fields import HIDDEN, Key, Spec, Typed, type_problems
 from node.util.validation import Listed, Text
+from node.zone.dnssec.keys import ZoneKey
 from node.zone.field_types import DomainName, KeyNameOrEmpty
-from node.zone.keys import ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import Name
 from node.zone.rrset import NS, SOA, TTL_MAX, RRset

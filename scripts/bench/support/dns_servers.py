@@ -30,7 +30,7 @@ from node.dns.worker.policy import Policy
 from node.dns.worker.udp_workers import UdpWorkers
 from node.dns.respond import Client, Send, View, respond
 from node.dns.worker.supervisor import SupervisorSettings
-from node.zone.zone_file import parse
+from node.zone.files.zone_file import parse
 from node.zone.name import from_text
 from node.zone.zone import new_zone
 from node.util.tls import Certificate, CertificateFiles

@@ -45,7 +45,7 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.state import Refused, State
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CNAME, MX, NS, NSEC3, RRSIG, TXT, A, RRset

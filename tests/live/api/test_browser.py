@@ -11,9 +11,9 @@ import httpx
 import pytest
 
 from node.api.context import Token
-from node.api.dashboard.layout import redirect_with_message, render_problem_page
 from node.api.http.routes import ROUTES
 from node.api.server import ApiServer
+from node.dashboard.layout import redirect_with_message, render_problem_page
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import (

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raft.connection_manager import PENDING_CONNECTIONS_MAX
+from raft.network.connection_manager import PENDING_CONNECTIONS_MAX
 from tests.live.cluster import flood
 from tests.support.netns import why_not
 from tests.support.nodes import RAFT_PORT, Nodes, three_nodes

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from node.cli import local_cluster
+from node.cli.machine import local_cluster
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import ask
 from tests.support.wait import wait_until

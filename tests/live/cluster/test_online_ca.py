@@ -20,7 +20,8 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from node.cli.errors import ExitCode
 from node.util.tls import read_certificates
-from raft.certificates import (
+from raft.identity import NodeIdentity, Role
+from raft.network.certificates import (
     KeyPair,
     create_ca,
     hosts_in,
@@ -29,7 +30,6 @@ from raft.certificates import (
     issue_server_certificate,
     signing_request,
 )
-from raft.identity import NodeIdentity, Role
 from tests.live.loaded_cluster import Clocks
 from tests.support.wait import wait_until
 

@@ -20,7 +20,7 @@ VOTER, REPLICA, OTHER_REPLICA = "ns1", "ns2", "ns3"
 ENCRYPTION = '[encryption]\nsecret = "file:secret"\n'
 NEXT_VERSION = "import raft.formats; raft.formats.FORMAT += 1"
 """Makes a node read one more log format."""
-SHORT_LOG = "import raft.compaction; raft.compaction.TRAILING_ENTRIES = 10"
+SHORT_LOG = "import raft.storage.compaction; raft.storage.compaction.TRAILING_ENTRIES = 10"
 """Makes a node drop the entries in its snapshot, instead of keeping thousands."""
 PATIENCE_S = 60
 

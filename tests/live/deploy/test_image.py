@@ -213,7 +213,7 @@ def test_image_has_its_python_and_the_compiled_reader(buildah_run: Callable[[lis
     python = [*buildah_run([]), "/opt/quorumdns/bin/python"]
     (version,) = re.findall(r"python:([\d.]+)-slim", (DEPLOY / "Containerfile").read_text())
     assert run(*python, "--version").startswith(f"Python {version}."), "change the version in .ci/run, too"
-    run(*python, "-c", f"{CHECK_READER}import node.cli.sources.octodns")
+    run(*python, "-c", f"{CHECK_READER}import node.migrate.sources.octodns")
 
 
 @pytest.mark.parametrize("prepare", [prepare_compose, prepare_pods], ids=["compose", "kubernetes"])

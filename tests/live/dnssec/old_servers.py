@@ -4,7 +4,7 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
-from node.zone.key_algorithms import BY_NUMBER, RSA_ALGORITHMS, RSASHA1, RSASHA1_NSEC3
+from node.zone.dnssec.key_algorithms import BY_NUMBER, RSA_ALGORITHMS, RSASHA1, RSASHA1_NSEC3
 from tests.node.push.servers import PowerDns, program_path
 
 ZONE = "example.org"

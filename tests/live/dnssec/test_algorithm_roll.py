@@ -13,7 +13,7 @@ import pytest
 from dns.rdatatype import DNSKEY, RRSIG
 
 from node.state.apply.signing import PASS_STEPS
-from node.zone.key_algorithms import P256, RSASHA256
+from node.zone.dnssec.key_algorithms import P256, RSASHA256
 from tests.live.dnssec.old_servers import TEXT, bind, run
 from tests.live.dnssec.validators import Unbound, missing, write_zone
 from tests.live.loaded_cluster import Clocks

@@ -8,9 +8,9 @@ import pytest
 
 from node.state.apply.signing import signing_work
 from node.state.state import Accepted
-from node.zone.key_algorithms import BY_NUMBER, RSASHA1, RSASHA256
+from node.zone.dnssec.key_algorithms import BY_NUMBER, RSASHA1, RSASHA256
+from node.zone.files.zone_file import iter_lines
 from node.zone.rrset import DNSKEY, NSEC3PARAM
-from node.zone.zone_file import iter_lines
 from tests.live.dnssec.old_servers import TEXT, SignedZone, bind, knot, powerdns, run
 from tests.live.dnssec.validators import missing
 from tests.node.api.conftest import ZONE, Api, FakeCluster

@@ -18,7 +18,7 @@ from pathlib import Path
 import dns.zone
 import pytest
 
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
 from tests.live.cluster.secondaries import KINDS, Secondary
 from tests.live.dnssec.validators import (

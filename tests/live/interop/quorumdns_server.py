@@ -9,9 +9,9 @@ from typing import Any, Self
 from node.dns.query_types import RespondSettings, View
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import read_address
+from node.zone.files.zone_file import parse
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone, new_zone
-from node.zone.zone_file import parse
 from tests.support.config_tables import dns_table
 
 

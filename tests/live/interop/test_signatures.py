@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from node.zone.check import check_zone
+from node.zone.files.zone_file import iter_lines, parse
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import NS, SOA, RRset
-from node.zone.zone_file import iter_lines, parse
 from tests.live.interop.references import missing_programs
 from tests.live.interop.signing import signed
 

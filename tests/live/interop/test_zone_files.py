@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from node.zone.files.zone_file import open_text, parse
 from node.zone.name import Name, from_text
-from node.zone.zone_file import open_text, parse
 from tests.live.interop.references import missing_programs
 
 pytestmark = pytest.mark.live

@@ -33,7 +33,7 @@ from node.state.model.command import (
 from node.state.model.command_types import Target
 from node.state.snapshot import digest
 from node.state.state import State
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import CertificateStatus, PeerStatus, RaftStatus

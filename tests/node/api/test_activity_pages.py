@@ -8,9 +8,9 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
-from node.api.dashboard.node_pages import sync_badge
-from node.api.dashboard.sentences import activity_lines
-from node.api.monitoring.node_status import NodeStatus
+from node.dashboard.node_pages import sync_badge
+from node.dashboard.sentences import activity_lines
+from node.monitoring.node_status import NodeStatus
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.state.state import Event
@@ -82,8 +82,8 @@ def test_activity_filters_and_undo(api: Api) -> None:
 
 
 def test_older_pages_keep_the_filter_and_skip_nothing(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.api.dashboard.activity.ENTRIES_READ_MAX", 2)
-    monkeypatch.setattr("node.api.dashboard.audit.ENTRIES_READ_MAX", 2)
+    monkeypatch.setattr("node.dashboard.activity.ENTRIES_READ_MAX", 2)
+    monkeypatch.setattr("node.dashboard.audit.ENTRIES_READ_MAX", 2)
     for number, actor in enumerate(("carol", "alice", "bob", "bob")):
         add_record(api.cluster, f"host{number}", actor)
     for path in ("/activity?q=alice", "/audit?actor=alice"):

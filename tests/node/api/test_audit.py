@@ -142,7 +142,7 @@ def test_a_page_of_the_api_ends_after_many_changes(api: Api, monkeypatch: pytest
 
 
 def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.api.dashboard.audit.ENTRIES_SHOWN", 1)
+    monkeypatch.setattr("node.dashboard.audit.ENTRIES_SHOWN", 1)
     api.call("DELETE", WWW)
     page = api.get("/audit?name=www.example.org&since=2023-11-14")
     assert "removed: service www.example.org" in text(page.text)

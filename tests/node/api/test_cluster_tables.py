@@ -22,7 +22,7 @@ from node.state.model.command import encode
 from node.state.model.command_types import SealedTable, Target
 from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted, Refused
-from node.zone.keys import NO_KEYRING, Keyring
+from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import SEED, FakeCluster

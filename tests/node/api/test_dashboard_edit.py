@@ -138,7 +138,7 @@ def test_check_of_a_zone(api: Api) -> None:
 
 
 def test_export_and_verification_of_the_audit_log(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.api.dashboard.audit.ENTRIES_SHOWN", 1)
+    monkeypatch.setattr("node.dashboard.audit.ENTRIES_SHOWN", 1)
     for address in ("192.0.2.77", "192.0.2.78"):
         send(api, SERVICE, action="add", address=address)
     entries = api.get("/v1/audit?actor=local").json()["items"]

@@ -13,7 +13,7 @@ from node.state.model.command_types import KeepSignatures, PutRRset, SignZone
 from node.zone.name import from_text
 from node.zone.rrset import NS, A, RRset
 from node.zone.zone import Replacement, with_changes
-from raft.clocks import ClockStatus
+from raft.consensus.clocks import ClockStatus
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.node.api.described import Description
 from tests.support.api.authentication import bearer, with_token

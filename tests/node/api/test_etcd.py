@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.api.etcd.keys import EtcdProblem, key_text, read_key, with_members
 from node.api.server import ApiServer
+from node.compat.etcd.keys import EtcdProblem, key_text, read_key, with_members
 from node.state.model.command import ChangeZone, Member
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.zone.name import from_labels, from_text, to_text

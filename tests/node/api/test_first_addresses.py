@@ -7,7 +7,7 @@ import time
 import pytest
 
 from node.api import first_addresses
-from node.probe.resolver import Answer
+from node.probe.hosts.resolver import Answer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.state import addresses_of

@@ -10,8 +10,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from node.state.model.command import Member, Seed
 from node.state.model.command_types import NoteDs
-from node.zone.key_algorithms import P256, RSASHA256
-from node.zone.keys import Keyring
+from node.zone.dnssec.key_algorithms import P256, RSASHA256
+from node.zone.dnssec.keys import Keyring
+from node.zone.dnssec.signer import Nsec3Settings, Signer, hashed_owner
 from node.zone.name import from_text, to_text
 from node.zone.rrset import (
     DNSKEY,
@@ -24,7 +25,6 @@ from node.zone.rrset import (
     rdata_to_text,
     type_to_text,
 )
-from node.zone.signer import Nsec3Settings, Signer, hashed_owner
 from node.zone.zone import Replacement, Zone, with_changes
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
 from tests.support.api.authentication import bearer, with_token

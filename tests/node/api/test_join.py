@@ -20,8 +20,8 @@ from node.config.toml import toml_document
 from node.daemon.settings import node_settings
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command_types import JoinToken
-from raft.certificates import create_key, signing_request
 from raft.formats import FORMAT
+from raft.network.certificates import create_key, signing_request
 from raft.proposal import Committed
 from tests.node.api.conftest import NOW_MS, Api
 from tests.node.api.described import Description

@@ -15,7 +15,6 @@ from types import SimpleNamespace
 import pytest
 import requests
 
-from node.api.monitoring.liveness import LivenessChecks
 from node.cluster.cluster import Cluster
 from node.config.schema import ChecksTable
 from node.daemon.systemd import SystemdNotifier
@@ -23,6 +22,7 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import SelfCheck
 from node.dns.time_share import TimeBudget
 from node.dns.worker.udp_workers import is_supported
+from node.monitoring.liveness import LivenessChecks
 from node.probe.prober import Prober
 from node.state.model.command import Member, Seed
 from node.util.faults import Faults
@@ -98,7 +98,7 @@ def test_self_check_of_dns() -> None:
 
 
 def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.api.monitoring.liveness.LOG_SILENT_S_MAX", 2.0)
+    monkeypatch.setattr("node.monitoring.liveness.LOG_SILENT_S_MAX", 2.0)
     may_continue, is_blocked = threading.Event(), threading.Event()
 
     async def main() -> None:
@@ -245,7 +245,7 @@ def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
 
 def test_blocked_raft_thread_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
     faults, blocked_s = Faults(), [60.0]
-    monkeypatch.setattr("node.api.monitoring.liveness.faults", faults)
+    monkeypatch.setattr("node.monitoring.liveness.faults", faults)
     checks = LivenessChecks(SimpleNamespace(blocked_s=lambda: blocked_s[0]), None, None)
 
     async def block_and_release() -> None:

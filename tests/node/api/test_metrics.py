@@ -10,11 +10,11 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from node.api.context import Token
-from node.api.monitoring import metrics
-from node.api.monitoring.metrics import expose
 from node.dns.server.counters import Counters, dns_metrics
 from node.dns.worker.stats import LINE_WORDS
 from node.metrics.counters import ProbeSummary
+from node.monitoring import metrics
+from node.monitoring.metrics import expose
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command import PutZone
 from node.state.model.command_types import ReportPush

@@ -8,7 +8,7 @@ import pytest
 from node.api.context import Token
 from node.api.http.http_types import Request
 from node.api.http.routes import find_route
-from node.api.monitoring.cluster_status import linked_origins, node_links, origin_of
+from node.monitoring.cluster_status import linked_origins, node_links, origin_of
 from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.tokens import SECRET, digest_of
 

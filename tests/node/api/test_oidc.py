@@ -12,9 +12,9 @@ import httpx
 import pytest
 from joserfc import jwk, jwt
 
-from node.api.dashboard.oidc import REQUESTS_MAX, read_user
 from node.api.http.problem_details import Problem
 from node.api.oidc_client import OidcClient
+from node.dashboard.oidc import REQUESTS_MAX, read_user
 from node.state.apply.settings import OIDC
 from node.state.apply.tokens import TOKEN
 from node.state.kinds import SINGLE_KEY

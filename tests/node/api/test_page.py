@@ -9,8 +9,8 @@ import httpx
 import pytest
 
 from node.api.context import Token
-from node.api.dashboard.layout import as_sentence, redirect_with_message, time_since
-from node.api.dashboard.line_chart import line_chart
+from node.dashboard.layout import as_sentence, redirect_with_message, time_since
+from node.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
 from node.state.model.command import PutEndpoint
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster

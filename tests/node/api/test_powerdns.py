@@ -376,7 +376,7 @@ def test_search(api: Api) -> None:
 def test_search_reads_a_large_zone_to_its_end(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     row = {"name": "a.example.org.", "type": "A", "ttl": 1, "records": [], "comments": []}
     last = row | {"records": [{"content": "192.0.2.7", "disabled": False}]}
-    monkeypatch.setattr("node.api.powerdns.search.iter_rrset_rows", lambda *_: [row] * 100_001 + [last])
+    monkeypatch.setattr("node.compat.powerdns.search.iter_rrset_rows", lambda *_: [row] * 100_001 + [last])
     assert ["192.0.2.7"] == [match["content"] for match in api.get(f"{SERVER}/search-data?q=192.0.2.7").json()]
 
 

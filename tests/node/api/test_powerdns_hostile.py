@@ -7,7 +7,7 @@ import httpx
 import pytest
 
 from node.api.http.http_types import Compute
-from node.api.monitoring.zone_problems import ZoneChecks, find_record_faults
+from node.monitoring.zone_problems import ZoneChecks, find_record_faults
 from node.state.apply.catalogs import CATALOG
 from node.state.model.command import ChangeZone, SetZoneMetadata
 from node.state.model.command_types import AddRdatas

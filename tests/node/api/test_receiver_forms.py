@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from node.api.dashboard.receiver_forms import RECEIVER_FORMS
+from node.dashboard.receiver_forms import RECEIVER_FORMS
 from node.notify import chat
 from node.notify.settings import Chat, Mail, Webhook
 from node.state.apply.notification_progress import ReceiverStatus

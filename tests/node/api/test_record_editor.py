@@ -7,7 +7,7 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.dashboard.record_fields import field_values, read_data
+from node.dashboard.record_fields import field_values, read_data
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
@@ -241,7 +241,7 @@ def test_history_shows_the_records_that_changed(api: Api) -> None:
 
 
 def test_history_continues_on_older_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.api.dashboard.zone_history.ENTRIES_SHOWN", 1)
+    monkeypatch.setattr("node.dashboard.zone_history.ENTRIES_SHOWN", 1)
     for address in ("192.0.2.1", "192.0.2.2"):
         put(api, f"a{address[-1]}", "A", address)
     first = api.get(f"{PATH}/history").text

@@ -5,7 +5,9 @@ from typing import Any
 
 import pytest
 
-from node.api.monitoring.replication_history import (
+from node.api.peers import PeerAnswer
+from node.api.v1.nodes import merge_histories
+from node.monitoring.replication_history import (
     LEADERS_MAX,
     STEP_S,
     STEPS,
@@ -14,8 +16,6 @@ from node.api.monitoring.replication_history import (
     merge_lags,
     merge_leader_terms,
 )
-from node.api.peers import PeerAnswer
-from node.api.v1.nodes import merge_histories
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster, Peer, Replica
 from tests.support.api.pages import text
 

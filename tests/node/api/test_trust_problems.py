@@ -5,12 +5,12 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from node.api.monitoring.cluster_status import local_row
-from node.api.monitoring.node_problems import find_clock_problems
-from node.api.monitoring.node_status import NodeStatus
-from node.api.monitoring.trust_problems import find_trust_problems
 from node.api.peers import PeerAnswer
-from raft.clocks import ClockStatus
+from node.monitoring.cluster_status import local_row
+from node.monitoring.node_problems import find_clock_problems
+from node.monitoring.node_status import NodeStatus
+from node.monitoring.trust_problems import find_trust_problems
+from raft.consensus.clocks import ClockStatus
 from raft.errors import Refusal
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, FakeCluster

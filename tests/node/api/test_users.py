@@ -11,8 +11,8 @@ import pytest
 from node.api.auth.authentication import find_identity
 from node.api.auth.authorization import require_allowed
 from node.api.context import ATTEMPTS_MAX
-from node.api.dashboard.roles import role_of
 from node.api.http.problem_details import Problem
+from node.dashboard.roles import role_of
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser
 from tests.node.api.conftest import Api, FakeCluster

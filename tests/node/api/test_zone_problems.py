@@ -6,8 +6,8 @@ import struct
 import msgspec
 import pytest
 
-from node.api.monitoring import zone_problems
-from node.api.monitoring.cluster_status import find_own_problems
+from node.monitoring import zone_problems
+from node.monitoring.cluster_status import find_own_problems
 from node.state import snapshot
 from node.state.backup import BackupReader
 from node.state.model.command import PutZone

@@ -19,7 +19,10 @@ from node.state.model.command import Member
 from node.state.state import Learner, State
 from node.util.faults import Faults
 from node.util.tls import CertificateFiles, read_certificates
-from raft.certificates import (
+from raft.consensus.clocks import ClockStatus
+from raft.consensus.membership import RaftMember
+from raft.identity import NodeIdentity
+from raft.network.certificates import (
     KeyPair,
     create_ca,
     create_key,
@@ -29,12 +32,9 @@ from raft.certificates import (
     role_in,
     signing_request,
 )
-from raft.clocks import ClockStatus
-from raft.identity import NodeIdentity
-from raft.membership import RaftMember
+from raft.network.tls import fingerprint
 from raft.settings import TlsFiles
 from raft.status import RaftStatus
-from raft.tls import fingerprint
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 CA = create_ca("lab")

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.cli.commands.compare import _questions
+from node.migrate.compare import _questions
 from node.zone.rrset import AAAA, ALIAS, A
 from tests.node.cli.conftest import RunCommands
 from tests.support.ports import free_port

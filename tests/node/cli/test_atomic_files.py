@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.atomic_files import NewFile, open_new, replace, replacing
+from node.cli.machine.atomic_files import NewFile, open_new, replace, replacing
 
 DATA = b"new content"
 

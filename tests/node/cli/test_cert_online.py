@@ -13,8 +13,8 @@ from node.cli.errors import ExitCode
 from node.cli.main import main
 from node.config.machine import Machine, for_machine, shared_files
 from node.config.reader import load
-from raft.certificates import create_ca, issue
 from raft.identity import NodeIdentity
+from raft.network.certificates import create_ca, issue
 
 CONFIG = """
 nodes = [{ name = "ns1", raft = "127.0.0.1:7300" }]

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from node.cli import local_cluster
-from node.cli import local_cluster as processes
-from node.cli.local_cluster import LocalCluster
+from node.cli.machine import local_cluster
+from node.cli.machine import local_cluster as processes
+from node.cli.machine.local_cluster import LocalCluster
 from tests.node.cli.conftest import Qdns
 from tests.support.ports import free_ports
 

@@ -10,9 +10,9 @@ import dns.rcode
 import dns.rrset
 import pytest
 
-from node.cli.commands.compare import _answer, _Server, _show_differences
 from node.cli.output import Printer
 from node.cli.terminal import Terminal
+from node.migrate.compare import _answer, _Server, _show_differences
 from tests.node.cli.conftest import RunCommands
 from tests.support.ports import free_port
 

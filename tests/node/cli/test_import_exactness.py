@@ -16,12 +16,12 @@ import yaml
 from octodns.manager import Manager
 from octodns.zone import Zone
 
-from node.cli import sources
 from node.cli.errors import Failure
-from node.cli.import_preview import read_zones
-from node.cli.sources import providers
-from node.cli.sources.detect import read_source
-from node.cli.sources.source import SourceOptions
+from node.migrate import sources
+from node.migrate.import_preview import read_zones
+from node.migrate.sources import providers
+from node.migrate.sources.detect import read_source
+from node.migrate.sources.source import SourceOptions
 from tests.support.import_sources import HEAD, SOA, listing, record_set, write
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
@@ -233,7 +233,7 @@ zones:
 
 def test_missing_octodns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(sources, "octodns", raising=False)
-    monkeypatch.setitem(sys.modules, "node.cli.sources.octodns", None)
+    monkeypatch.setitem(sys.modules, "node.migrate.sources.octodns", None)
     write({"zones/example.org.yaml": "{}", "zones/example.net.zone": HEAD})
     result = Import("zones")
     assert "need the package octodns" in result.errors["example.org.yaml"]

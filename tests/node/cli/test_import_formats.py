@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from node.cli.errors import Failure
-from node.cli.import_preview import Preview, read_zones
-from node.cli.sources import source as sources
-from node.cli.sources.detect import read_source
-from node.cli.sources.source import SIGNED, Skipped, SourceOptions
-from node.cli.sources.technitium import read_technitium
+from node.migrate.import_preview import Preview, read_zones
+from node.migrate.sources import source as sources
+from node.migrate.sources.detect import read_source
+from node.migrate.sources.source import SIGNED, Skipped, SourceOptions
+from node.migrate.sources.technitium import read_technitium
 
 ZONE = "@ 3600 IN SOA ns1 host 7 3600 600 604800 60\n@ 3600 IN NS ns1\nns1 60 IN A 192.0.2.53\n"
 SOA = "example.org\tSOA\tns1.example.org host.example.org 7 3600 600 604800 60\t3600\t0\t0\n"

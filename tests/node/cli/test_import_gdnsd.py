@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from node.cli.errors import Failure
-from node.cli.sources.detect import read_source
-from node.cli.sources.source import Skipped, SourceOptions, SourceZone
+from node.migrate.sources.detect import read_source
+from node.migrate.sources.source import Skipped, SourceOptions, SourceZone
 from tests.node.cli.conftest import RunCommands
 from tests.support.import_sources import HEAD, write
 

@@ -11,11 +11,11 @@ import dns.tsig
 import pytest
 
 from node.cli.errors import Failure
-from node.cli.import_preview import Preview, read_zones
-from node.cli.sources.detect import read_source
-from node.cli.sources.source import RESTRICTED, SourceOptions
-from node.cli.sources.transfer import parse_key
-from node.zone import zone_file_entries
+from node.migrate.import_preview import Preview, read_zones
+from node.migrate.sources.detect import read_source
+from node.migrate.sources.source import RESTRICTED, SourceOptions
+from node.migrate.sources.transfer import parse_key
+from node.zone.files import zone_file_entries
 from tests.support.import_sources import HEAD, SOA, listing, write
 
 PRIMARY = 'zone a.test { type primary; file "db"; };\n'

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from node.cli.sources import providers
-from node.cli.sources.route53 import read_listing
-from node.probe.resolver import Answer
+from node.migrate.sources import providers
+from node.migrate.sources.route53 import read_listing
+from node.probe.hosts.resolver import Answer
 from node.state.apply.classes import healthy_sites, match_client
 from node.state.model.command import AddressReport, CastVotes, HealthVote, ReportAddresses
 from node.state.state import is_service
@@ -518,7 +518,7 @@ def test_alias_for_many_values(run_commands: RunCommands, cluster: FakeCluster) 
 
 def test_aliases_that_multiply(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each alias becomes a copy of its target, so a small file could fill the memory."""
-    monkeypatch.setattr("node.cli.sources.policies._TARGET_RECORDS_MAX", 1_000)
+    monkeypatch.setattr("node.migrate.sources.policies._TARGET_RECORDS_MAX", 1_000)
     aliases = [alias(f"a{number}", "www.shop.test", type_="TXT") for number in range(100)]
     write_route53(rows("www", *(f'"{number}"' for number in range(100)), type_="TXT"), *aliases)
     zone = read_listing(Path("zone.json"), Path("zone.json").read_text(), {})

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from node.cli.errors import Failure
-from node.cli.sources.detect import read_source
-from node.cli.sources.source import RESTRICTED, SIGNED, UNREAD_SETTINGS, Skipped, SourceOptions, SourceZone
+from node.migrate.sources.detect import read_source
+from node.migrate.sources.source import RESTRICTED, SIGNED, UNREAD_SETTINGS, Skipped, SourceOptions, SourceZone
 
 ZONE = "@ 3600 IN SOA ns1 host 7 3600 600 604800 60\n@ 3600 IN NS ns1\n"
 PRIMARY = 'zone a.test { type master; file "db"; };\n'

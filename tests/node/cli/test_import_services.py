@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from node.api.v1 import zone_imports
-from node.cli.commands import import_zones
-from node.cli.sources import detect
-from node.cli.sources.source import SourceService, SourceZone
+from node.migrate import import_zones
+from node.migrate.sources import detect
+from node.migrate.sources.source import SourceService, SourceZone
 from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import ClientClass

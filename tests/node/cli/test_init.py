@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from node.cli.atomic_files import NewFile, write_new
-from node.cli.ca import CaDirectory
+from node.cli.machine.atomic_files import NewFile, write_new
+from node.cli.machine.ca import CaDirectory
 from node.config.reader import load
 from node.zone.name import to_text
-from raft.certificates import create_ca, hosts_in, issue
 from raft.identity import NodeIdentity
-from raft.tls import check_files, read_revoked
+from raft.network.certificates import create_ca, hosts_in, issue
+from raft.network.tls import check_files, read_revoked
 from tests.node.cli.conftest import Qdns
 from tests.support.cli.init import THREE, certificate_end, files_of, print_of
 

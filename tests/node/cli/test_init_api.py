@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from node.cli.ca import CaDirectory
+from node.cli.machine.ca import CaDirectory
 from node.config.reader import load
-from raft.certificates import create_ca, hosts_in, issue_server_certificate
 from raft.errors import RaftError, Refusal
 from raft.identity import NodeIdentity
+from raft.network.certificates import create_ca, hosts_in, issue_server_certificate
+from raft.network.tls import FileCredentials, check_files
 from raft.settings import TlsFiles
-from raft.tls import FileCredentials, check_files
 from tests.node.cli.conftest import NOW_S, Qdns
 from tests.support.cli.init import THREE, certificate_end, files_of, print_of
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from node.cli import installation
 from node.cli.commands import join
 from node.cli.errors import ExitCode
+from node.cli.machine import installation
 from node.cli.main import main
 
 TOKEN = f"qdnsjoin_{'0' * 8}_{'0' * 32}_{'0' * 64}"

@@ -16,7 +16,7 @@ from node.api.server import ApiServer
 from node.cli.api_errors import UNTRUSTED
 from node.cli.session import Session, Settings
 from node.cli.stored_login import read_login, write_login
-from raft.certificates import create_ca, issue_server_certificate
+from raft.network.certificates import create_ca, issue_server_certificate
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import Qdns
 from tests.support.api.server import SETTINGS, serve

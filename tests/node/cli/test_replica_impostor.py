@@ -19,9 +19,9 @@ from node.cli.commands.backup import backup_fetch
 from node.cli.commands.doctor import check_dns, check_nodes
 from node.cli.commands.join import Voter
 from node.cli.errors import Failure
-from node.cli.join_token import JoinTokenText, ca_certificates, pin_of
-from raft.certificates import create_ca, create_key, key_pem
+from node.cli.machine.join_token import JoinTokenText, ca_certificates, pin_of
 from raft.identity import NodeIdentity, Role
+from raft.network.certificates import create_ca, create_key, key_pem
 
 CA = create_ca("lab")
 JOIN_TOKEN = JoinTokenText("secret", pin_of(ca_certificates(CA.certificate.decode())))

@@ -11,7 +11,7 @@ import pytest
 from node.config.reader import load
 from node.daemon import takeover
 from node.daemon.settings import StartError, node_settings
-from raft.journal import WalJournal
+from raft.storage.journal import WalJournal
 from tests.node.config.helpers import write_certificate
 
 _NOBODY = 65534

@@ -16,12 +16,12 @@ from node.state.model.command import Entry, Member, PutZone, Seed, encode
 from node.state.model.command_types import RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, Changed, Refused, State
 from node.util.faults import faults
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
-from raft.clocks import ClockStatus
+from raft.consensus.clocks import ClockStatus
+from raft.consensus.membership import Membership
 from raft.errors import RaftError
 from raft.future import RaftFuture
-from raft.membership import Membership
 from raft.proposal import Committed, NotCommitted, Unknown
 from raft.settings import RaftSettings
 from raft.state_machine import BadSnapshot

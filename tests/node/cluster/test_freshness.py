@@ -11,7 +11,7 @@ import structlog.testing
 from node.cluster import freshness, leader_contact
 from node.cluster.freshness import Freshness
 from node.cluster.leader_contact import LeaderContact
-from raft.halt import Halt
+from raft.consensus.halt import Halt
 from raft.status import RaftStatus
 from tests.support.cluster.fake_log import LEADER
 

@@ -25,7 +25,7 @@ from node.state.model.command_types import SetMaintenance
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted
 from node.zone.name import from_text
-from raft.clocks import ClockStatus
+from raft.consensus.clocks import ClockStatus
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.state.conftest import SETTINGS, WWW, service
 from tests.support.cluster.fake_log import LEADER, PEER, SEED, Clock, FakeLog

@@ -18,11 +18,11 @@ from node.state.model.command import Command, Member, PutZone, Seed, SetFormat
 from node.state.model.command_base import HANDLERS
 from node.state.state import Accepted, Result
 from node.util.version import program_id
-from node.zone.keys import NO_KEYRING
+from node.zone.dnssec.keys import NO_KEYRING
 from raft.errors import RaftError
 from raft.proposal import Committed
 from raft.settings import RaftSettings
-from raft.stored_log import open_stored_log
+from raft.storage.stored_log import open_stored_log
 from tests.node.state.conftest import SETTINGS, ZONE
 from tests.support.wait import wait_until
 

@@ -38,7 +38,7 @@ from node.state.model.command import (
 from node.state.model.command_types import PutRRset, SignZone
 from node.state.node_tags import NodeTags
 from node.state.state import AuditLog, State
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 from raft.status import RaftStatus
 from tests.node.state.conftest import SETTINGS, ZONE, rrset, seeded

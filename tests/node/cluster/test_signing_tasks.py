@@ -15,11 +15,11 @@ from node.state.model.command import ChangeZone, Command, Entry, Member, PutZone
 from node.state.model.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.util.faults import faults
-from node.zone.key_algorithms import ED25519
-from node.zone.keys import Keyring
+from node.zone.dnssec.key_algorithms import ED25519
+from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import DS, NS, RRSIG, A, make_rrset
-from raft.clocks import ClockStatus
+from raft.consensus.clocks import ClockStatus
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
 from tests.node.probe.virtual_time import run_virtually

@@ -9,7 +9,7 @@ import pytest
 from node.util import certificate_expiry
 from node.util.faults import Faults
 from node.util.tls import Certificate, CertificateFiles
-from raft.certificates import create_ca, issue_server_certificate
+from raft.network.certificates import create_ca, issue_server_certificate
 
 
 @pytest.mark.parametrize(("age_days", "severities"), [(60, []), (85, ["warning"]), (91, ["critical"])])

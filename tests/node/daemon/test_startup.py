@@ -12,7 +12,7 @@ from node.state.machine import apply_entry
 from node.state.model.command import Entry, StartRestore
 from node.state.node_tags import DEFAULT_TAGS, NodeTags
 from node.state.state import State
-from raft.halt import Halt
+from raft.consensus.halt import Halt
 from raft.status import RaftStatus
 from tests.support.cluster.fake_log import LEADER, PEER, SEED
 

@@ -6,8 +6,8 @@ from node.dns.tsig import Key
 from node.state.machine import apply
 from node.state.model.command import ChangeZone, Command, Entry, Member, PutZone, Seed, ZoneSettings, encode
 from node.state.state import Accepted, State
+from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.grant import grant_from_text
-from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset
 from raft.proposal import Committed, NotCommitted, Outcome

@@ -5,9 +5,10 @@ import hashlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from node.zone.keys import ZoneKey
+from node.zone.dnssec.keys import ZoneKey
+from node.zone.dnssec.name_hash import hash_label
+from node.zone.dnssec.signer import Signer
 from node.zone.name import Name, from_labels, iter_ancestors, iter_labels, parent, sort_key
-from node.zone.name_hash import hash_label
 from node.zone.rrset import (
     DNAME,
     DS,
@@ -21,7 +22,6 @@ from node.zone.rrset import (
     RRset,
     make_rrset,
 )
-from node.zone.signer import Signer
 from node.zone.zone import Zone, new_zone
 
 

@@ -25,11 +25,11 @@ from node.dns.worker.native import NativeReader, open_library
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.state.state import Changed, Refused
+from node.zone.dnssec.name_hash import hash_label
+from node.zone.files.zone_file import BadZoneFile, parse
 from node.zone.name import Name, from_text
-from node.zone.name_hash import hash_label
 from node.zone.rrset import CNAME, MX, NSEC3, NSEC3PARAM, A, make_rrset
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
-from node.zone.zone_file import BadZoneFile, parse
 from scripts.bench.queries import APEX, CHOICES, PLAIN_QUERY, PLAIN_ZONES, Shape, make_queries, make_zone
 from scripts.build_native import build
 from tests.node.dns.signed_zones import Elsewhere

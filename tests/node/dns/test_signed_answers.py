@@ -34,7 +34,7 @@ from node.state.model.command_types import (
     UnsignZone,
 )
 from node.state.state import Accepted, ZoneSigning
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import CDS, A

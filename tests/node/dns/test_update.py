@@ -36,8 +36,8 @@ from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import KeepSignatures, PutRRset, SignZone
 from node.state.model.quota_types import Quota
 from node.state.model.zone_settings import zone_settings
+from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.grant import grant_from_text
-from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import from_text
 from node.zone.rrset import (
     CDS,

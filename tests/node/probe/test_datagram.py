@@ -8,7 +8,7 @@ import pytest
 
 from node.health.check import Check
 from node.probe.checks import run
-from node.probe.datagram import open_datagram
+from node.probe.protocols.datagram import open_datagram
 from node.zone.name import from_text
 from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import descriptors
@@ -214,7 +214,7 @@ def test_icmp_with_raw_socket(address, monkeypatch):
             raise PermissionError
         return open_datagram(address, port, protocol, kind)
 
-    monkeypatch.setattr("node.probe.datagram.open_datagram", open_)
+    monkeypatch.setattr("node.probe.protocols.datagram.open_datagram", open_)
     if may_ping(socket.SOCK_RAW):
         result = asyncio.run(run(Check("icmp", 0), FQDN, address, 1))
         assert (True, "echo reply") == (result.up, result.evidence)

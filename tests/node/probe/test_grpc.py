@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from node.health.check import Check
 from node.probe.checks import run
-from node.probe.grpc import GrpcReader, build_call
+from node.probe.protocols.grpc import GrpcReader, build_call
 from node.probe.result import ProbeFailed
 from node.zone.name import from_text
 from tests.node.probe import faulty_servers

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from node.config.schema import ChecksTable
 from node.health.check import NO_CHECK, Check, Part
 from node.health.service import Endpoint
-from node.probe import address_reporter, host_lookups
-from node.probe.host_lookups import LOOKUPS_MAX
-from node.probe.host_probe import with_host
+from node.probe.hosts import address_reporter, host_lookups
+from node.probe.hosts.host_lookups import LOOKUPS_MAX
+from node.probe.hosts.host_probe import with_host
+from node.probe.hosts.resolver import Answer
 from node.probe.prober import Prober
-from node.probe.resolver import Answer
 from node.state.model.command import AddressReport, ClearVotes, DeleteService, PutZone, ReportAddresses
 from node.state.model.zone_settings import ZoneSettings
 from node.state.state import addresses_of

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from node.health.check import Check
 from node.probe.checks import run
-from node.probe.http_request import HttpRequest, encode_request
-from node.probe.http_response import BODY_BYTES_MAX, HttpReader
+from node.probe.protocols.http_request import HttpRequest, encode_request
+from node.probe.protocols.http_response import BODY_BYTES_MAX, HttpReader
 from node.probe.result import ProbeFailed
 from node.zone.name import from_text
 from tests.node.probe import faulty_servers

@@ -198,7 +198,7 @@ def test_redirects_use_up_the_share(monkeypatch):
         followed.append(request)
         return request
 
-    monkeypatch.setattr("node.probe.http.follow_redirect", follow)
+    monkeypatch.setattr("node.probe.protocols.http.follow_redirect", follow)
 
     async def main():
         async with listening(recording(requests, moved("/again"))) as server:

@@ -16,7 +16,7 @@ from node.probe import checks
 from node.probe.checks import ProbeResources, run
 from node.probe.credential_sources import credential_sources
 from node.probe.credentials import REREAD_S
-from node.probe.http_request import describe_location
+from node.probe.protocols.http_request import describe_location
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening, server_tls
 from tests.support.probe.http_servers import FQDN, OK, moved, recording

@@ -10,7 +10,7 @@ import dns.rrset
 import pytest
 
 from node.dns_client import read_system_resolvers
-from node.probe.resolver import CNAMES_MAX, RECORDS_MAX, Answer, Resolver
+from node.probe.hosts.resolver import CNAMES_MAX, RECORDS_MAX, Answer, Resolver
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.support.ports import free_port

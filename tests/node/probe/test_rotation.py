@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from node.probe.rotation import HOLD_S, RotationFilter
+from node.probe.hosts.rotation import HOLD_S, RotationFilter
 
 
 def follow(answers):

@@ -8,8 +8,8 @@ import pytest
 
 from node.health.check import Check
 from node.probe.checks import run
+from node.probe.protocols.tcp import explain_connect_error, explain_os_error
 from node.probe.result import Progress
-from node.probe.tcp import explain_connect_error, explain_os_error
 from node.zone.name import from_text
 from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import listening, responds_by_line

@@ -9,8 +9,8 @@ import trustme
 
 from node.health.check import Check
 from node.probe.checks import ProbeResources, run, tls_name
+from node.probe.protocols.tcp import explain_os_error
 from node.probe.result import Progress
-from node.probe.tcp import explain_os_error
 from node.zone.name import from_text
 from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import listening, responds, server_tls

@@ -9,9 +9,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from node.health.check import Check, Part
-from node.probe import tls as sessions
 from node.probe.checks import ProbeResources, run
-from node.probe.tls import RESUMED_S_MAX
+from node.probe.protocols import tls as sessions
+from node.probe.protocols.tls import RESUMED_S_MAX
 from node.state.model.command import CastVotes, HealthVote
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening, read_head, server_tls

@@ -7,7 +7,7 @@ import ssl
 import pytest
 import trustme
 
-from node.probe.transport import REPEAT_S, TcpTransport, Tls, TlsTransport
+from node.probe.protocols.transport import REPEAT_S, TcpTransport, Tls, TlsTransport
 from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import descriptors, eventually, listening
 from tests.support.ports import free_port

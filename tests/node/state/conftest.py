@@ -36,7 +36,7 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.state import Applied, State
-from node.zone.keys import NO_KEYRING, Keyring
+from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 

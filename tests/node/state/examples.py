@@ -103,7 +103,7 @@ from node.state.model.secondary_types import (
     UpdateTimers,
 )
 from node.zone.catalog import Catalog
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A, RRset

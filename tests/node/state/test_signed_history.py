@@ -46,8 +46,8 @@ from node.state.model.command_types import (
     SignZone,
     UnsignZone,
 )
-from node.zone.key_algorithms import ED25519
-from node.zone.keys import Keyring, ZoneKey
+from node.zone.dnssec.key_algorithms import ED25519
+from node.zone.dnssec.keys import Keyring, ZoneKey
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY

@@ -51,13 +51,13 @@ from node.state.model.command_types import (
     UnsignZone,
 )
 from node.state.state import Accepted, Refused
-from node.zone.keys import CannotSign, Keyring
+from node.zone.dnssec.keys import CannotSign, Keyring
+from node.zone.dnssec.signer import RENEWAL_S
+from node.zone.files.zone_file import parse
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CDNSKEY, CDS, DNSKEY, DS, GENERATED_TYPES, NS, NSEC3PARAM, RRSIG, SOA, A
-from node.zone.signer import RENEWAL_S
 from node.zone.zone import new_zone
-from node.zone.zone_file import parse
 from tests.node.state import conftest
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset
 from tests.support.state.restore import restore

@@ -24,7 +24,7 @@ from node.state.model.command_types import (
     UnsignZone,
 )
 from node.state.state import Accepted, Refused
-from node.zone.key_algorithms import (
+from node.zone.dnssec.key_algorithms import (
     BY_NUMBER,
     ED25519,
     P256,
@@ -38,10 +38,10 @@ from node.zone.key_algorithms import (
     is_signature,
     sign_function,
 )
-from node.zone.keys import ZSK_FLAGS, Keyring, ZoneKey
+from node.zone.dnssec.keys import ZSK_FLAGS, Keyring, ZoneKey
+from node.zone.dnssec.signer import Signer
 from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, DS, RRSIG, make_rrset
-from node.zone.signer import Signer
 from node.zone.zone import Replacement, with_changes
 from tests.node.state.conftest import SETTINGS, ZONE, rrset, service
 from tests.support.state.restore import restore

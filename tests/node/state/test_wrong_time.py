@@ -23,9 +23,9 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.state import Refused, State
+from node.zone.dnssec.signer import VALIDITY_S
 from node.zone.name import from_text
 from node.zone.rrset import CDS, DS, RRSIG
-from node.zone.signer import VALIDITY_S
 from tests.node.state.conftest import SETTINGS, ZONE, rrset, seeded
 from tests.node.state.strategies import WWW, endpoint_keys
 from tests.support.state.services import ADDRESSES, ONE, ServiceCluster

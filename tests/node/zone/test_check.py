@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.zone.check import FINDINGS_MAX, check_zone
-from node.zone.zone_file import parse
+from node.zone.files.zone_file import parse
 from tests.support.zone.valid_zone import GOOD, ORIGIN
 
 

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.zone.fast_records import PlainReader, plain_address, plain_text
+from node.zone.files.fast_records import PlainReader, plain_address, plain_text
+from node.zone.files.zone_file import BadZoneFile, parse
 from node.zone.name import Name, from_text
 from node.zone.rrset import rdata_from_text, type_from_text
-from node.zone.zone_file import BadZoneFile, parse
 
 ORIGIN = from_text("example.com")
 

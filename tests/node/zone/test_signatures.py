@@ -8,9 +8,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_private_key
 
 from node.zone.check import check_zone
+from node.zone.files.zone_file import parse
 from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, NSEC, RRSIG, A, RRset, make_rrset
-from node.zone.zone_file import parse
 from tests.support.zone.valid_zone import GOOD, ORIGIN
 
 NOW_S = 1_800_000_000

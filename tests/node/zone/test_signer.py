@@ -10,7 +10,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.zone.key_algorithms import ED25519, P256
+from node.zone.dnssec.key_algorithms import ED25519, P256
+from node.zone.dnssec.signatures import SignatureCheck
+from node.zone.dnssec.signer import RENEWAL_S, VALIDITY_S
+from node.zone.files.zone_file import iter_lines
 from node.zone.name import Name, from_text
 from node.zone.rrset import (
     DNAME,
@@ -22,10 +25,7 @@ from node.zone.rrset import (
     A,
     type_from_text,
 )
-from node.zone.signatures import SignatureCheck
-from node.zone.signer import RENEWAL_S, VALIDITY_S
 from node.zone.zone import Replacement, Zone, new_zone
-from node.zone.zone_file import iter_lines
 from tests.support.zone.signer import APEX, RDATAS, TIME_S, replacement, rrset, zone_and_signer
 
 NAMES = [

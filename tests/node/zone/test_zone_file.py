@@ -4,16 +4,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.zone.name import from_labels, from_text, iter_labels, to_text
-from node.zone.rrset import TXT, A, make_rrset, rdata_from_text, rdata_to_text, type_to_text
-from node.zone.zone_file import (
+from node.zone.files.zone_file import (
     BadZoneFile,
     ZoneFilePosition,
     format_zone_file,
     open_text,
     parse,
 )
-from node.zone.zone_file_entries import ENTRY_CHARACTERS_MAX
+from node.zone.files.zone_file_entries import ENTRY_CHARACTERS_MAX
+from node.zone.name import from_labels, from_text, iter_labels, to_text
+from node.zone.rrset import TXT, A, make_rrset, rdata_from_text, rdata_to_text, type_to_text
 
 ORIGIN = from_text("example.com")
 SOA = "SOA ns h 1 2 3 4 60\n"
@@ -255,7 +255,7 @@ def test_all_problems_are_reported():
 )
 def test_invalid_zones(text, line, fragment, monkeypatch):
     """RFC 2181 sections 5.2 and 8, RFC 1034 section 3.6.2, and the limits."""
-    monkeypatch.setattr("node.zone.zone_file.RECORDS_MAX", 100)
+    monkeypatch.setattr("node.zone.files.zone_file.RECORDS_MAX", 100)
     problems = problems_of(text)
     assert (line, True) == (problems[0][0], fragment in problems[0][1]), problems
 
@@ -343,7 +343,7 @@ def test_unclosed_parenthesis():
 
 def test_generated_text_is_limited(monkeypatch):
     """A short line must not become more text than a file can have."""
-    monkeypatch.setattr("node.zone.zone_file.GENERATED_CHARACTERS_MAX", 10_000)
+    monkeypatch.setattr("node.zone.files.zone_file.GENERATED_CHARACTERS_MAX", 10_000)
     line = f'$GENERATE 1-30 h$ TXT "{"x" * 200}"\n'
     assert 30 == len(parse(line, ORIGIN, 5).rrsets)
     assert [(2, True)] == [(number, "more than 10000" in text) for number, text in problems_of(line * 2)]

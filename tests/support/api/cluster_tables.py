@@ -7,7 +7,7 @@ from typing import Any
 from node.api.cluster_tables import ClusterTables
 from node.daemon.settings import DevSettings, dev_settings
 from node.push.settings import PusherSettings
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from tests.node.api.conftest import KEYRING, Api, FakeCluster
 
 

@@ -6,8 +6,8 @@ from pathlib import Path
 from cryptography import x509
 
 from raft.identity import NodeIdentity
+from raft.network.tls import check_files, fingerprint
 from raft.settings import TlsFiles
-from raft.tls import check_files, fingerprint
 
 THREE = ("--node", "ns1=192.0.2.1", "--node", "ns2=192.0.2.2:7400", "--node", "ns3=2001:db8::3")
 

@@ -8,11 +8,11 @@ from node.state.machine import apply_entry
 from node.state.model.command import ChangeZone, Command, Entry, PutZone, Seed
 from node.state.model.command_types import LeaseRequest, PutRRset
 from node.state.state import Changed, State
-from node.zone.keys import NO_KEYRING, Keyring
+from node.zone.dnssec.keys import NO_KEYRING, Keyring
+from node.zone.dnssec.signer import Signer
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import A
-from node.zone.signer import Signer
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
 from tests.node.state.conftest import SETTINGS, ZONE, rrset, service

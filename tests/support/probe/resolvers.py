@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 
-from node.probe.resolver import Answer, Resolver
+from node.probe.hosts.resolver import Answer, Resolver
 from node.zone.name import Name, plain
 from node.zone.rrset import AAAA, A
 

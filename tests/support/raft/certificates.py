@@ -3,8 +3,8 @@
 from pathlib import Path
 from typing import Any
 
-from raft.certificates import KeyPair, issue
 from raft.identity import NodeIdentity
+from raft.network.certificates import KeyPair, issue
 from raft.settings import TlsFiles
 
 

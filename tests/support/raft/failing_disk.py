@@ -4,7 +4,7 @@ import errno
 import os
 from pathlib import Path
 
-from raft.disk import AppendFile, RealDisk
+from raft.storage.disk import AppendFile, RealDisk
 
 
 class FailingDisk(RealDisk):

@@ -23,11 +23,11 @@ from node.state.apply.members import ClusterNode, change_members
 from node.state.model.command import BadCommand, decode
 from node.state.model.command_types import Delete, Put
 from node.state.state import Applied, Refused, State
-from node.zone.keys import Keyring
-from raft.journal import WalJournal
-from raft.membership import MEMBERSHIP, decode_membership
-from raft.pysyncobj_adapter import REGULAR
-from raft.snapshot_file import SnapshotMeta, SnapshotStore
+from node.zone.dnssec.keys import Keyring
+from raft.consensus.membership import MEMBERSHIP, decode_membership
+from raft.consensus.pysyncobj_adapter import REGULAR
+from raft.storage.journal import WalJournal
+from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
 
 RELEASES = Path(__file__).parents[2] / "releases"
 CLUSTER, NODE, TERM = "release", "ns1", 3

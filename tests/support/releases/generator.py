@@ -34,12 +34,12 @@ from node.state.model.command_types import Delete, DeleteRRset, Put, PutRRset
 from node.state.model.quota_types import DEFAULTS, Quota
 from node.state.state import Accepted, Applied, Refused, State
 from node.zone.catalog import Catalog
-from node.zone.key_algorithms import BY_NUMBER
-from node.zone.keys import ZoneKey
+from node.zone.dnssec.key_algorithms import BY_NUMBER
+from node.zone.dnssec.keys import ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
-from raft.pysyncobj_adapter import REGULAR
+from raft.consensus.pysyncobj_adapter import REGULAR
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import KEYRING, apply_record
 from tests.support.state.classes import put_map

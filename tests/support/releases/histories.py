@@ -61,12 +61,12 @@ from node.state.model.secondary_types import (
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import Accepted, Applied, State
 from node.zone.catalog import version_rrset
-from node.zone.key_algorithms import BY_NUMBER
+from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import RRset
+from raft.consensus.membership import MemberRole, Membership, RaftMember, encode_membership
+from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT
-from raft.membership import MemberRole, Membership, RaftMember, encode_membership
-from raft.pysyncobj_adapter import REGULAR
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.node.state.examples import ENTRIES, HISTORY
 from tests.support.kind_examples import EXAMPLES

@@ -6,7 +6,7 @@ from node.state.machine import apply
 from node.state.model.command import Entry, encode
 from node.state.state import Applied, Refused, State
 from node.zone.budget import LIMITED_STEPS_MAX
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 
 CALLS_PER_STEP_MAX = 12
 UNCHARGED_CALLS_MAX = 1_500

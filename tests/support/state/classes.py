@@ -9,7 +9,7 @@ from node.state.model.command import ChangeZone, Command
 from node.state.model.command_types import DeleteRRset, PutRRset, SignZone
 from node.state.state import Accepted
 from node.zone.class_map import make_layer, network_range
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
 from tests.node.state.conftest import ZONE, Cluster, rrset, seeded

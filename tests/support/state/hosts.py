@@ -24,7 +24,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import ApplySchedule, DeleteRRset, PutRRset
 from node.state.state import Accepted, Applied, Refused, State
-from node.zone.keys import Keyring
+from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text, iter_ancestors, plain
 from node.zone.rrset import AAAA, CNAME, A, make_rrset, rdata_from_text, type_from_text
 

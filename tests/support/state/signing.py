@@ -6,10 +6,10 @@ from node.state.apply.signing import signing_work
 from node.state.model.command import ChangeZone, Member, PutZone, Seed
 from node.state.model.command_types import Change, PutRRset, SignZone
 from node.state.state import Accepted, State, ZoneSigning
-from node.zone.key_algorithms import RSASHA256
-from node.zone.keys import Keyring, ZoneKey
+from node.zone.dnssec.key_algorithms import RSASHA256
+from node.zone.dnssec.keys import Keyring, ZoneKey
+from node.zone.dnssec.signatures import SignatureCheck
 from node.zone.name import Name
-from node.zone.signatures import SignatureCheck
 from node.zone.zone import Zone
 from tests.node.state import conftest
 from tests.node.state.conftest import SETTINGS, ZONE, rrset

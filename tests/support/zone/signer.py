@@ -1,10 +1,10 @@
 """A signed zone, its signer, and changes of it."""
 
-from node.zone.key_algorithms import P256
-from node.zone.keys import Keyring
+from node.zone.dnssec.key_algorithms import P256
+from node.zone.dnssec.keys import Keyring
+from node.zone.dnssec.signer import Signer
 from node.zone.name import Name, from_text
 from node.zone.rrset import DNAME, DNSKEY, DS, NS, NSEC3PARAM, SOA, TXT, A, RRset, make_rrset, rdata_from_text
-from node.zone.signer import Signer
 from node.zone.zone import Replacement, Zone, new_zone
 
 APEX = from_text("example.com.")

@@ -20,7 +20,7 @@ from node.util.egress import EgressPolicy
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone
-from raft.clocks import wall_clock_ms
+from raft.consensus.clocks import wall_clock_ms
 from tests.node.dns.log import KEYS
 from tests.node.dns.zones import zones
 from tests.support.dns.secondary import Secondary

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from node.dns.table.heap import Heap
 from node.state.state import Changed
+from node.zone.dnssec.name_hash import hash_label
 from node.zone.name import Name, from_labels, from_text, iter_ancestors, iter_labels
-from node.zone.name_hash import hash_label
 from node.zone.rrset import (
     ANY,
     CAA,

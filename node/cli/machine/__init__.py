@@ -1,0 +1,1 @@
+"""Sets up this host: its files, certificates and node processes."""

@@ -1,0 +1,328 @@
+"""Set up and start the node of this machine, for ``qdns init`` and ``qdns join``."""
+
+import contextlib
+import ipaddress
+import os
+import pwd
+import shlex
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+import click
+
+from node.cli.api_address import SEARCH, SOCKET, unix_url
+from node.cli.client import Client
+from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
+from node.cli.machine import local_cluster
+from node.cli.machine.atomic_files import PRIVATE, NewFile, create_folder, remove_files, unwritable, write_new
+from node.cli.options import combine_options
+from node.cli.output import Json, Printer
+from node.config.errors import ConfigError
+from node.config.machine import Machine
+from node.config.model import Config
+from node.config.nodes import API_PORT, RAFT_PORT, is_own_address
+from node.config.parse import Source
+from node.config.reader import load_source
+from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address, port_of
+from node.util.field_types import WORD
+
+CONFIG_NAME: Final = "cluster.toml"
+ADMIN_TOKEN: Final = "admin-token"  # noqa: S105 - a file name
+"""The file with the first token. It is outside ``secrets``, because every node gets that folder."""
+HOME: Final = SEARCH[1].parent
+DATA_HOME: Final = Path("/var/lib/quorumdns")
+SERVICE: Final = "quorumdns"
+"""The name of the systemd unit, and of its user."""
+START_TIMEOUT_S: Final = 120.0
+LEADER_TIMEOUT_S: Final = 30.0
+"""Seconds in which a node that runs must hear from the leader."""
+CATCH_UP_TIMEOUT_S: Final = 3600.0
+POLL_S: Final = 0.1
+_SOCKET_PATH_BYTES_MAX = 107
+_NO_LEADER = "the node has no contact with the leader; check that the firewalls let the nodes reach each other's Raft port"
+_PORT = click.IntRange(1, 65535)
+
+machine_options = combine_options(
+    click.option("--name", metavar="NAME", help="Name of this node (the short host name)."),
+    click.option("--address", metavar="HOST[:PORT]", help="Address for the other nodes (detected; port 7300)."),
+    click.option("--bind", metavar="IP", help="Address to listen on, behind NAT."),
+    click.option("--dns-port", type=_PORT, metavar="PORT", help="Port for DNS (53, or that of the cluster)."),
+    click.option("--api-port", type=_PORT, metavar="PORT", help=f"Port of the API and dashboard ({API_PORT})."),
+    click.option("--site", metavar="SITE", help="Site of the node."),
+    click.option("--no-start", is_flag=True, help="Write the files, but do not start the node."),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class MachineOptions:
+    """The values of ``machine_options``."""
+
+    name: str | None = None
+    address: str | None = None
+    bind: str | None = None
+    dns_port: int | None = None
+    api_port: int | None = None
+    site: str | None = None
+    no_start: bool = False
+
+
+def parse_name(text: str, where: str) -> str:
+    """Check the name of a node or cluster; ``where`` is the option. Raises ``Failure``."""
+    if not WORD.fullmatch(text):
+        raise usage(f"{where}: {text!r} is not a valid name; use up to 63 letters, digits, dots and hyphens")
+    return text
+
+
+def source_address(destination: str) -> str | None:
+    """Return the address from which this machine would reach a host, None without a route. Nothing is sent."""
+    try:
+        family, kind, _, _, address = socket.getaddrinfo(destination, RAFT_PORT, type=socket.SOCK_DGRAM)[0]
+        with socket.socket(family, kind) as probe:
+            probe.connect(address)
+            return str(probe.getsockname()[0])
+    except OSError:
+        return None
+
+
+def private_address_failure(address: str) -> Failure:
+    """Return the failure for a detected address that may be behind NAT."""
+    return usage(
+        f"this machine has the private address {address}, which the other nodes may not reach",
+        f"if they do, use --address {address}; behind NAT, use --address PUBLIC-IP --bind {address}",
+    )
+
+
+def check_config(text: str, directory: Path) -> Config:
+    """Check a configuration before it is written. Raises ``ConfigFailure``."""
+    try:
+        return load_source(Source(CONFIG_NAME, text, directory.absolute()), {}, None, needs_node=False)
+    except ConfigError as error:
+        raise ConfigFailure(error.render()) from None
+
+
+def own_certificate_files(
+    config: Config, raft: tuple[bytes, bytes], api: tuple[bytes, bytes]
+) -> dict[Path, NewFile]:
+    """Return the files for a node's two pairs of certificate and key, at the paths of its configuration."""
+    files = {}
+    for table, (certificate, key) in ((config.cluster.tls, raft), (config.api.tls, api)):
+        assert table is not None
+        files[table.cert] = NewFile(certificate)
+        files[table.key.file()] = NewFile(key, PRIVATE)
+    return files
+
+
+def _systemctl(*words: str) -> "subprocess.CompletedProcess[str]":
+    return subprocess.run(["systemctl", *words], capture_output=True, text=True, check=False)  # noqa: S603, S607
+
+
+class Installation:
+    """The files and the process of the node on this machine."""
+
+    def __init__(self, out: Path | None, environ: Mapping[str, str]) -> None:
+        self.directory = (out or HOME).absolute()
+        self.config_path = self.directory / CONFIG_NAME
+        self.is_system_wide = self.directory == HOME
+        self.data_root = DATA_HOME if self.is_system_wide else self.directory / "data"
+        self.uses_systemd = (
+            self.is_system_wide
+            and Path("/run/systemd/system").is_dir()
+            and _systemctl("cat", SERVICE).returncode == 0
+        )
+        self._environ = {name: value for name, value in environ.items() if name not in ("CONF", "LOCAL_NODE")}
+        if self.is_system_wide and os.geteuid() != 0:
+            raise usage(f"only root can set up a node in {HOME}", "use sudo, or another directory: --out DIR")
+
+    @property
+    def config_option(self) -> str:
+        """What other commands need to find this node; it is empty or begins with a space."""
+        return "" if self.is_system_wide else f" -c {shlex.quote(str(self.config_path))}"
+
+    @property
+    def start_command(self) -> str:
+        """The command with which the operator starts the node."""
+        if self.uses_systemd:
+            return f"systemctl enable --now {SERVICE}"
+        return f"qdns cluster up --detach{self.config_option}"
+
+    def show_control(self, out: Printer) -> None:
+        """Print how the running node is stopped and started."""
+        if self.uses_systemd:
+            out.line(f"It runs under systemd: systemctl status {SERVICE}")
+            return
+        out.line("It runs in the background, and does not start again after a reboot.")
+        out.line(f"  stop:  qdns cluster down{self.config_option}")
+        out.line(f"  start: {self.start_command}")
+
+    def machine(self, options: MachineOptions, detect_address: Callable[[], str]) -> Machine:
+        """Return the node that the options describe. Raises ``Failure``."""
+        name = options.name or socket.gethostname().partition(".")[0].lower()
+        if not WORD.fullmatch(name) or "." in name:
+            raise usage(
+                f"{name!r} is not a valid node name", "use --name with up to 63 letters, digits and hyphens"
+            )
+        try:
+            raft = parse_node_address(options.address or join(detect_address(), RAFT_PORT), RAFT_PORT)
+        except ValueError as error:
+            raise usage(f"--address: {error}") from None
+        try:
+            bind = None if options.bind is None else str(ipaddress.ip_address(options.bind))
+        except ValueError:
+            raise usage(f"--bind: {options.bind!r} is not an IP address") from None
+        host = host_of(raft)
+        if bind is None and not is_host_name(host) and not is_own_address(host):
+            own = source_address(host) or "IP"
+            raise usage(
+                f"{host} is not an address of this machine", f"correct --address; behind NAT, add --bind {own}"
+            )
+        api_port = options.api_port or API_PORT
+        return Machine(name, raft, api_port, bind, options.site or "", self.data_root, self.uses_systemd)
+
+    def require_unused(self, machine: Machine) -> None:
+        """Refuse to set up a node over the files or data of another one. Raises ``Failure``."""
+        data_dir = self.data_root / machine.name
+        if self.config_path.exists():
+            raise Failure(
+                f"this machine already has a node: {self.config_path} exists",
+                ExitCode.CONFLICT,
+                hint=f"to start again, stop that node, and move {self.directory} and {self.data_root} away",
+            )
+        if data_dir.is_dir() and any(data_dir.iterdir()):
+            raise Failure(f"{data_dir} has the data of an earlier node", ExitCode.CONFLICT, hint="move it away")
+        if len(bytes(self._socket(machine.name))) > _SOCKET_PATH_BYTES_MAX:
+            raise usage(
+                f"the path {self._socket(machine.name)} is too long for a Unix socket", "use a shorter --out"
+            )
+
+    def require_free_ports(self, machine: Machine, dns_port: int) -> None:
+        """Refuse addresses on which the node could not listen. Raises ``Failure``.
+
+        This matters most for the second node: if it got its vote and then ended, the first would have no majority.
+        """
+        host = machine.bind or machine.host
+        if is_host_name(host):
+            host = "127.0.0.1" if is_loopback(host) else "0.0.0.0"  # noqa: S104
+        ports = (
+            ("tcp", port_of(machine.raft)),
+            ("tcp", machine.api_port),
+            ("udp", dns_port),
+            ("tcp", dns_port),
+        )
+        listens = [(protocol, join(host, port)) for protocol, port in ports]
+        if unavailable := list(local_cluster.unavailable_addresses(machine.name, listens)):
+            hint = "stop the program that uses the port, or choose with --address, --bind, --dns-port or --api-port"
+            if host in ("0.0.0.0", "::"):  # noqa: S104
+                hint = "listen on one address with --bind IP: a resolver such as systemd-resolved has port 53 on another"
+            raise Failure(
+                "the node cannot listen on these addresses", ExitCode.CONFLICT, facts=unavailable, hint=hint
+            )
+
+    def write(self, files: Mapping[Path, NewFile]) -> None:
+        """Create the node's files, all or none; the service's user owns them. Raises ``Failure``."""
+        try:
+            create_folder(self.directory)
+            self.data_root.mkdir(0o700, parents=True, exist_ok=True)
+            # The folders come first: ``write_new`` then fills them with the rights of their owner.
+            for folder in {
+                folder for path in files for folder in path.parents if folder.parent == self.directory
+            }:
+                create_folder(folder)
+                self._give_to_service(folder)
+        except OSError as error:
+            raise unwritable(error) from None
+        write_new(files, self.directory)
+        for path in files:
+            if path.parent == self.directory and path.name not in (
+                CONFIG_NAME,
+                ADMIN_TOKEN,
+            ):  # these stay root's
+                self._give_to_service(path)
+
+    def _give_to_service(self, path: Path) -> None:
+        if not self.is_system_wide:
+            return
+        try:
+            user = pwd.getpwnam(SERVICE)
+        except KeyError:
+            return
+        os.chown(path, user.pw_uid, user.pw_gid, follow_symlinks=False)
+
+    def start(self) -> None:
+        """Start the node unless it runs. Raises ``Failure``."""
+        if self.uses_systemd:
+            _systemctl("reset-failed", SERVICE)
+            started = _systemctl("enable", "--now", SERVICE)
+            if started.returncode != 0:
+                raise self._start_failure("the node did not start")
+            return
+        if self.is_system_wide:
+            # The node runs as root now. systemd gives all data to its user later, if this directory has another owner.
+            os.chown(self.data_root, 0, 0)
+        nodes = self._local_cluster
+        with nodes.locked():
+            if not nodes.running():
+                nodes.start(nodes.members)
+
+    def wait_ready(self, name: str) -> Json:
+        """Wait until the node has caught up, and votes unless it is a replica; return its status. Raises ``Failure``."""
+        client = self.client(name)
+        deadline_s, reason = time.monotonic() + START_TIMEOUT_S, "the node did not start"
+        has_answered = has_met_leader = False
+        while time.monotonic() < deadline_s:
+            if not self._is_running():
+                raise self._start_failure("the node stopped right after starting")
+            with contextlib.suppress(Failure):
+                status: Json = client.get("/v1/status", scope="local")
+                if status["state"] == "ready" and status["member_role"] != "learner":
+                    return status
+                if status["leader"] and not has_met_leader:
+                    deadline_s, reason = time.monotonic() + CATCH_UP_TIMEOUT_S, "the node did not catch up"
+                    has_met_leader = True
+                elif not has_answered:
+                    deadline_s, reason = (
+                        time.monotonic() + LEADER_TIMEOUT_S,
+                        _NO_LEADER,
+                    )
+                has_answered = True
+            time.sleep(POLL_S)
+        raise self._start_failure(reason)
+
+    def remove(self, name: str, files: Collection[Path]) -> None:
+        """Stop a node that was just set up, and delete its files and data."""
+        if self.uses_systemd:
+            _systemctl("disable", "--now", SERVICE)
+        elif self.config_path in files:
+            self._local_cluster.stop()
+        shutil.rmtree(self.data_root / name, ignore_errors=True)
+        remove_files(files, self.directory)
+
+    def client(self, name: str) -> Client:
+        """Return a client of the node's Unix socket."""
+        return Client((unix_url(str(self._socket(name))),), token=None, timeout_s=30.0, environ=self._environ)
+
+    def _socket(self, name: str) -> Path:
+        return SOCKET if self.uses_systemd else self.data_root / f"{name}.sock"
+
+    @cached_property
+    def _local_cluster(self) -> local_cluster.LocalCluster:
+        return local_cluster.load(self.config_path, self._environ, local_cluster.NODE_COMMAND)
+
+    def _is_running(self) -> bool:
+        if self.uses_systemd:
+            return _systemctl("is-active", SERVICE).returncode == 0
+        local_cluster.reap()
+        return bool(self._local_cluster.running())
+
+    def _start_failure(self, message: str) -> Failure:
+        if self.uses_systemd:
+            return Failure(message, ExitCode.UNREACHABLE, facts=[f"its log: journalctl -u {SERVICE}"])
+        return Failure(
+            message, ExitCode.UNREACHABLE, facts=local_cluster.log_facts(self._local_cluster.members)
+        )

@@ -1,0 +1,491 @@
+"""Run all nodes of a configuration as local processes.
+
+A pid file counts only while ``/proc/<pid>/cmdline`` (without ``/proc``: ``ps``) has the command that was started, as the
+system can reuse the number. After ``qdns run --takeover`` the command is another one, and is in a file beside the pid file.
+"""
+
+import contextlib
+import errno
+import fcntl
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from node.cli.api_address import config_path, load_config, token
+from node.cli.errors import ConfigFailure, ExitCode, Failure
+
+if TYPE_CHECKING:
+    import requests
+
+    from node.config.model import Config, Node
+
+POLL_S = 0.05
+KILL_TIMEOUT_S = 5.0
+VISIBLE_TIMEOUT_S = 1.0
+VISIBLE_POLL_S = 0.001
+LOG_TAIL_BYTES = 16_384
+PS_TIMEOUT_S = 5.0
+PROC = Path("/proc")
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """A process with its command, pid file and log file."""
+
+    name: str
+    words: tuple[str, ...]
+    pid_path: Path
+    log_path: Path
+
+    def pid(self) -> int | None:
+        """Return the process ID if the process runs."""
+        pid = self.last_pid()
+        return pid if pid is not None and _is_running(pid, self._current_words()) else None
+
+    @property
+    def _successor_path(self) -> Path:
+        return self.pid_path.with_suffix(".command")
+
+    def _current_words(self) -> Sequence[str]:
+        try:
+            return os.fsdecode(self._successor_path.read_bytes()).split("\0")
+        except OSError:
+            return self.words
+
+    def record_takeover(self) -> None:
+        """Record that this process has replaced the one in the pid file, if there is such a file."""
+        if self.pid_path.exists():
+            self._successor_path.write_bytes(os.fsencode("\0".join(sys.orig_argv)))
+            self.pid_path.write_text(f"{os.getpid()}\n", "ascii")
+
+    def last_pid(self) -> int | None:
+        """Return the process ID in the pid file."""
+        try:
+            return int(self.pid_path.read_text("ascii"))
+        except (OSError, ValueError):
+            return None
+
+    def start(self, directory: Path, environ: Mapping[str, str]) -> "subprocess.Popen[bytes]":
+        """Start the process in its own session, so that Ctrl-C does not reach it."""
+        self.pid_path.parent.mkdir(parents=True, exist_ok=True)
+        self.forget()
+        with self.log_path.open("ab") as log:
+            process = subprocess.Popen(  # noqa: S603
+                self.words,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=directory,
+                env=dict(environ),
+                start_new_session=True,
+            )
+        self.pid_path.write_text(f"{process.pid}\n", "ascii")
+        self._wait_visible(process)
+        return process
+
+    def _wait_visible(self, process: "subprocess.Popen[bytes]") -> None:
+        """Wait until the kernel shows the new command line."""
+        deadline_s = time.monotonic() + VISIBLE_TIMEOUT_S
+        while self.pid() is None and process.poll() is None and time.monotonic() < deadline_s:
+            time.sleep(VISIBLE_POLL_S)
+
+    def send(self, signal_number: signal.Signals) -> bool:
+        """Send a signal; return False if the process does not run."""
+        pid = self.pid()
+        if pid is None:
+            return False
+        try:
+            os.kill(pid, signal_number)
+        except ProcessLookupError:
+            return False
+        return True
+
+    def forget(self) -> None:
+        """Remove the pid file."""
+        self.pid_path.unlink(missing_ok=True)
+        self._successor_path.unlink(missing_ok=True)
+
+    def started_s(self) -> float | None:
+        """Return the start time in seconds since 1970, from the pid file."""
+        try:
+            return self.pid_path.stat().st_mtime
+        except OSError:
+            return None
+
+    def log_tail(self, lines: int) -> list[str]:
+        """Return the last lines of the log."""
+        try:
+            with self.log_path.open("rb") as log:
+                log.seek(max(0, log.seek(0, os.SEEK_END) - LOG_TAIL_BYTES))
+                text = log.read().decode("utf-8", "replace")
+        except OSError:
+            return []
+        return text.splitlines()[-lines:] if lines else []
+
+
+_PF_EXITING = 4
+"""Flag of the Linux kernel (include/linux/sched.h)."""
+
+
+def _is_running(pid: int, words: Sequence[str]) -> bool:
+    """Check whether a process runs with this command."""
+    expected = [os.fsencode(word) for word in words]
+    try:
+        command = (PROC / f"{pid}/cmdline").read_bytes()
+        if not command:
+            return _is_exiting(pid)
+        return command.split(b"\0")[:-1] == expected
+    except OSError:
+        if (PROC / "self").exists():  # the system has /proc, so the process is gone
+            return False
+    try:
+        ps = ["ps", "-ww", "-o", "stat=,args=", "-p", f"{pid}"]
+        listing = subprocess.run(ps, capture_output=True, check=False, timeout=PS_TIMEOUT_S).stdout  # noqa: S603
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+    state, _, command = listing.strip().partition(b" ")
+    return not state.startswith(b"Z") and command.strip() == b" ".join(expected)
+
+
+def _is_exiting(pid: int) -> bool:
+    """Check whether a process without a command line still ends, with its sockets open; see proc(5)."""
+    # The fields are counted from the last ")", as the name of the program before it can contain anything.
+    state, *_, flags = (PROC / f"{pid}/stat").read_bytes().rpartition(b")")[2].split()[:7]
+    return state != b"Z" and bool(int(flags) & _PF_EXITING)
+
+
+def reap(pid: int = -1) -> int | None:
+    """Reap ended child processes; return the exit code of the last one (negative: a signal).
+
+    With a ``pid``, wait for that one; None if it is not a child process.
+    """
+    code = None
+    with contextlib.suppress(ChildProcessError):
+        while True:
+            ended_pid, status = os.waitpid(pid, os.WNOHANG if pid < 0 else 0)
+            if ended_pid == 0:
+                break
+            code = os.waitstatus_to_exitcode(status)
+    return code
+
+
+def stop_all(programs: Sequence[Program], timeout_s: float) -> list[Program]:
+    """Stop programs with SIGTERM, after the timeout with SIGKILL. Return those that needed SIGKILL."""
+    for program in programs:
+        program.send(signal.SIGTERM)
+    remaining = _wait_ended(programs, timeout_s)
+    for program in remaining:
+        program.send(signal.SIGKILL)
+    _wait_ended(remaining, KILL_TIMEOUT_S)
+    for program in programs:
+        if program.pid() is None:
+            program.forget()
+    return remaining
+
+
+def _wait_ended(programs: Sequence[Program], timeout_s: float) -> list[Program]:
+    """Wait for programs to end; return those that still run after the timeout."""
+    deadline_s = time.monotonic() + timeout_s
+    running = list(programs)
+    while True:
+        reap()
+        running = [program for program in running if program.pid() is not None]
+        if not running or time.monotonic() >= deadline_s:
+            return running
+        time.sleep(POLL_S)
+
+
+NODE_COMMAND = (sys.executable, "-m", "node")
+START_TIMEOUT_S = 120.0
+"""Seconds to wait for the nodes, enough on a busy machine; a node that ends is reported at once."""
+STOP_TIMEOUT_S = 10.0
+
+RESPONSE_BYTES_MAX = 16 * 1024 * 1024
+REQUEST_TIMEOUT_S = 1.0
+LOG_LINES_SHOWN = 12
+
+NO_FILE = "no cluster.toml found in this directory"
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A node and its process."""
+
+    name: str
+    api: str
+    dns: tuple[str, ...]
+    listens: tuple[tuple[str, str], ...]
+    """Addresses to listen on: (``udp`` or ``tcp``, ``ip:port``)."""
+    program: Program
+    data_dir: Path
+
+
+@dataclass(frozen=True, slots=True)
+class Ready:
+    """The leader of the started cluster, and the time it took."""
+
+    leader: str
+    """Empty if the nodes do not tell it without a token."""
+    after_s: float
+
+
+class LocalCluster:
+    """The nodes of a configuration as local processes."""
+
+    def __init__(
+        self,
+        members: Sequence[Member],
+        directory: Path,
+        environ: Mapping[str, str],
+        ca: Path | None = None,
+    ) -> None:
+        """``ca`` verifies the API certificates; by default the system's CA certificates do."""
+        self._ca = ca
+        self.members = tuple(members)
+        self.directory = directory
+        """Directory for pid files, logs and the lock."""
+        self._environ = environ
+
+    def member(self, name: str) -> Member:
+        """Return the node with this name. Raises ``Failure``."""
+        for member in self.members:
+            if member.name == name:
+                return member
+        names = ", ".join(member.name for member in self.members)
+        raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
+
+    def running(self) -> list[Member]:
+        """Return the running nodes."""
+        return [member for member in self.members if member.program.pid() is not None]
+
+    @contextlib.contextmanager
+    def locked(self) -> Iterator[None]:
+        """Lock out other ``qdns cluster`` commands that start or stop nodes. Raises ``Failure``."""
+        self.directory.mkdir(parents=True, exist_ok=True)
+        with (self.directory / "lock").open("a") as lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise Failure(
+                    "another command is starting or stopping nodes of this cluster", ExitCode.CONFLICT
+                ) from None
+            yield
+
+    def start(self, members: Sequence[Member]) -> None:
+        """Start nodes. Raises ``Failure`` if an address is in use."""
+        unavailable: list[str] = []
+        for member in members:
+            unavailable += unavailable_addresses(member.name, member.listens)
+        if unavailable:
+            raise Failure(
+                "the nodes cannot start: some addresses cannot be used",
+                ExitCode.CONFLICT,
+                facts=unavailable,
+                hint="stop an older cluster: qdns cluster down",
+            )
+        for member in members:
+            member.program.start(_code_directory(), self._environ)
+
+    def wait_ready(
+        self,
+        members: Sequence[Member],
+        timeout_s: float = START_TIMEOUT_S,
+        is_interrupted: Callable[[], bool] = lambda: False,
+    ) -> Ready:
+        """Wait until these nodes are ready and a leader is known. Raises ``Failure``, ``KeyboardInterrupt`` if ``is_interrupted``."""
+        begun_s = time.monotonic()
+        waiting = list(members)
+        api_token = token(None, self._environ)
+        while time.monotonic() - begun_s < timeout_s:
+            self._require_alive(members)
+            if is_interrupted():
+                raise KeyboardInterrupt
+            waiting = [member for member in waiting if not _is_ready(member, api_token, self._ca)]
+            leader = None if waiting else _leader(members, api_token, self._ca)
+            if leader is not None:
+                return Ready(leader, time.monotonic() - begun_s)
+            time.sleep(POLL_S)
+        names = ", ".join(member.name for member in waiting) or "a leader"
+        raise Failure(
+            f"not ready after {timeout_s:g} s: {names}",
+            ExitCode.UNREACHABLE,
+            facts=log_facts(waiting or members),
+            hint="qdns cluster logs",
+        )
+
+    def _require_alive(self, members: Sequence[Member]) -> None:
+        reap()
+        dead = [member for member in members if member.program.pid() is None]
+        if dead:
+            names = ", ".join(member.name for member in dead)
+            raise Failure(f"{names} stopped right after starting", ExitCode.UNREACHABLE, facts=log_facts(dead))
+
+    def stop(self, members: Sequence[Member] | None = None) -> list[Member]:
+        """Stop nodes, all by default; return those that were running."""
+        running = [member for member in members or self.members if member.program.pid() is not None]
+        stop_all([member.program for member in members or self.members], STOP_TIMEOUT_S)
+        if members is None:
+            for member in self.members:
+                _stop_workers(member)
+        return running
+
+    def kill(self, member: Member) -> bool:
+        """Kill a node with SIGKILL; return False if it does not run."""
+        was_running = member.program.send(signal.SIGKILL)
+        stop_all([member.program], STOP_TIMEOUT_S)
+        return was_running
+
+    def watch(self, report: Callable[[str], None], is_interrupted: Callable[[], bool]) -> None:
+        """Report each node that ends or starts again, until ``is_interrupted``."""
+        pids = {member.name: member.program.last_pid() for member in self.members}
+        while not is_interrupted():
+            for member in self.members:
+                old_pid, pid = pids[member.name], member.program.pid()
+                if pid == old_pid:
+                    continue
+                pids[member.name] = pid
+                change = _ending(old_pid) if pid is None else "is running again"
+                report(f"{member.name} {change}")
+            time.sleep(POLL_S)
+
+
+def _stop_workers(member: Member) -> None:
+    """Stop the UDP workers that a killed node has left."""
+    from node.dns.worker.process import stop_orphans
+
+    stop_orphans(member.data_dir / "udp_workers")
+
+
+def _ending(pid: int | None) -> str:
+    """Return how a node ended."""
+    code = None if pid is None else reap(pid)
+    if code is None:
+        return "stopped"
+    if code < 0:
+        return f"was stopped by {signal.Signals(-code).name}"
+    return f"stopped with exit code {code}"
+
+
+def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) -> LocalCluster:
+    """Return the local cluster of a configuration. Raises ``Failure``.
+
+    ``command`` is the part before ``run``: ``NODE_COMMAND``, or a fake in tests.
+    """
+    config_file = config_path(path, environ)
+    if config_file is None:
+        raise ConfigFailure(f"error: {NO_FILE}\nhint: qdns cluster up -c FILE   or a single node: qdns dev")
+    config_file = config_file.absolute()
+    config = load_config(config_file, environ, None, needs_node=False)
+    directory = _directory(config)
+    local_nodes = config.nodes if config.cluster.node is None else (config.node,)
+    members = [_member(node, config_file, directory, command, environ) for node in local_nodes]
+    tls = config.api.tls
+    return LocalCluster(members, directory, environ, tls.ca if tls is not None else None)
+
+
+def record_takeover(config: "Config") -> None:
+    """Let ``qdns cluster`` find this process, which has taken over the node of ``config``. Raises ``OSError``."""
+    _program(config.node.name, (), _directory(config)).record_takeover()
+
+
+def _directory(config: "Config") -> Path:
+    return config.data_dir.absolute().parent
+
+
+def _program(name: str, words: tuple[str, ...], directory: Path) -> Program:
+    return Program(name, words, directory / f"{name}.pid", directory / f"{name}.log")
+
+
+def _member(
+    node: "Node", path: Path, directory: Path, command: Sequence[str], environ: Mapping[str, str]
+) -> Member:
+    words = (*command, "run", "-c", str(path), "--node", node.name)
+    program = _program(node.name, words, directory)
+    listens = [("tcp", node.bind), ("tcp", node.api_listen)]
+    for address in node.dns:
+        listens += [("udp", address), ("tcp", address)]
+    data_dir = load_config(path, environ, node.name).data_dir
+    return Member(node.name, node.api, node.dns, tuple(listens), program, data_dir)
+
+
+def _code_directory() -> Path:
+    """Return the directory of the packages, so that the nodes run the same code."""
+    return Path(__file__).parents[3]
+
+
+def unavailable_addresses(name: str, listens: Sequence[tuple[str, str]]) -> Iterator[str]:
+    """Yield the addresses that a node cannot bind, with the reason."""
+    for protocol, address in listens:
+        host, _, port = address.rpartition(":")
+        host = host.strip("[]")
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        kind = socket.SOCK_DGRAM if protocol == "udp" else socket.SOCK_STREAM
+        try:
+            with socket.socket(family, kind) as trial:
+                if protocol == "tcp":
+                    trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                elif hasattr(socket, "SO_REUSEPORT"):  # the node adopts the running UDP workers of a killed one
+                    trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+                trial.bind((host, int(port)))
+        except OSError as error:
+            yield f"{name}  {protocol} {address}  {_bind_reason(error)}"
+
+
+def _bind_reason(error: OSError) -> str:
+    reasons = {
+        errno.EADDRINUSE: "in use by another program",
+        errno.EADDRNOTAVAIL: "not an address of this machine",
+        errno.EACCES: "ports below 1024 need root",
+    }
+    return reasons.get(error.errno or 0, os.strerror(error.errno or 0).lower())
+
+
+def _get(url: str, api_token: str | None, ca: Path | None) -> "requests.Response | None":
+    """Return the response of a node, or None while it cannot be reached."""
+    from node.util.http_client import HttpError, Limits, fetch
+    from node.util.tls import trusting_context
+
+    headers = {} if api_token is None else {"Authorization": f"Bearer {api_token}"}
+    try:
+        tls = trusting_context(ca) if ca is not None else None
+        return fetch("GET", url, Limits(REQUEST_TIMEOUT_S, RESPONSE_BYTES_MAX), headers=headers, tls=tls)
+    except (HttpError, OSError):
+        return None
+
+
+def _is_ready(member: Member, api_token: str | None, ca: Path | None) -> bool:
+    response = _get(f"{member.api}/readyz", api_token, ca)
+    return response is not None and response.status_code == 200
+
+
+def _leader(members: Sequence[Member], api_token: str | None, ca: Path | None) -> str | None:
+    """Return the leader if a node knows it, an empty name without a valid token, and otherwise None."""
+    is_refused = False
+    for member in members:
+        response = _get(f"{member.api}/v1/status?scope=local", api_token, ca)
+        if response is None:
+            continue
+        try:
+            row = response.json()
+        except ValueError:
+            continue
+        is_refused = is_refused or response.status_code in (401, 403)
+        if isinstance(row, dict) and row.get("leader"):
+            return str(row["leader"])
+    return "" if is_refused else None
+
+
+def log_facts(members: Sequence[Member]) -> list[str]:
+    """Return the path and the last lines of each log, for an error."""
+    facts = []
+    for member in members:
+        facts.append(f"{member.name}: {member.program.log_path}")
+        facts += [f"  {line}" for line in member.program.log_tail(LOG_LINES_SHOWN)]
+    return facts

@@ -1,0 +1,1 @@
+"""The interfaces of other systems: etcd, PowerDNS, DynDNS and external-dns. An outer package."""

@@ -1,0 +1,227 @@
+"""The webhook provider of Kubernetes' external-dns, version 1.
+
+external-dns sends all changes in one request and repeats it until it succeeds. So ``adjust_rrsets`` takes out beforehand what
+would be refused: one wrong Ingress must not block the others. Its "endpoints" are RRsets.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Annotated
+
+import msgspec
+import structlog
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Proposal, Reply, Request, compute_if_large
+from node.api.http.json_encoding import encode
+from node.api.http.names import closest_zone, default_ttl, read_name, read_rdatas, read_type
+from node.api.http.problem_details import Problem, problem_response
+from node.api.http.request_body import Body, read_model
+from node.api.http.routes import Route
+from node.compat.powerdns.contents import record_content
+from node.compat.powerdns.handlers import no_content
+from node.compat.powerdns.rows import Row
+from node.state.apply.aliases import alias_service
+from node.state.apply.signing import find_own_rrset, own_rrset, own_rrsets
+from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
+from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
+from node.state.model.token_scopes import Need, allows
+from node.state.state import Refused, State, is_read_only, is_service
+from node.zone.name import ROOT, Name, plain
+from node.zone.rrset import (
+    AAAA,
+    ALIAS,
+    CNAME,
+    RDATAS_MAX,
+    TTL_MAX,
+    A,
+    RRset,
+    make_rrset,
+    type_to_text,
+    with_rdatas,
+)
+from node.zone.zone import Zone
+
+MEDIA_TYPE = "application/external.dns.webhook+json;version=1"
+_WRITE = "records:write"
+_WITHOUT_FINAL_DOT = frozenset(map(read_type, ("ALIAS", "CNAME", "MX", "NS", "PTR")))
+_TYPES = _WITHOUT_FINAL_DOT | frozenset(map(read_type, ("A", "AAAA", "TXT", "SRV", "NAPTR")))
+_Change = AddRdatas | PutRRset | RemoveRdatas
+logger = structlog.get_logger()
+
+
+class WebhookRRset(Body, forbid_unknown_fields=False):
+    """An RRset; TTL 0 stands for the present or default one."""
+
+    name: str = msgspec.field(default="", name="dnsName")
+    type: str = msgspec.field(default="", name="recordType")
+    ttl: int = msgspec.field(default=0, name="recordTTL")
+    targets: Annotated[list[str], msgspec.Meta(max_length=RDATAS_MAX)] | None = None
+    labels: dict[str, str] | None = None
+
+
+class WebhookChanges(Body, rename="camel"):
+    """Changes of any zones. Unknown keys are refused, or changes of releases that write ``Create`` would get lost."""
+
+    create: list[WebhookRRset] | None = None
+    update_old: list[WebhookRRset] | None = None
+    update_new: list[WebhookRRset] | None = None
+    delete: list[WebhookRRset] | None = None
+
+
+def _route(method: str, path: str) -> Route:
+    bytes_max = ENTRY_BYTES_MAX if method == "POST" else None
+    return Route(
+        method,
+        f"/external-dns{path}",
+        _WRITE,
+        documented=False,
+        body_bytes_max=bytes_max,
+        render_problem=_render_problem,
+    )
+
+
+def _render_problem(problem: Problem, _state: State) -> Response:
+    """Answer with status 503 in place of 409 and 429, after which external-dns would exit."""
+    if problem.code in ("conflict", "too_many_writes"):
+        logger.warning("external_dns.refused", detail=problem.detail)
+        problem = Problem("busy", problem.detail, problem.hint)
+    return problem_response(problem)
+
+
+@_route("GET", "")
+def negotiate(_context: ApiContext, _request: Request) -> Response:
+    """Return an empty domain filter: external-dns asks only at its start, and would miss new zones."""
+    return Response(b"{}", media_type=MEDIA_TYPE)
+
+
+@_route("GET", "/records")
+def list_rrsets(context: ApiContext, request: Request) -> Reply:
+    """List the RRsets that the client may change."""
+    state = context.state()
+
+    def encoded_rows() -> Iterator[bytes]:
+        for zone in state.zones.values():
+            for rrset in until_cancelled(zone.iter_rrsets()):
+                is_writable = _writable_zone(state, request, rrset.name, rrset.type) is zone
+                if is_writable and own_rrset(state, zone.name, rrset) is not None:
+                    yield encode(_row(rrset))
+
+    rrset_count = sum(zone.rrset_count for zone in state.zones.values())
+    return compute_if_large(rrset_count, lambda: _list_response(encoded_rows()))
+
+
+@_route("POST", "/adjustendpoints")
+def adjust_rrsets(context: ApiContext, request: Request) -> Response:
+    """Return the desired RRsets as they will be listed. Wrong ones stay as they are, so that a typo deletes nothing."""
+    state, rows, problems = context.state(), [], []
+    given = [] if request.body.strip() == b"null" else read_model(list[WebhookRRset], request)
+    for desired in until_cancelled(given):
+        rrset = None
+        try:
+            name, type_ = read_name(desired.name), read_type(desired.type)
+            zone = _writable_zone(state, request, name, type_)
+            if zone is not None:
+                # If reading the desired RRset fails, the present one is returned, so external-dns sees nothing
+                # to change.
+                rrset = find_own_rrset(state, zone, name, type_)
+                rrset = _read_rrset(state, zone, desired)
+        except Problem as problem:
+            problems.append(f"{desired.name[:255]}: {problem.detail}")
+        if rrset is not None:
+            rows.append(encode(_row(rrset) | {"labels": desired.labels or {}}))
+    if problems:
+        logger.warning("external_dns.ignored", count=len(problems), first=problems[0])
+    return _list_response(rows)
+
+
+@_route("POST", "/records")
+def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
+    """Apply all changes or none. Names outside of writable zones are ignored: ownership records of an apex can be there."""
+    state, body = context.state(), read_model(WebhookChanges, request)
+    changes: dict[Name, list[_Change]] = defaultdict(list)
+    # ``update_old`` is not needed: ``update_new`` replaces the whole RRset.
+    for change, given in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
+        for webhook_rrset in until_cancelled(given or ()):
+            zone = closest_zone(state, read_name(webhook_rrset.name))
+            if zone is not None and not is_read_only(state, zone):
+                changes[zone.name].append(change(_read_rrset(state, zone, webhook_rrset)))
+    steps = tuple(
+        ChangeZone(zone, _without_alias_conflicts(state.zones[zone], zone_changes))
+        for zone, zone_changes in changes.items()
+    )
+    steps = tuple(step for step in steps if step.changes)
+    return Proposal(BatchCommand(steps), no_content, _refuse) if steps else Response(status_code=204)
+
+
+def _without_alias_conflicts(zone: Zone, changes: list[_Change]) -> tuple[_Change, ...]:
+    """Leave out the addresses and CNAMEs at the name of an ALIAS that stays.
+
+    By default external-dns does not manage ALIAS records, and takes their names for free. ``adjust_rrsets`` cannot know
+    whether it will delete one.
+    """
+    deleted = {
+        change.rrset.name
+        for change in changes
+        if isinstance(change, RemoveRdatas) and change.rrset.type == ALIAS
+    }
+    allowed, problems = [], []
+    for change in changes:
+        name = change.rrset.name
+        if change.rrset.type in (A, AAAA, CNAME) and name in zone.aliases and name not in deleted:
+            problems.append(f"{plain(name)}: it has an ALIAS")
+        else:
+            allowed.append(change)
+    if problems:
+        logger.warning("external_dns.ignored", count=len(problems), first=problems[0])
+    return tuple(allowed)
+
+
+def _refuse(refused: Refused, _state: State) -> Problem:
+    """Return status 503, after which external-dns plans again. It exits after 4xx, and never shows the reason."""
+    logger.warning("external_dns.refused", detail=refused.detail)
+    return Problem("not_ready", refused.detail, refused.hint)
+
+
+def _writable_zone(state: State, request: Request, name: Name, type_: int) -> Zone | None:
+    """Return the zone of an RRset if the client may change it. Addresses of services follow their health checks."""
+    zone = closest_zone(state, name)
+    is_managed = is_service(state, name) and type_ in (A, AAAA, CNAME, ALIAS)
+    if zone is None or type_ not in _TYPES or is_managed or is_read_only(state, zone):
+        return None
+    return zone if allows(request.identity.scopes, Need(_WRITE, zone.name, name, type_)) else None
+
+
+def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
+    """Return the RRset with what external-dns does not know of the present one. Raises ``Problem``."""
+    name, type_ = read_name(given.name), read_type(given.type)
+    rdatas = read_rdatas(type_, given.targets or (), ROOT, "/targets")
+    if not rdatas or not 0 <= given.ttl <= TTL_MAX:
+        raise Problem("invalid", f"a record needs a target and a TTL of at most {TTL_MAX}")
+    if type_ == CNAME:  # external-dns deletes its addresses when it adds a CNAME
+        has_others = any(other.type not in (A, AAAA, CNAME, ALIAS) for other in own_rrsets(state, zone, name))
+        if has_others or len(set(rdatas)) > 1:
+            raise Problem("invalid", "a CNAME must be the only record of its name")
+    if type_ == ALIAS and len(set(rdatas)) > 1:
+        raise Problem("invalid", "an ALIAS has only one target")
+    if type_ == ALIAS and alias_service(zone.name, make_rrset(name, type_, 0, rdatas)) is None:
+        raise Problem("invalid", "the target of an ALIAS must be a host name")
+    present = find_own_rrset(state, zone, name, type_)
+    if present is None:
+        return make_rrset(name, type_, given.ttl or default_ttl(state, zone.name), rdatas)
+    return with_rdatas(present, rdatas, given.ttl or present.ttl)
+
+
+def _row(rrset: RRset) -> Row:
+    targets = [record_content(rrset.type, rdata) for rdata in rrset.rdatas]
+    if rrset.type in _WITHOUT_FINAL_DOT:
+        # The root keeps its dot, as in the null MX record "0 .".
+        targets = [target if target.split()[-1] == "." else target.removesuffix(".") for target in targets]
+    type_ = type_to_text(rrset.type)
+    return {"dnsName": plain(rrset.name), "recordType": type_, "recordTTL": rrset.ttl, "targets": targets}
+
+
+def _list_response(rows: Iterable[bytes]) -> Response:
+    return Response(b"[%s]" % b",".join(rows), media_type=MEDIA_TYPE)

@@ -1,0 +1,264 @@
+"""Turns the RRsets of a request into a command.
+
+A change of a service's RRset changes the endpoints of the service. It cannot be combined with other changes.
+"""
+
+import re
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from node.api.auth.authentication import require_scope
+from node.api.http.http_types import Identity
+from node.api.http.names import default_ttl, read_name, read_rdatas, read_type
+from node.api.http.problem_details import Problem
+from node.compat.etcd.keys import plain_comment
+from node.compat.powerdns.bodies import RRsetChange
+from node.compat.powerdns.contents import keeps_text
+from node.compat.powerdns.rows import is_of, join_comments, service_comment, shows_endpoints
+from node.health.service import Endpoint, Service, canonical_address
+from node.state.apply.signing import find_own_rrset
+from node.state.model.command import ChangeZone, Command, PutService
+from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
+from node.state.state import ServiceState, State
+from node.zone.name import Name, is_within, plain, to_text
+from node.zone.rrset import (
+    AAAA,
+    ANY,
+    KEY_TYPES,
+    NS,
+    SOA,
+    A,
+    RRset,
+    WrittenComment,
+    WrittenForm,
+    comparable_rdatas,
+    with_records,
+)
+
+_CHANGE_TYPES = ("REPLACE", "DELETE", "EXTEND", "PRUNE")
+_USUAL_NAME = re.compile(r"[a-z0-9_/.*-]+")
+_DELETED_COMMENT = "deleted by a client of the PowerDNS API, but served until it is replaced"
+
+
+def read_absolute_name(text: str) -> Name:
+    """Read a name with its final dot. Raises ``Problem``."""
+    if not text.endswith("."):
+        raise Problem("invalid", f"DNS Name '{text[:300]}' is not canonical", "it needs a final dot")
+    return read_name(text)
+
+
+def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identity: Identity) -> Command | None:
+    """Return the command for the changes, None without any. Raises ``Problem``."""
+    changes: list[Change] = []
+    required: list[Prerequisite] = []
+    services: dict[Name, Service] = {}
+    seen: set[tuple[Name, int, str]] = set()
+    latest: dict[tuple[Name, int], RRset | None] = {}  # what earlier changes of the request have made
+    for position, rrset_change in enumerate(given):
+        where = f"/rrsets/{position}"
+        name, type_ = _read_key(zone, rrset_change)
+        change_type = rrset_change.changetype.upper()
+        if change_type not in _CHANGE_TYPES:
+            raise Problem(
+                "invalid", f"{where}/changetype '{change_type[:20]}' is not one of {', '.join(_CHANGE_TYPES)}"
+            )
+        if (name, type_, change_type) in seen:
+            raise Problem("invalid", f"Duplicate RRset {_title(rrset_change)} with changetype: {change_type}")
+        seen.add((name, type_, change_type))
+        if type_ in (A, AAAA) and shows_endpoints(state, name) and state.services[name].service.zone == zone:
+            stored = state.services[name]
+            _require_only_addresses(stored, rrset_change)
+            services[name] = _with_addresses(services.get(name, stored.service), rrset_change, type_)
+            continue
+        stored_rrset = find_own_rrset(state, state.zones[zone], name, type_)
+        present = latest.get((name, type_), stored_rrset)
+        if change_type == "REPLACE" and rrset_change.records is None:
+            # Only the comments change, but the whole RRset is written. Its records must be those that were read.
+            if (name, type_, "EXTEND") in seen or (name, type_, "PRUNE") in seen:
+                raise Problem(
+                    "invalid", f"{where}: change only the comments before EXTEND and PRUNE, not after them"
+                )
+            # At the apex of a signed zone, the RRset also has the cluster's keys, which this API does not show.
+            is_key = type_ in KEY_TYPES
+            compared = state.zones[zone].get(name, type_) if is_key else stored_rrset
+            rdatas = () if compared is None else compared.rdatas
+            required.append(Prerequisite("rrset-equals" if rdatas else "rrset-absent", name, type_, rdatas))
+        change = _change(state, zone, rrset_change, present, where)
+        if isinstance(change, DeleteRRset) and name == zone and type_ in (SOA, NS) and stored_rrset is not None:
+            change = PutRRset(as_deleted(stored_rrset))
+        if isinstance(change, PutRRset | DeleteRRset):
+            latest[name, type_] = change.rrset if isinstance(change, PutRRset) else None
+        changes.append(change)
+    services = {name: service for name, service in services.items() if service != state.services[name].service}
+    if not services:
+        return ChangeZone(zone, tuple(changes), tuple(required)) if changes else None
+    return _service_command(state, services, changes, identity)
+
+
+def as_deleted(rrset: RRset) -> RRset:
+    """Return the SOA or NS records of a zone so that DNS still has them, but this API does not show them.
+
+    Terraform changes an RRset with two requests, DELETE and REPLACE. Between them the zone must keep working.
+    """
+    return replace(rrset, comment=_DELETED_COMMENT, written=WrittenForm(is_deleted=True))
+
+
+def read_rrsets(state: State, zone: Name, given: Sequence[RRsetChange]) -> list[RRset]:
+    """Return the RRsets of a new zone. Raises ``Problem``."""
+    rrsets: dict[tuple[Name, int], RRset] = {}
+    for position, rrset_change in enumerate(given):
+        if rrset_change.changetype.upper() not in ("", "REPLACE"):
+            raise Problem(
+                "invalid", f"{_title(rrset_change)}: a new zone starts with records, not with changes"
+            )
+        change = _change(state, zone, rrset_change, None, f"/rrsets/{position}")
+        if isinstance(change, PutRRset):
+            key = (change.rrset.name, change.rrset.type)
+            if key in rrsets:
+                raise Problem("invalid", f"Duplicate RRset {_title(rrset_change)}", "list its records together")
+            rrsets[key] = change.rrset
+    return list(rrsets.values())
+
+
+def _title(rrset_change: RRsetChange) -> str:
+    return f"{rrset_change.name} IN {rrset_change.type}"
+
+
+def _read_key(zone: Name, rrset_change: RRsetChange) -> tuple[Name, int]:
+    name, type_ = read_absolute_name(rrset_change.name), read_type(rrset_change.type)
+    if not is_within(name, zone):
+        raise Problem("invalid", f"{to_text(name)} is not inside the zone {to_text(zone)}")
+    if type_ == ANY:
+        raise Problem("invalid", f"{_title(rrset_change)}: name each type")
+    return name, type_
+
+
+def _change(state: State, zone: Name, rrset_change: RRsetChange, present: RRset | None, where: str) -> Change:
+    name, type_ = _read_key(zone, rrset_change)
+    change_type = rrset_change.changetype.upper() or "REPLACE"
+    if change_type == "DELETE":
+        return DeleteRRset(name, type_)
+    if present is None and not _USUAL_NAME.fullmatch(to_text(name)):  # such as a blank, which is a typo
+        raise Problem("invalid", f"Name '{to_text(name)}' contains unsupported characters")
+    if present is not None and present.is_marked_deleted:
+        if change_type == "PRUNE":
+            return DeleteRRset(name, type_)
+        present = None
+        change_type = "REPLACE" if change_type == "EXTEND" else change_type
+    if change_type == "REPLACE" and not rrset_change.records:
+        # Without the key ``records``, only the comments change. An empty list deletes the RRset.
+        if rrset_change.records is None and rrset_change.comments is None:
+            raise Problem("invalid", f"No change for RRset {_title(rrset_change)}", "send records or comments")
+        if rrset_change.records is None and present is not None:
+            return PutRRset(_with_comments(present, rrset_change, present))
+        if any(comment.content for comment in rrset_change.comments or ()):
+            is_own_key = type_ in KEY_TYPES and name == zone and zone in state.signing
+            hint = "the zone's own keys are cryptokeys, which take no comments" if is_own_key else ""
+            raise Problem(
+                "invalid", f"{_title(rrset_change)}: an RRset without records cannot have comments", hint
+            )
+        return DeleteRRset(name, type_)
+    ttl = rrset_change.ttl
+    if ttl is None:
+        ttl = default_ttl(state, zone) if present is None else present.ttl
+    rrset = _with_contents(RRset(name, type_, ttl, ()), rrset_change, where)
+    if change_type == "REPLACE":
+        return PutRRset(_with_comments(rrset, rrset_change, present))
+    if rrset_change.comments:
+        raise Problem("invalid", f"{where}/comments: only REPLACE changes comments")
+    if change_type == "EXTEND":
+        return AddRdatas(rrset)
+    return RemoveRdatas(RRset(name, type_, ttl, rrset.rdatas + rrset.disabled_rdatas))
+
+
+def _with_contents(rrset: RRset, rrset_change: RRsetChange, where: str) -> RRset:
+    records = rrset_change.records or []
+    rdatas = read_rdatas(rrset.type, [record.content for record in records], None, f"{where}/records")
+    if len(comparable_rdatas(rrset.type, rdatas)) < len(rdatas):
+        raise Problem("invalid", f"Duplicate record in RRset {_title(rrset_change)}")
+    enabled: list[bytes] = []
+    disabled: list[bytes] = []
+    texts = []
+    for record, rdata in zip(records, rdatas, strict=True):
+        (disabled if record.disabled else enabled).append(rdata)
+        if keeps_text(rrset.type, rdata, record.content):
+            texts.append((rdata, record.content))
+    written = WrittenForm(tuple(sorted(texts))) if texts else None
+    return with_records(replace(rrset, written=written), enabled, disabled)
+
+
+def _with_comments(rrset: RRset, rrset_change: RRsetChange, present: RRset | None) -> RRset:
+    """Return the RRset with the comments of the request. Without that key, the present ones stay."""
+    if rrset_change.comments is None and present is not None:
+        text, comments = plain_comment(present), present.written.comments if present.written else ()
+    else:
+        given = rrset_change.comments or ()
+        comments = tuple(
+            WrittenComment(comment.content, comment.account, comment.modified_at) for comment in given
+        )
+        text = join_comments(comments)
+    if comments == (WrittenComment(text, "", 0),) and text:
+        comments = ()  # the text alone says as much
+    texts = rrset.written.texts if rrset.written else ()
+    return replace(rrset, comment=text, written=WrittenForm(texts, comments) if texts or comments else None)
+
+
+def _require_only_addresses(stored: ServiceState, rrset_change: RRsetChange) -> None:
+    """Refuse comments and disabled records of a service, unless they are as they were read. Raises ``Problem``."""
+    if rrset_change.changetype.upper() not in ("REPLACE", "EXTEND"):
+        return
+    service = stored.service
+    owner = f"{_title(rrset_change)} belongs to the service {plain(service.fqdn)}"
+    if any(comment.content not in ("", service_comment(service)) for comment in rrset_change.comments or ()):
+        raise Problem("invalid", f"{owner}, which has no comments")
+    withdrawn = {endpoint.address for endpoint in service.endpoints}.difference(stored.published)
+    for record in rrset_change.records or ():
+        if record.disabled and _address(record.content) not in withdrawn:
+            hint = f"qdns endpoint drain {plain(service.fqdn)} {record.content}"
+            raise Problem("invalid", f"{owner}, whose health checks disable records", hint)
+
+
+def _with_addresses(service: Service, rrset_change: RRsetChange, type_: int) -> Service:
+    """Return the service with these addresses of one family; present endpoints stay as they are."""
+    given = [_address(record.content) for record in rrset_change.records or []]
+    present = {endpoint.address: endpoint for endpoint in service.endpoints if is_of(endpoint.address, type_)}
+    change_type = rrset_change.changetype.upper()
+    if change_type == "REPLACE" and rrset_change.records is None:
+        return service  # only the comments were sent, and a service has none of its own
+    if change_type == "EXTEND":
+        addresses = [*present, *given]
+    elif change_type == "PRUNE":
+        addresses = [address for address in present if address not in given]
+    else:
+        addresses = [] if change_type == "DELETE" else given
+    kept = [
+        endpoint
+        for endpoint in service.endpoints
+        if not is_of(endpoint.address, type_) or endpoint.address in addresses
+    ]
+    added = [Endpoint(address) for address in dict.fromkeys(addresses) if address not in present]
+    ttl = rrset_change.ttl if rrset_change.ttl is not None and change_type == "REPLACE" else service.ttl
+    return replace(service, endpoints=(*kept, *added), ttl=ttl)
+
+
+def _address(text: str) -> str:
+    try:
+        return canonical_address(text)
+    except ValueError as error:
+        raise Problem("invalid", str(error)) from None
+
+
+def _service_command(
+    state: State, services: dict[Name, Service], changes: list[Change], identity: Identity
+) -> PutService:
+    name, service = next(iter(services.items()))
+    if changes or len(services) > 1:
+        text = f"{to_text(name)} A/AAAA belongs to the service {plain(name)}"
+        raise Problem("invalid", f"{text}: change its endpoints in a separate request")
+    try:
+        require_scope(identity, "services:write")
+    except Problem as problem:
+        text = f"{to_text(name)} belongs to the service {plain(name)}: {problem.detail}"
+        raise Problem("invalid", text) from None
+    return PutService(service, state.services[name].index)

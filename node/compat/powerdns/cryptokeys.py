@@ -1,0 +1,159 @@
+"""Keys of signed zones. The ID of a key is its tag."""
+
+from collections.abc import Iterator
+from typing import Annotated, Literal
+
+from msgspec import Meta
+from starlette.responses import Response
+
+from node.api.auth.authentication import require_scope
+from node.api.auth.confirmation import require_confirmation
+from node.api.context import ApiContext
+from node.api.http.http_types import Compute, Proposal, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.request_body import read_model
+from node.api.v1.dnssec import SignBody, export_key, sign, sign_with_keys, unsign
+from node.api.v1.imported_keys import KEY_CHARACTERS_MAX, KeyFile
+from node.api.v1.signed_zones import ds_texts
+from node.compat.powerdns.bodies import PowerDnsBody
+from node.compat.powerdns.handlers import find_zone, no_content, powerdns_route
+from node.compat.powerdns.rows import Row
+from node.state.state import Accepted, State
+from node.zone.dnssec.key_algorithms import BY_NUMBER
+from node.zone.dnssec.keys import ZoneKey
+from node.zone.name import Name, plain
+from node.zone.rrset import DNSKEY, rdata_to_text
+
+_ALGORITHMS = {
+    "13": "p256",
+    "ecdsa256": "p256",
+    "ecdsap256sha256": "p256",
+    "15": "ed25519",
+    "ed25519": "ed25519",
+}
+
+
+_KEYS = "/api/v1/servers/localhost/zones/{id}/cryptokeys"
+_KEY = f"{_KEYS}/{{key}}"
+
+
+class CryptokeyState(PowerDnsBody):
+    """Whether a key is in use."""
+
+    echoed = frozenset(
+        {"type", "id", "dnskey", "ds", "cds", "flags", "keytype", "algorithm", "bits", "privatekey"}
+    )
+
+    active: bool = True
+    published: bool = True
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Refuse a key that is not in use."""
+        for key, value in (("active", self.active), ("published", self.published)):
+            if not value:
+                yield key, f"the keys of a zone are always {key}; delete it to stop signing"
+
+
+class CryptokeyBody(CryptokeyState):
+    """A new key, which signs everything."""
+
+    echoed = frozenset({"type", "id", "dnskey", "ds", "cds", "flags"})
+
+    keytype: Literal["ksk", "csk"] = "csk"
+    bits: Annotated[int, Meta(description="of a new key")] = 0
+    algorithm: str | int = "ecdsa256"
+    privatekey: Annotated[str, Meta(max_length=KEY_CHARACTERS_MAX)] = ""
+    content: Annotated[str, Meta(max_length=KEY_CHARACTERS_MAX, description="privatekey of older clients")] = ""
+
+
+@powerdns_route("GET", _KEYS, "read")
+def list_cryptokeys(context: ApiContext, request: Request) -> Response:
+    """PowerDNS: List the keys without their private parts."""
+    state = context.state()
+    zone = find_zone(state, request).name
+    keys = state.signing[zone].keys if zone in state.signing else ()
+    return json_response([_row(state, zone, key) for key in keys])
+
+
+@powerdns_route("GET", _KEY, "cluster:admin")
+def get_cryptokey(context: ApiContext, request: Request) -> Response:
+    """PowerDNS: Show a key with its private part."""
+    require_confirmation(context, request)
+    state = context.state()
+    zone = find_zone(state, request).name
+    key = _key(state, zone, request)
+    row = _row(state, zone, key) | {"privatekey": export_key(context, zone, key)[2]}
+    return json_response(row, headers={"Cache-Control": "no-store"})
+
+
+@powerdns_route("POST", _KEYS, "records:write")
+def post_cryptokey(context: ApiContext, request: Request) -> Proposal | Compute:
+    """PowerDNS: Sign the zone with a new or an imported key."""
+    zone = find_zone(context.state(), request).name
+    body = read_model(CryptokeyBody, request)
+
+    def answer(state: State, _accepted: Accepted) -> Response:
+        return json_response(_row(state, zone, state.signing[zone].keys[-1]), status=201)
+
+    if body.privatekey or body.content:  # a client that knows the key can sign after its token is revoked
+        require_scope(request.identity, "cluster:admin")
+        imported = SignBody(keys=(KeyFile(private_key=body.privatekey or body.content),))
+        return Compute(lambda: Proposal(sign_with_keys(context, zone, imported)[0], answer))
+    if body.bits not in (0, 256):
+        raise Problem("invalid", f"a new key has 256 bits, not {body.bits}")
+    algorithm = _ALGORITHMS.get(str(body.algorithm).lower())
+    if algorithm is None:
+        raise Problem(
+            "invalid", f"algorithm {str(body.algorithm)[:40]} is not supported", "ecdsa256 or ed25519"
+        )
+    return Proposal(sign(context, zone, SignBody(algorithm=algorithm)), answer)
+
+
+@powerdns_route("PUT", _KEY, "records:write")
+def put_cryptokey(context: ApiContext, request: Request) -> Response:
+    """PowerDNS: Accept that a key stays active."""
+    state = context.state()
+    _key(state, find_zone(state, request).name, request)
+    if request.body:
+        read_model(CryptokeyState, request)
+    return Response(status_code=204)
+
+
+@powerdns_route("DELETE", _KEY, "records:write")
+def delete_cryptokey(context: ApiContext, request: Request) -> Proposal:
+    """PowerDNS: Stop signing the zone, when its DS is gone."""
+    state = context.state()
+    zone = find_zone(state, request).name
+    if _key(state, zone, request) not in state.signing[zone].ksks:
+        raise Problem(
+            "invalid", "the ZSK signs the zone", f"to replace both keys: qdns dnssec roll {plain(zone)}"
+        )
+    return Proposal(unsign(context, zone), no_content)
+
+
+def _key(state: State, zone: Name, request: Request) -> ZoneKey:
+    """Return the key of the path. Raises ``Problem``."""
+    keys = {str(key.tag): key for key in state.signing[zone].keys} if zone in state.signing else {}
+    key = keys.get(request.values["key"])
+    if key is None:
+        raise Problem("not_found", "Not Found")
+    return key
+
+
+def _row(state: State, zone: Name, key: ZoneKey) -> Row:
+    ds = []
+    if zone in state.zones:
+        ds = [text for text in ds_texts(state, zone) if text.startswith(f"{key.tag} ")]
+    return {
+        "type": "Cryptokey",
+        "id": key.tag,
+        "keytype": state.signing[zone].role_of(key),
+        "active": True,
+        "published": key in state.signing[zone].published_keys,
+        "flags": key.flags,
+        "algorithm": BY_NUMBER[key.algorithm].mnemonic,
+        "bits": key.bits,
+        "dnskey": rdata_to_text(DNSKEY, key.dnskey),
+        "ds": ds,
+        "cds": ds,
+    }

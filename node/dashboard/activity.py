@@ -1,0 +1,144 @@
+"""The Activity pages: what happened in sentences, all events, and the details of one log entry."""
+
+from collections.abc import Iterator
+from itertools import dropwhile, groupby, islice
+from operator import attrgetter
+from shlex import quote
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Compute, Request
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_count
+from node.api.v1.event_rows import event_row
+from node.api.v1.events import entry_row, read_patterns
+from node.dashboard.layout import page, render_page
+from node.dashboard.sentences import ActivityLine, describe_event, entry_lines
+from node.state.changes.older_events import iter_kept_events
+from node.state.state import Event, State, event_matches
+from node.state.zone_view import find_readable_entry
+
+LINES_SHOWN = 50
+EVENTS_SHOWN = 100
+ENTRIES_READ_MAX = 5000
+"""A page ends after this number of log entries, however few of them match."""
+TOPICS = {
+    "": "Everything",
+    "health": "Failures and recoveries",
+    "zones": "Zones and records",
+    "services": "Service changes",
+    "dnssec": "DNSSEC",
+    "cluster": "Nodes and settings",
+}
+_TOPICS_OF_NOUNS = {
+    "verdict": "health",
+    "zone": "zones",
+    "catalog": "zones",
+    "import": "zones",
+    "service": "services",
+    "endpoint": "services",
+    "maintenance": "services",
+    "dnssec": "dnssec",
+}
+_HEALTH_ENDINGS = (".up", ".down", "failed", "resolved", ".expired", ".abandoned", "_started", "_ended")
+
+
+@page("/activity")
+def get_activity(context: ApiContext, request: Request) -> Compute:
+    """Show one sentence for each change or failure, newest first; with ``at`` what a log entry changed."""
+    index = read_count(request, "at", 0)
+    if index:
+        return Compute(lambda: _entry_page(context, request, index), kind="past")
+    return Compute(lambda: _activity_page(context, request))
+
+
+def _activity_page(context: ApiContext, request: Request) -> Response:
+    state, topic = context.state(), request.query.get("topic", "")
+    if topic not in TOPICS:
+        raise Problem("bad_request", f"topic={topic} is none of {', '.join(filter(None, TOPICS))}")
+    words = request.query.get("q", "").strip().lower()
+
+    def is_wanted(cause: Event) -> bool:
+        return topic in ("", _topic_of(cause)) and _mentions(cause, words)
+
+    lines: list[ActivityLine] = []
+    older = None
+    for count, (index, events) in enumerate(_iter_entries(state, request)):
+        if len(lines) >= LINES_SHOWN or count == ENTRIES_READ_MAX:
+            older = index + 1
+            break
+        lines += entry_lines(state, events, is_wanted)
+    return render_page(
+        "activity.html.j2", context, request, part="activity", tab="activity", command="qdns event list --follow",
+        lines=lines, older=older, topics=TOPICS, undoable={line.index for line in lines if _can_undo(state, line.index)},
+    )  # fmt: skip
+
+
+def _iter_entries(state: State, request: Request) -> Iterator[tuple[int, list[Event]]]:
+    """Yield the index and the events of each log entry before the parameter ``before``, newest first."""
+    before = read_count(request, "before", 0) or state.index + 1
+    events = dropwhile(lambda event: event.index >= before, iter_kept_events(state))
+    for index, group in groupby(until_cancelled(events), attrgetter("index")):
+        yield index, list(group)
+
+
+def _topic_of(event: Event) -> str:
+    if not event.actor and event.kind.endswith(_HEALTH_ENDINGS):
+        return "health"
+    return _TOPICS_OF_NOUNS.get(event.kind.partition(".")[0], "cluster")
+
+
+def _mentions(event: Event, words: str) -> bool:
+    return words in f"{event.subject} {event.actor} {event.reason}".lower()
+
+
+def _can_undo(state: State, index: int) -> bool:
+    entry = find_readable_entry(state, index)
+    return entry is not None and bool(entry.changes)
+
+
+@page("/activity/events")
+def get_events(context: ApiContext, request: Request) -> Compute:
+    """Show all events, also votes and other routine, newest first."""
+    return Compute(lambda: _events_page(context, request))
+
+
+def _events_page(context: ApiContext, request: Request) -> Response:
+    state, kind = context.state(), request.query.get("kind", "").strip()
+    patterns, words = read_patterns(kind), request.query.get("q", "").strip().lower()
+    shown: list[Event] = []
+    older = None
+    # A page ends between two log entries, because the link to the next one names an entry.
+    for count, (index, events) in enumerate(_iter_entries(state, request)):
+        if len(shown) >= EVENTS_SHOWN or count == ENTRIES_READ_MAX:
+            older = index + 1
+            break
+        matches = (event for event in events if _mentions(event, words) and event_matches(event, patterns))
+        shown += matches
+    return render_page(
+        "events.html.j2", context, request, part="activity", tab="events",
+        command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",
+        events=[event_row(event) for event in shown[: 2 * EVENTS_SHOWN]], older=older,
+        left_out=max(0, len(shown) - 2 * EVENTS_SHOWN), kinds=sorted({event.kind for event in state.events.values()}),
+    )  # fmt: skip
+
+
+def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
+    state = context.state()
+    events = [event for event in iter_kept_events(state) if event.index == index]
+    events.reverse()
+    try:
+        entry = entry_row(context, state, index)
+    except Problem:
+        if not events:
+            raise
+        entry = None  # Events are kept for longer than the history that explains them.
+    texts = [line.text for line in entry_lines(state, events)] or [describe_event(events[0])]
+    title = texts[0] if len(texts) == 1 else f"{texts[0]}, and {len(texts) - 1} more"
+    return render_page(
+        "event.html.j2", context, request, part="activity", command=f"qdns event show {index}", entry=entry,
+        title=title, can_undo=_can_undo(state, index),
+        events=[event_row(event) for event in islice(events, EVENTS_SHOWN)], event_count=len(events),
+    )  # fmt: skip

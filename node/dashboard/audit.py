@@ -1,0 +1,175 @@
+"""The audit log, and the preview of an undo."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from urllib.parse import unquote
+
+from starlette.responses import RedirectResponse, Response
+
+from node.api.context import ApiContext
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
+from node.api.http.json_encoding import encode
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_count
+from node.api.v1.audit import (
+    AuditVerification,
+    audit_page,
+    plan_entry_undo,
+    propose_undo,
+    read_entry_filter,
+    verify_hashes,
+)
+from node.api.v1.bulk import change_row, plan_row
+from node.api.v1.rows import Row, format_time
+from node.dashboard.layout import form, page, redirect_with_message, render_page
+from node.dashboard.login import OWN_PAGE
+from node.dashboard.sentences import CHANGES_BYTES_MAX, describe_entry
+from node.state.changes.audit_log import iter_newest
+from node.state.changes.undo import find_differences
+from node.state.state import AuditEntry, AuditLog, State
+from node.state.zone_view import find_readable_entry, readable_audit
+
+ENTRIES_SHOWN = 25
+ENTRIES_READ_MAX = 2000
+"""A page ends after this number of entries, however few of them match."""
+LINES_SHOWN = 5
+CHANGES_SHOWN = 200
+_FILTERS = ("name", "actor", "kind", "since", "until")
+_TIMES = {"since": "T00:00:00Z", "until": "T23:59:59.999Z"}
+"""The form has only dates. These times make both days count in full."""
+
+
+@page("/audit")
+def get_audit(context: ApiContext, request: Request) -> Compute:
+    """Show who changed what, when and why."""
+    return Compute(lambda: _audit_page(context, request))
+
+
+def _read_filters(request: Request) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the filters as the form has them, and as a query of the API."""
+    values = {key: value for key in _FILTERS if (value := request.query.get(key, "").strip())}
+    times = {key: f"{values[key]}{time}" for key, time in _TIMES.items() if key in values}
+    return values, values | times | {"limit": str(ENTRIES_SHOWN)}
+
+
+def _audit_page(context: ApiContext, request: Request, verified: AuditVerification | None = None) -> Response:
+    values, query = _read_filters(request)
+    log = readable_audit(context.state())
+    after = read_count(request, "after", log.next)
+    entries, older, error = list[Row](), None, ""
+    try:
+        entries, older = _select_rows(log, after, read_entry_filter(replace(request, query=query)))
+    except Problem as problem:  # such as half a name, while somebody types it
+        error = problem.detail
+    return render_page(
+        "audit.html.j2", context, request, part="activity", tab="audit", command=f"qdns event {'verify' if verified else 'audit'}",
+        entries=entries, values=values, older=older, verified=verified, error=error,
+    )  # fmt: skip
+
+
+def _select_rows(
+    log: AuditLog, after: int, is_selected: Callable[[AuditEntry], bool]
+) -> tuple[list[Row], int | None]:
+    """Return the rows of a page, and the value of ``after`` for the next one."""
+    rows: list[Row] = []
+    for count, (number, entry) in enumerate(iter_newest(log, after)):
+        raise_if_cancelled()
+        is_wanted = is_selected(entry)
+        if count == ENTRIES_READ_MAX or (is_wanted and len(rows) == ENTRIES_SHOWN):
+            return rows, number + 1
+        if is_wanted:
+            rows.append(_entry_row(entry, can_undo=number >= log.first_own and bool(entry.changes)))
+    return rows, None
+
+
+def _entry_row(entry: AuditEntry, *, can_undo: bool) -> Row:
+    differences = find_differences(entry, raise_if_cancelled) if len(entry.changes) <= CHANGES_BYTES_MAX else []
+    return {
+        "index": entry.index,
+        "at": format_time(entry.at_ms),
+        "text": describe_entry(entry),
+        "actor": entry.actor,
+        "reason": entry.reason,
+        "changes": [change_row(difference) for difference in differences[:LINES_SHOWN]],
+        "more": max(0, len(differences) - LINES_SHOWN),
+        "summaries": [f"{subject.removesuffix('.')}: {text}" for _, subject, text in entry.events if text],
+        "can_undo": can_undo,
+    }
+
+
+@page("/audit/verify")
+def get_verification(context: ApiContext, request: Request) -> Compute:
+    """Verify the hashes of the audit log."""
+    return Compute(lambda: _audit_page(context, request, verify_hashes(context.state().audit, "")))
+
+
+@page("/audit/export")
+def get_export(context: ApiContext, request: Request) -> Download:
+    """Download all entries that the filters select, one JSON object on each line."""
+    state, query = context.state(), _read_filters(request)[1]
+    # A wrong filter is refused now: once the download has begun, no error can be sent.
+    read_entry_filter(replace(request, query=query))
+
+    def lines() -> Iterator[bytes]:
+        log = readable_audit(state)
+        after: str | None = str(log.next)
+        while after is not None:
+            entries, after = audit_page(log, replace(request, query=query | {"after": after}))
+            yield from map(encode, entries)
+
+    return Download(lines, "application/jsonl", "audit.jsonl", state.index, request.identity.name)
+
+
+@page("/undo/{index}")
+def get_undo(context: ApiContext, request: Request) -> Compute:
+    """Show what an undo would change."""
+    return Compute(lambda: _undo_page(context, request), kind="past")
+
+
+def _undo_page(context: ApiContext, request: Request) -> Response:
+    plan, state = plan_entry_undo(context, request)
+    row, index = plan_row(plan, state.index), request.values["index"]
+    changes = [change for change in row.changes if change.change != "left"]
+    entry = find_readable_entry(state, int(index))
+    return render_page(
+        "records_plan.html.j2", context, request, part="activity", command=f"qdns undo {index}",
+        title="Undo a change", about=describe_entry(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
+        changes=changes[:CHANGES_SHOWN], count=len(changes),
+        kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
+        sent={"plan": row.plan}, submit_label="Undo this change",
+    )  # fmt: skip
+
+
+@form("/undo/{index}", "read", is_heavy=True)
+def post_undo(context: ApiContext, request: Request) -> Reply:
+    """Undo a log entry as it was shown, or at once if nothing of it has changed since. Then go to ``next``."""
+    plan, state = plan_entry_undo(context, request)
+    is_partial = any(change.change == "left" for change in plan_row(plan, state.index).changes)
+    if "plan" not in request.form and (is_partial or not plan.steps):
+        return RedirectResponse(request.path, 303)
+    reply = propose_undo(plan, state, request.form.get("plan", ""))
+    if not isinstance(reply, Proposal):
+        return reply
+    path = request.form.get("next", "")
+    path = path if OWN_PAGE.fullmatch(path) else "/audit"
+    return replace(
+        reply,
+        answer=lambda after, accepted: redirect_with_message(
+            _page_or_list(after, path), accepted.index, "Change undone."
+        ),
+        refuse=None,
+    )
+
+
+def _page_or_list(state: State, path: str) -> str:
+    """Return the path, or that of the list if the undo has deleted the page's zone or service."""
+    kind, _, rest = path.partition("?")[0].removeprefix("/").partition("/")
+    if kind not in ("zones", "services") or not rest:
+        return path
+    try:
+        name = read_name(unquote(rest.partition("/")[0]))
+    except Problem:
+        return f"/{kind}"
+    return path if name in (state.zones if kind == "zones" else state.services) else f"/{kind}"

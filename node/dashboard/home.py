@@ -1,0 +1,170 @@
+"""Home: open problems, the checklist of the first start, totals, services and recent activity."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+from shlex import join
+
+from starlette.responses import RedirectResponse, Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Reply, Request
+from node.api.record_index import natural_key
+from node.api.v1.rows import Row
+from node.api.v1.service_rows import ServiceSummary
+from node.dashboard.badges import health_badge
+from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
+from node.dashboard.sentences import activity_lines
+from node.dashboard.traffic import read_range, summarize
+from node.monitoring.cluster_status import ClusterStatus, compute_with_status
+from node.monitoring.problem_rows import StatusProblem
+from node.monitoring.traffic import RANGES_S, ask_nodes
+from node.probe.history import uptime_percent
+from node.state.changes.older_events import iter_kept_events
+from node.state.state import State, ZoneView, listed_services
+from node.stats.reader import Question
+from node.util.text import pluralize
+from node.zone.name import plain
+
+SERVICES_SHOWN = 8
+ACTIVITY_SHOWN = 8
+PROBLEMS_SHOWN = 100
+_TONES = {"critical": "bad", "warning": "warn", "note": "info"}
+_TONE_ORDER = ("bad", "warn", "info", "", "ok")
+_PAGES_OF_COMMANDS = {
+    "push": ("Open push targets", "/settings/push"),
+    "notify": ("Open notifications", "/settings/notifications"),
+    "class": ("Open client classes", "/settings/classes"),
+    "token": ("Open tokens", "/settings/tokens"),
+    "user": ("Open users", "/settings/users"),
+}
+"""The page that does the same as the second word of a problem's command."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProblemBanner:
+    """A problem with its cause, and the page on which to go on."""
+
+    tone: str
+    title: str
+    text: str
+    cause: str
+    since_at: str | None
+    command: str
+    button: str
+    path: str
+
+
+@page("/")
+async def get_home(context: ApiContext, request: Request) -> Reply:
+    """Show the state of the cluster. A client that may read only some zones is sent to their list."""
+    if isinstance(context.state(), ZoneView):
+        return RedirectResponse("/zones", 303)
+
+    context.record_indexes.prepare(context.state)
+    chosen, now_s = read_range(request, "24h"), context.cluster.now_ms() // 1000
+    # Home is open all day, so it leaves the replicas alone; there can be dozens.
+    charted, last_hour = await asyncio.gather(
+        *(ask_nodes(context, Question(now_s, RANGES_S[key]), asks_replicas=False) for key in (chosen, "1h"))
+    )
+    steps = zip(charted.question.starts_s, charted.rates(), strict=True)
+    has_history = any(rate is not None for start_s, rate in steps if start_s < now_s - RANGES_S["1h"])
+    if "range" not in request.query and not has_history:
+        chosen, charted = "1h", last_hour  # the first minutes of a cluster would be one dot in a chart of a day
+
+    def show(context: ApiContext, status: ClusterStatus) -> Response:
+        state = context.state()
+        tones = Counter(health_badge(stored)[1] for stored in listed_services(state).values())
+        words = {"ok": "healthy", "warn": "degraded", "bad": "down", "": "not checked"}
+        banners = _iter_banners(status, find_names(context, request))
+        return render_page(
+            "home.html.j2", context, request, part="home", command="qdns status", status=status,
+            range=chosen, traffic=summarize(charted), last_hour=summarize(last_hour),
+            problems=list(islice(banners, PROBLEMS_SHOWN)), has_more_problems=any(banners),
+            services=_service_rows(context, state),
+            services_note=", ".join(f"{tones[tone]} {word}" for tone, word in words.items() if tones[tone]),
+            signed_zones=sum(zone.is_signed for zone in state.zones.values()),
+            has_receivers=bool(state.receivers or state.sealed_receivers),
+            activity=list(islice(activity_lines(state, iter_kept_events(state)), ACTIVITY_SHOWN)),
+        )  # fmt: skip
+
+    return await compute_with_status(context, show)
+
+
+def _service_rows(context: ApiContext, state: State) -> list[Row]:
+    """Return the first services, those with failures before the others."""
+    services = listed_services(state)
+    badges = {fqdn: health_badge(stored) for fqdn, stored in services.items()}
+    rows: list[Row] = []
+    for fqdn in sorted(
+        services, key=lambda fqdn: (_TONE_ORDER.index(badges[fqdn][1]), natural_key(fqdn, from_left=True))
+    )[:SERVICES_SHOWN]:
+        bars = context.prober.history.availability(fqdn)
+        cells = [{"degraded": "some"}.get(bar.state, bar.state) for bar in bars]
+        rows.append(
+            {"fqdn": plain(fqdn), "badge": badges[fqdn], "cells": cells, "percent": uptime_percent(bars)}
+        )
+    return rows
+
+
+def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBanner]:
+    """Yield the problems, the worst first. The failed endpoints of a service share one banner."""
+    services = {service.fqdn: service for service in status.services}
+    zones = {zone.zone for zone in status.zones}
+    degraded = set()
+    # Among problems of one severity, those of services come first: users notice them.
+    for problem in sorted(
+        status.problems,
+        key=lambda problem: (list(_TONES).index(problem.severity), problem.subject not in services),
+    ):
+        if problem.code == "endpoint_down":
+            if problem.subject in degraded:
+                continue
+            degraded.add(problem.subject)
+        service = services.get(problem.subject)
+        title, text, cause = "", as_sentence(problem.text, names), ""
+        if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
+            title, text, cause = _describe_failure(problem, service)
+        button, path = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
+        yield ProblemBanner(
+            _TONES[problem.severity], title, text, cause, problem.since_at, join(problem.next), button, path
+        )
+
+
+def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[str, str, str]:
+    """Return what is down, what that means for the answers, and the most frequent cause."""
+    down = [endpoint for endpoint in service.endpoints if endpoint.verdict == "down" and not endpoint.override]
+    votes = [vote for endpoint in down for vote in endpoint.votes if not vote.up]
+    if not votes:  # such as a host name without an address
+        return "", as_sentence(problem.text), ""
+    evidence = Counter(vote.evidence for vote in votes).most_common(1)[0][0] or "Failed checks"
+    nodes = sorted({vote.node for vote in votes})
+    cause = f"{evidence} from {', '.join(nodes)}"
+    if problem.code != "endpoint_down":
+        return "", as_sentence(problem.text), cause
+    title = f"{down[0].address} is down." if len(down) == 1 else f"{len(down)} endpoints are down."
+    return (
+        title,
+        f"{service.fqdn} now points to {pluralize(len(service.published), 'other endpoint')}.",
+        cause,
+    )
+
+
+def _next_page(problem: StatusProblem, *, is_service: bool, is_zone: bool) -> tuple[str, str]:
+    """Return the text and path of a problem's button."""
+    topic = problem.next[1] if len(problem.next) > 1 else ""
+    if topic in _PAGES_OF_COMMANDS:
+        return _PAGES_OF_COMMANDS[topic]
+    if problem.code == "secondary_behind":
+        return "Open secondaries", "/settings/secondaries"
+    if is_zone and topic == "dnssec":
+        return "Open DNSSEC", f"/zones/{url_part(problem.subject)}/dnssec"
+    if is_zone and (topic == "zone" or not is_service):
+        return "Open zone", f"/zones/{url_part(problem.subject)}"
+    if is_service:
+        return "Open service", f"/services/{url_part(problem.subject)}"
+    if topic == "explain":
+        return "Explain answer", f"/query?name={url_part(problem.subject)}"
+    return ("Open services", "/services") if topic in ("service", "endpoint") else ("Open nodes", "/nodes")

@@ -1,0 +1,460 @@
+"""Routes, templates and forms of the dashboard.
+
+A form is accepted with the cookie only if it contains a CSRF token: an HMAC of the client with a key of this process.
+Pages of other sites can neither read nor guess it.
+"""
+
+import hashlib
+import hmac
+import json
+import secrets
+from collections.abc import Container, Sequence
+from dataclasses import replace
+from datetime import datetime
+from functools import cache, partial
+from importlib.resources import files
+from typing import TYPE_CHECKING, Any
+from urllib.parse import parse_qs, quote, urlencode
+
+from starlette.responses import HTMLResponse, RedirectResponse, Response
+
+from node.api.auth.authentication import BadToken, cookie_secret
+from node.api.auth.zone_access import ZONE_PATHS
+from node.api.context import ApiContext
+from node.api.http.http_types import LOCAL, Proposal, Request, index_headers
+from node.api.http.problem_details import Problem
+from node.api.http.routes import ROUTES, Route
+from node.dashboard.badges import count_failing_services, service_badges, zone_badges
+from node.dashboard.line_chart import bar_paths, line_chart
+from node.monitoring.cluster_status import linked_origins, node_links
+from node.state.changes.audit import is_undoable
+from node.state.state import State, ZoneView
+from node.state.zone_view import find_readable_entry
+from node.zone.dnssec.keys import CannotDecrypt, Keyring
+
+if TYPE_CHECKING:
+    import jinja2
+
+FIELD = "form_token"
+_FIELDS_MAX = 2000
+"""Enough for a form with all rows of the largest page selected."""
+_MESSAGE = "message"
+_MESSAGE_KEYS = Keyring(secrets.token_bytes(32))
+_SEALED = "sealed"
+_WARNINGS = "warnings"
+_SECRET_FIELDS = ("password", "secret", "token", "url")
+_PERMISSIONS = {
+    "operate": "endpoints:operate",
+    "steer": "services:write",
+    "edit": "records:write",
+    "lead": "cluster:admin",
+}
+"""What the templates ask for, and the scope that permits it."""
+_SETTINGS_TABS = {
+    "users": "Users",
+    "tokens": "Tokens",
+    "tsig": "TSIG keys",
+    "notifications": "Notifications",
+    "push": "Push targets",
+    "catalogs": "Catalogs",
+    "classes": "Client classes",
+    "secondaries": "Secondaries",
+    "cluster": "Cluster",
+}
+_BUTTON_FIELDS = ("action", "step")
+
+
+def page(pattern: str) -> Route:
+    """Return the route of a page."""
+    return Route("GET", pattern, "read", render_problem=render_problem_page, documented=False)
+
+
+def form(pattern: str, scope: str, *, is_heavy: bool = False, body_bytes_max: int | None = None) -> Route:
+    """Return the route of a page's form."""
+    return Route(
+        "POST",
+        pattern,
+        scope,
+        render_problem=render_problem_page,
+        documented=False,
+        is_form=True,
+        is_heavy=is_heavy,
+        body_bytes_max=body_bytes_max,
+        makes_entry=not is_heavy,  # else each preview is made twice
+    )
+
+
+def redirect_after(proposal: Proposal, path: str, message: str = "") -> Proposal:
+    """Send the browser to ``path`` after the commit. That page shows ``message``, such as "TXT record added.", and Undo."""
+    return replace(
+        proposal,
+        answer=lambda _state, accepted: redirect_with_message(path, accepted.index, message),
+        refuse=None,
+    )
+
+
+def redirect_with_message(path: str, index: int, message: str = "") -> Response:
+    """Redirect to a page that reports the change at a log index. ``path`` may have a query."""
+    query = {"done": str(index)}
+    if message:  # encrypted, so that a link cannot put other text on a page
+        query[_MESSAGE] = _MESSAGE_KEYS.encrypt(str(index).encode(), message.encode()).hex()
+    return RedirectResponse(f"{path}{'&' if '?' in path else '?'}{urlencode(query)}", 303)
+
+
+def attach_warnings(context: ApiContext, request: Request, response: Response, warnings: list[str]) -> None:
+    """Let the page after a form show warnings. They are encrypted, so that a link cannot put other text there."""
+    location = response.headers.get("Location", "")
+    if "?" in location:
+        purpose, text = _warnings_purpose(context, request), json.dumps(warnings)
+        sealed = Keyring(context.form_key).encrypt(purpose, text.encode())
+        response.headers["Location"] = f"{location}&{_WARNINGS}={sealed.hex()}"
+
+
+def _read_warnings(context: ApiContext, request: Request) -> list[str]:
+    """Return what ``attach_warnings`` put into the address; nothing if it is from another session or node."""
+    if _WARNINGS not in request.query:
+        return []
+    try:
+        sealed = bytes.fromhex(request.query[_WARNINGS])
+        text = Keyring(context.form_key).decrypt(_warnings_purpose(context, request), sealed)
+    except (CannotDecrypt, ValueError):
+        return []
+    return list(json.loads(text))
+
+
+def _warnings_purpose(context: ApiContext, request: Request) -> bytes:
+    return f"{_WARNINGS} {form_token(context, request)}".encode()
+
+
+def url_part(value: Any) -> str:
+    """Encode a name as one segment of a path, for names such as 0/25.2.0.192.in-addr.arpa, or fields as a query."""
+    return urlencode(value) if isinstance(value, dict) else quote(str(value), safe="")
+
+
+def render_problem_page(problem: Problem, state: State) -> Response:
+    """Show a problem; the login form if a token is required."""
+    if problem.code == "unauthorized":
+        sentence = problem.detail if isinstance(problem, BadToken) else ""
+        return render_template(
+            "login.html.j2",
+            status_code=401,
+            sentence=sentence,
+            has_users=bool(state.users),
+            oidc=problem.members.get("login"),
+        )
+    response = render_template(
+        "problem.html.j2",
+        status_code=problem.status,
+        status=problem.status,
+        detail=problem.detail,
+        hint=problem.hint,
+        errors=[f"{error['pointer'].removeprefix('/')}: {error['message']}" for error in problem.errors],
+    )
+    response.headers.update(problem.headers)
+    return response
+
+
+def form_token(context: ApiContext, request: Request) -> str:
+    """Return the CSRF token of this client's forms."""
+    # The cookie is included, so the token of one session is useless in another.
+    who = f"{request.identity.name}\0{cookie_secret(request) or ''}".encode()
+    return hmac.new(context.form_key, who, hashlib.sha256).hexdigest()
+
+
+def read_form(context: ApiContext, request: Request) -> None:
+    """Read the body as a form that this node made for this client. Raises ``Problem``."""
+    try:
+        fields = parse_qs(request.body.decode(), keep_blank_values=True, max_num_fields=_FIELDS_MAX)
+    except ValueError:
+        raise Problem("bad_request", "this is not a form of the dashboard") from None
+    sent = {key: values[-1].strip() for key, values in fields.items()}
+    if not hmac.compare_digest(sent.get(FIELD, "").encode(), form_token(context, request).encode()):
+        detail = "this form has expired because the node restarted"
+        raise Problem("forbidden", detail, "go back, reload the page, and try again")
+    if _SEALED in sent:  # the secret fields that ``fields_to_repeat`` has encrypted for a preview
+        try:
+            sent |= json.loads(
+                Keyring(context.form_key).decrypt(sent[FIELD].encode(), bytes.fromhex(sent.pop(_SEALED)))
+            )
+        except (CannotDecrypt, ValueError):
+            raise Problem("bad_request", "this is not a preview of the dashboard") from None
+    # The confirmation is taken out of the form, so that no page shows it again or repeats it in a hidden field.
+    request.confirmation = sent.pop("confirmation", "")
+    request.confirmation_code = sent.pop("confirmation_code", "")
+    request.form = sent
+    request.form_lists = {
+        key: [value.strip() for value in values] for key, values in fields.items() if key in sent
+    }
+    if sent.get("step") == "back":  # from a preview: the form is shown like a refused one, without an error
+        raise Problem("invalid", "")
+    if sent.get("reason"):
+        request.headers = {**request.headers, "qdns-reason": sent["reason"]}
+
+
+def fields_to_repeat(context: ApiContext, request: Request) -> dict[str, str | Sequence[str]]:
+    """Return the fields of a form that its preview sends again. Secrets are encrypted, for this client alone."""
+    sent = {key: value for key, value in request.form.items() if key not in (FIELD, "step", "reason")}
+    hidden = {key: sent.pop(key) for key in _SECRET_FIELDS if key in sent}
+    if hidden:
+        # The CSRF token is the purpose of the encryption, so only a form of the same client can use the result.
+        sealed = Keyring(context.form_key).encrypt(request.form[FIELD].encode(), json.dumps(hidden).encode())
+        sent[_SEALED] = sealed.hex()
+    lists = {key: values for key, values in request.form_lists.items() if key in sent and len(values) > 1}
+    return {**sent, **lists}
+
+
+_TYPES = {"css": "text/css; charset=utf-8", "js": "text/javascript; charset=utf-8", "svg": "image/svg+xml"}
+_STYLE_ICONS = ("square-2-stack", "check")
+"""Icons that style.css loads as files, because a table may have hundreds of them."""
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self' data:; connect-src {asked}; "
+    "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+_HEADERS = {
+    "X-Frame-Options": "DENY",
+    # With no-referrer a browser sends "Origin: null" with our own forms, which is what a foreign page's look like.
+    "Referrer-Policy": "same-origin",
+}
+
+
+def render_template(
+    template: str,
+    *,
+    status_code: int = 200,
+    shown_index: int | None = None,
+    asked: Sequence[str] = (),
+    **values: Any,
+) -> Response:
+    """Render a template as a page.
+
+    ``shown_index`` is the log index that it shows. ``asked`` has the origins of other nodes that its scripts may query.
+    """
+    # ``current_form`` lets the fields of components.html.j2 know the form around them.
+    current_form = {"id": "page", "typed": {}, "errors": {}, "names": set(), "count": 0}
+    body = _environment().get_template(template).render(current_form=current_form, **values)
+    policy = _POLICY.format(asked=" ".join(("'self'", *asked)))
+    headers = {} if shown_index is None else index_headers(shown_index)
+    return HTMLResponse(body, status_code, {**headers, **_HEADERS, "Content-Security-Policy": policy})
+
+
+def static_file(name: str) -> Response | None:
+    """Return a static file, or None."""
+    if name == "inter.ttf":
+        body, content_type = _read_font(), "font/ttf"
+    elif name.removesuffix(".svg") in _STYLE_ICONS:
+        svg = _icon(name.removesuffix(".svg"), 16).replace("<svg", '<svg xmlns="http://www.w3.org/2000/svg"', 1)
+        body, content_type = svg.encode(), _TYPES["svg"]
+    elif name in _STATIC:
+        body, content_type = _STATIC[name]
+    else:
+        return None
+    return Response(body, headers={"Cache-Control": "max-age=31536000, immutable"}, media_type=content_type)
+
+
+@cache
+def _read_font() -> bytes:
+    return (files("fontpkg_inter") / "files" / "Inter[opsz,wght].ttf").read_bytes()
+
+
+@cache
+def _icon(name: str, size: int) -> str:
+    from heroicons.jinja import heroicon_outline  # noqa: PLC0415
+
+    return str(heroicon_outline(name, size=size, stroke_width=1.8, **{"class": "icon"}))
+
+
+def as_sentence(text: str, names: Container[str] = ()) -> str:
+    """Give a message a capital and a full stop. An address or one of ``names`` at its start stays as it is."""
+    if not _starts_with_name(text, names):
+        text = text[0].upper() + text[1:]
+    return text if text.endswith((".", "?")) else f"{text}."
+
+
+def _starts_with_name(text: str, names: Container[str]) -> bool:
+    first_word = text.partition(" ")[0].rstrip(",;")
+    return first_word in names or not (first_word.isalpha() and first_word.islower())
+
+
+def find_names(context: ApiContext, request: Request) -> set[str]:
+    """Return the names that can start a message and look like words, such as that of a node "backup".
+
+    They include what the client typed, because the message can be that nothing has that name.
+    """
+    state = context.state()
+    names = {context.node, request.identity.name, *context.cluster.status().replica_names}
+    names.update(member.name for member in state.members)
+    names.update(learner.member.name for learner in state.learners)
+    names.update(token.name for token in context.file.tokens)
+    names.update(state.users, state.tokens, state.receivers, state.sealed_receivers)
+    names.update(state.targets, state.tsig_keys, state.classes, state.class_maps)
+    for typed in (request.values, request.query, request.form):
+        names.update(value for field, value in typed.items() if field not in _BUTTON_FIELDS)
+    return names
+
+
+def time_since(now_ms: int, moment: str | None) -> str:
+    """Return how long ago a time was, in two units."""
+    if moment is None:
+        return ""
+    return format_duration(max(0, now_ms // 1000 - int(datetime.fromisoformat(moment).timestamp())))
+
+
+def format_duration(seconds: int) -> str:
+    """Return a duration in two units."""
+    if seconds < 60:
+        return f"{seconds} s"
+    if seconds < 3600:
+        return f"{seconds // 60} min"
+    if seconds < 86_400:
+        return f"{seconds // 3600} h {seconds % 3600 // 60} min"
+    return f"{seconds // 86_400} d {seconds % 86_400 // 3600} h"
+
+
+def format_number(number: int | None) -> str:
+    """Write a number in groups of three digits."""
+    return "-" if number is None else f"{number:,}"
+
+
+def _load_static() -> dict[str, tuple[bytes, str]]:
+    """Return the content and media type of the static files, by name."""
+    static = {}
+    for path in (files("node.dashboard") / "static").iterdir():
+        suffix = path.name.rpartition(".")[2]
+        if suffix in _TYPES:
+            static[path.name] = (path.read_bytes(), _TYPES[suffix])
+    return static
+
+
+def _static_url(name: str) -> str:
+    """Return the path of a file with a digest, so that browsers do not cache old versions."""
+    return f"/static/{name}?v={hashlib.sha256(_STATIC[name][0]).hexdigest()[:12]}"
+
+
+_STATIC = _load_static()
+
+
+@cache
+def _environment() -> "jinja2.Environment":
+    """Return the templates. A node whose dashboard nobody opens does without the memory of jinja2."""
+    import jinja2  # noqa: PLC0415
+
+    environment = jinja2.Environment(
+        loader=jinja2.PackageLoader("node.dashboard"),
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+    )
+    environment.globals |= {
+        "static": _static_url,
+        "ago": time_since,
+        "line_chart": line_chart,
+        "bar_paths": bar_paths,
+        "heroicon": _icon,
+        "starts_with_name": jinja2.pass_context(
+            lambda values, text: _starts_with_name(text, values.get("object_names", ()))
+        ),
+    }
+    environment.filters |= {
+        "grouped": format_number,
+        "urlencode": url_part,
+        "sentence": jinja2.pass_context(lambda values, text: as_sentence(text, values.get("object_names", ()))),
+        "plain": lambda name: name.removesuffix(".") or ".",
+    }
+    return environment
+
+
+def render_page(
+    template: str, context: ApiContext, request: Request, *, part: str, command: str, **values: Any
+) -> Response:
+    """Render a page of the dashboard; ``part`` is its menu item, ``command`` shows the same in the terminal."""
+    state, links = context.state(), node_links(context, request)
+    raft = context.cluster.status()
+    query = {key: value for key, value in request.query.items() if key not in ("done", _MESSAGE, _WARNINGS)}
+    frame: dict[str, Any] = {
+        "query": query,
+        "object_names": find_names(context, request),
+        "here": f"{request.path}?{urlencode(query)}" if query else request.path,
+        "has_leader": raft.has_quorum and raft.leader is not None,
+        "nodes_up": (raft.node in raft.voters) + sum(peer.connected for peer in raft.peers),
+        "nodes_total": len(raft.voters),
+        "failing_services": count_failing_services(state),
+        "zone_badges": partial(zone_badges, state),
+        "service_badges": partial(service_badges, state),
+        "settings_tabs": settings_tabs(context, request),
+        "typed_lists": request.form_lists,
+        "cluster": context.cluster_name,
+        "node": context.node,
+        "who": request.identity.name,
+        "logged_in": "cookie" in request.headers and request.identity.name != "local",
+        "others": links,
+        "moves": request.identity == LOCAL,
+        "part": part,
+        "reads_all": not isinstance(state, ZoneView),
+        "command": command,
+        "may": {name: request.identity.has_scope(scope) for name, scope in _PERMISSIONS.items()},
+        "form_field": FIELD,
+        "form_token": form_token(context, request),
+        "now_ms": context.cluster.now_ms(),
+        "index": state.index,
+        "done": _action_result(context, request),
+        "write_warnings": _read_warnings(context, request),
+        "refused": _form_problem(request),
+        "typed": request.form if request.form_problem else {},
+    }
+    # A problem without a detail is the button "back" of a preview, which is no error.
+    status = request.form_problem.status if request.form_problem and request.form_problem.detail else 200
+    return render_template(
+        template,
+        status_code=status,
+        shown_index=state.index,
+        asked=linked_origins(links),
+        **(frame | values),
+    )
+
+
+def settings_tabs(context: ApiContext, request: Request) -> list[tuple[str, str, str]]:
+    """Return the key, title and path of the settings pages that a client may open."""
+    patterns = {route.pattern for route in ROUTES}
+    tabs = [
+        (key, title, f"/settings/{key}")
+        for key, title in _SETTINGS_TABS.items()
+        if f"/settings/{key}" in patterns
+    ]
+    if isinstance(context.state(), ZoneView):
+        return [(key, title, path) for key, title, path in tabs if path in ZONE_PATHS]
+    is_admin = request.identity.has_scope("cluster:admin")
+    return [(key, title, path) for key, title, path in tabs if is_admin or key != "users"]
+
+
+def _form_problem(request: Request) -> dict[str, Any] | None:
+    """Return the errors of a refused form: by field, or for the whole form."""
+    problem = request.form_problem
+    if problem is None:
+        return None
+    # The first segment of a pointer is the field: /rdatas/2 belongs to ``rdatas``.
+    errors = {
+        error["pointer"].removeprefix("/").partition("/")[0]: error["message"] for error in problem.errors
+    }
+    fields = {name: message for name, message in errors.items() if name in request.form}
+    return {
+        "text": "" if fields else problem.detail,
+        "hint": "" if fields else problem.hint,
+        "fields": fields,
+        "status": problem.status,
+    }
+
+
+def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | None:
+    """Return the message about the change that led to this page, whose log index is in ``?done=``."""
+    text = request.query.get("done", "")
+    if not (text.isascii() and text.isdigit() and len(text) <= 18):
+        return None
+    entry = find_readable_entry(context.state(), int(text))
+    try:
+        message = _MESSAGE_KEYS.decrypt(text.encode(), bytes.fromhex(request.query[_MESSAGE])).decode()
+    except (KeyError, CannotDecrypt, ValueError):
+        message = "Saved."
+    # Anybody can write such a link, and the message does not say whose change one click would undo.
+    can_undo = entry is not None and entry.actor == request.identity.name and is_undoable(entry)
+    return {"index": int(text), "text": message, "can_undo": can_undo}

@@ -1,0 +1,101 @@
+"""The Nodes page: who leads, whether each node is in sync, and the transfer of leadership."""
+
+import asyncio
+from collections.abc import Mapping
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Download, Reply, Request, compute_if_large
+from node.api.peers import PeerAnswer
+from node.api.v1.bulk import get_backup
+from node.api.v1.nodes import REPLICATION_HISTORY_PATH, change_nodes, leader_row, merge_histories
+from node.dashboard.badges import Badge
+from node.dashboard.layout import form, page, redirect_with_message, render_page
+from node.monitoring.cluster_status import node_rows
+from node.monitoring.node_status import NodeStatus
+from node.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
+from node.monitoring.upgrade_status import upgrade_status
+
+LEADER_TERMS_SHOWN = 10
+IN_SYNC: Badge = ("In sync", "ok")
+_STATE_BADGES: dict[str, Badge] = {
+    "starting": ("Starting", "warn"),
+    "outdated": ("Outdated", "warn"),
+    "expired": ("Expired", "bad"),
+    "halted": ("Halted", "bad"),
+    "diverged": ("Data differs", "bad"),
+    "unreachable": ("Unreachable", "bad"),
+    "unknown": ("Unknown", ""),
+}
+
+
+@page("/nodes")
+async def get_nodes(context: ApiContext, request: Request) -> Reply:
+    """Show the state and the recent replication lag of all nodes."""
+    answers, histories = await asyncio.gather(context.peers.ask(), context.peers.ask(REPLICATION_HISTORY_PATH))
+    state, context = context.state(), context.for_thread()
+    # The digest of this node visits every zone and service.
+    return compute_if_large(
+        len(state.zones) + len(state.services), lambda: _nodes_page(context, request, answers, histories)
+    )
+
+
+def _nodes_page(
+    context: ApiContext,
+    request: Request,
+    answers: Mapping[str, PeerAnswer],
+    histories: Mapping[str, PeerAnswer],
+) -> Response:
+    nodes, raft = node_rows(context, answers), context.cluster.status()
+    leader = next((node for node in nodes if node.name == raft.leader), None)
+    badges = {node.name: sync_badge(node, leader) for node in nodes}
+    lags, leader_terms = merge_histories(context, histories)
+    return render_page(
+        "nodes.html.j2", context, request, part="nodes", command="qdns node list", nodes=nodes, raft=raft,
+        sync_badges=badges, in_sync=list(badges.values()).count(IN_SYNC),
+        upgrade=upgrade_status(context.state().format, nodes),
+        lag_series=_lag_series(nodes, lags), step_s=STEP_S, span_min=STEP_S * STEPS // 60,
+        leader_terms=[leader_row(term) for term in leader_terms[:LEADER_TERMS_SHOWN]],
+    )  # fmt: skip
+
+
+def sync_badge(node: NodeStatus, leader: NodeStatus | None) -> Badge:
+    """Return whether a node has all changes of the cluster, or why not."""
+    if node.state in _STATE_BADGES:
+        return _STATE_BADGES[node.state]
+    if leader is None or node.quorum is False:
+        return "No leader", "warn"
+    if node.error or node.lag_entries is None:
+        return ("Connected", "") if node.state == "connected" else ("Not ready", "warn")
+    if node.lag_entries:
+        return "Behind", "warn"
+    # Digests can only be compared at the same index.
+    is_comparable = node.state_digest and leader.state_digest and node.applied_index == leader.applied_index
+    if is_comparable and node.state_digest != leader.state_digest:
+        return _STATE_BADGES["diverged"]
+    return IN_SYNC
+
+
+def _lag_series(nodes: list[NodeStatus], lags: Lags) -> Lags:
+    """Return one series for each voter and learner, and one for all replicas."""
+    series: Lags = {}
+    replica_lags = []
+    for node in nodes:
+        steps = lags.get(node.name, [None] * STEPS)
+        if node.member_role == "replica":
+            replica_lags.append({"slowest replica": steps})
+        else:
+            series[node.name] = steps
+    return series | merge_lags(replica_lags)
+
+
+@form("/nodes", "cluster:admin")
+async def post_nodes(context: ApiContext, request: Request) -> Response | Download:
+    """Transfer leadership to the node in the form, or download a backup: a link could not carry a confirmation."""
+    if request.form.get("action") == "backup":
+        return get_backup(context, request)
+    name = request.form.get("node", "")
+    request.values = {"name": name}
+    index = await change_nodes(context, request, "lead")
+    return redirect_with_message("/nodes", index, f"Leadership transferred to {name}.")

@@ -1,0 +1,45 @@
+"""Shared parts of the settings pages that list named objects and edit one of them in a dialog."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from node.api.http.http_types import Request
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.v1.rows import Row
+from node.dashboard.preview import read_fields
+from node.util.fields import Field, Spec, fields_of_type, keys_of
+
+_ACTIONS = ("add", "change", "delete")
+
+
+def read_action(request: Request) -> tuple[str, str]:
+    """Return the form's action and the name of its object. Adding never replaces an object. Raises ``Problem``."""
+    action, name = request.form.get("action", ""), request.form.get("name", "")
+    if action not in _ACTIONS:
+        raise Problem("bad_request", f"{action!r} is none of {', '.join(_ACTIONS)}")
+    if not name:
+        raise invalid_body([("/name", "enter a name")])
+    if action == "add":
+        request.form = {**request.form, "index": "0"}
+    return action, name
+
+
+def find_edited(request: Request, rows: Iterable[Row]) -> Row | None:
+    """Return the row that the parameter ``edit`` names, or whose form was refused."""
+    is_refused = request.form_problem is not None and request.form.get("action") == "change"
+    name = request.form.get("name") if is_refused else request.query.get("edit")
+    return next((row for row in rows if row["name"] == name), None)
+
+
+def fields_by_name(spec: type[Spec], own_type: str, keys_by_type: Mapping[Any, str]) -> dict[str, Field]:
+    """Return the keys of a receiver or push target of one type."""
+    return {field.name: field for field in fields_of_type(spec, own_type, keys_by_type)}
+
+
+def read_with_secrets(sent: Mapping[str, str], spec: type[Spec]) -> Row:
+    """Return the body for a form. Secrets have no option, and are taken as they were typed. Raises ``Problem``."""
+    body = read_fields(sent, spec, {})
+    for name, field in keys_of(spec).items():
+        if not field.key.public and sent.get(name):
+            body[name] = sent[name]
+    return body

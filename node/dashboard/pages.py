@@ -1,0 +1,70 @@
+"""The pages that explain an answer and search, and the entry to Settings."""
+
+from shlex import quote
+
+from starlette.responses import RedirectResponse, Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Compute, Request
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_limit
+from node.api.v1.events import compute_explanation, explanation_row
+from node.api.v1.search import SearchMatch, find_rows
+from node.dashboard.layout import page, render_page, settings_tabs
+from node.dashboard.record_fields import write_seconds
+
+TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")
+
+
+@page("/settings")
+def get_settings(context: ApiContext, request: Request) -> Response:
+    """Go to the first settings page that the client may open."""
+    _, _, path = settings_tabs(context, request)[0]
+    return RedirectResponse(path, 303)
+
+
+@page("/query")
+def get_query(context: ApiContext, request: Request) -> Response | Compute:
+    """Explain a DNS answer."""
+    return compute_explanation(request, lambda: _query_page(context, request))
+
+
+def _query_page(context: ApiContext, request: Request) -> Response:
+    name, at, client = (request.query.get(key, "").strip() for key in ("name", "at", "from"))
+    type_ = request.query.get("type", "A")
+    explanation, error, command = None, "", "qdns explain NAME"
+    if name:
+        try:
+            explanation = explanation_row(context, request)
+            command = f"qdns explain {quote(name)} {quote(type_)}"
+            if at:
+                command += f" --at {quote(at)}"
+            if client:
+                command += f" --from {quote(client)}"
+        except Problem as problem:
+            error = problem.detail
+    return render_page(
+        "query.html.j2", context, request, part="services", command=command,
+        name=name, type=type_, client=client, at=at, types=TYPES, explanation=explanation, error=error,
+    )  # fmt: skip
+
+
+@page("/search")
+def get_search(context: ApiContext, request: Request) -> Compute:
+    """Find zones, records and endpoints."""
+    return Compute(lambda: _search_page(context, request))
+
+
+def _search_page(context: ApiContext, request: Request) -> Response:
+    words = request.query.get("q", "").strip()
+    matches: list[SearchMatch] = []
+    is_cut, error = False, ""
+    try:
+        if words:
+            matches, is_cut = find_rows(context, words, read_limit(request))
+    except Problem as problem:
+        error = problem.detail
+    return render_page(
+        "search.html.j2", context, request, part="search", command=f"qdns find {quote(words) or 'WORD'}",
+        words=words, matches=matches, is_cut=is_cut, error=error, write_seconds=write_seconds,
+    )  # fmt: skip

@@ -1,0 +1,157 @@
+"""Forms that preview a change with the handlers of the API, and then make it."""
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from starlette.responses import Response
+
+from node.api.auth.authorization import require_allowed
+from node.api.auth.check_permissions import require_permitted_checks
+from node.api.auth.confirmation import Unconfirmed, gives_access, missing_confirmation
+from node.api.context import ApiContext
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Handler, Proposal, Request
+from node.api.http.problem_details import invalid_body
+from node.api.v1.bulk import PlanChange, change_row, state_after
+from node.api.v1.event_rows import EventRow, event_row
+from node.dashboard.layout import fields_to_repeat, redirect_after, render_page
+from node.state.changes.audit import read_changes
+from node.state.changes.audit_log import find_entry
+from node.state.changes.undo import find_differences
+from node.state.state import iter_events_after
+from node.util.fields import Spec, options
+
+
+def call_api(
+    handler: Handler,
+    context: ApiContext,
+    request: Request,
+    values: Mapping[str, str],
+    body: Mapping[str, Any] | None = None,
+    query: Mapping[str, str] = {},  # never changed
+) -> Proposal:
+    """Return the proposal of a handler of the API. Raises ``Problem``.
+
+    The form's ``index`` is that of the object's last change when the form was shown, 0 for a new object.
+    """
+    index = request.form.get("index", "")
+    content = b"" if body is None else json.dumps(body).encode()
+    headers = {**request.headers, **condition_headers(index)}
+    proposal = handler(context, replace(request, values=values, body=content, headers=headers, query=query))
+    assert isinstance(proposal, Proposal)
+    return proposal
+
+
+def condition_headers(index: str) -> dict[str, str]:
+    """Return the headers that make a write fail if its object has changed since this index; "0" is for a new object."""
+    if not index:
+        return {}
+    if index == "0":
+        return {"if-none-match": "*"}
+    return {"if-match": f'"{index}"'}
+
+
+def read_numbers(sent: Mapping[str, str], *fields: str) -> dict[str, int]:
+    """Read the fields that are not empty as whole numbers. Raises ``Problem``."""
+    texts = {field: sent[field] for field in fields if sent.get(field)}
+    wrong = [
+        field for field, text in texts.items() if not (text.isascii() and text.isdigit() and len(text) < 11)
+    ]
+    if wrong:
+        raise invalid_body([(f"/{field}", f"{texts[field]} is not a whole number") for field in wrong])
+    return {field: int(text) for field, text in texts.items()}
+
+
+def read_fields(sent: Mapping[str, str], spec: type[Spec], present: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the written form of an object with the fields of a form. Raises ``Problem``.
+
+    An empty field leaves its key out, so that it gets its default. Keys without a field in the form stay.
+    """
+    written = dict(present)
+    errors = []
+    for field in options(spec):
+        if field.name not in sent:
+            continue
+        written.pop(field.name, None)
+        text = sent[field.name].strip()
+        if not text:
+            continue
+        try:
+            written[field.name] = field.read_typed(text)
+        except ValueError as error:
+            errors.append((f"/{field.name}", str(error)))
+    if errors:
+        raise invalid_body(errors)
+    return written
+
+
+def show_after(
+    reply: Proposal | Response, request: Request, show: Callable[[Request], Response]
+) -> Proposal | Response:
+    """Answer a commit with a page in place of a redirect, which could not carry a new secret."""
+    if not isinstance(reply, Proposal):
+        return reply
+    return replace(
+        reply, answer=lambda _state, accepted: show(replace(request, query={"done": str(accepted.index)}))
+    )
+
+
+def propose_or_preview(
+    context: ApiContext,
+    request: Request,
+    proposal: Proposal,
+    *,
+    part: str,
+    title: str,
+    command: str,
+    next_path: str,
+    lines: Sequence[str] = (),
+    details: Sequence[str] = (),
+    notes: Sequence[str] = (),
+    no_undo: str = "",
+    message: str = "",
+    submit_label: str = "Confirm",
+    is_destructive: bool = False,
+) -> Proposal | Response:
+    """Make the change if the form's ``step`` is commit, and show ``message`` at ``next_path``. Else show what it would do.
+
+    ``lines`` is the difference as ``diff`` writes it; without it, the preview shows what the audit log would, and then
+    the lines in ``details``. With it, the caller tries the command. ``no_undo`` is a sentence for a change that cannot be undone.
+    """
+    if request.form.get("step") == "commit":
+        return redirect_after(proposal, next_path, message)
+    # A preview never reaches the dispatcher's checks of commands, so it makes them itself: it must refuse what
+    # the commit would.
+    require_allowed(request.identity, proposal.command, context.state().whole)
+    require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
+    changes, events, can_undo = list[PlanChange](), list[EventRow](), True
+    if not lines:
+        after = state_after(context.state(), proposal.command, request, context)
+        entry = find_entry(after.audit, after.index)
+        can_undo = entry is not None and bool(entry.changes) and not read_changes(entry).missing
+        if entry is not None:
+            changes = [change_row(difference) for difference in find_differences(entry, raise_if_cancelled)]
+        events = [event_row(event) for event in iter_events_after(after, after.index - 1)]
+    # The preview asks for the password already, so that the commit needs no further page.
+    confirmation = missing_confirmation(context, request)
+    if confirmation is not None and not gives_access(context, request.identity, proposal.command):
+        confirmation = None
+    return render_page(
+        "preview.html.j2", context, request, part=part, command=command, title=title, path=request.path,
+        changes=changes, events=events, lines=lines or details, notes=notes,
+        can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request), confirmation=confirmation,
+        submit_label=submit_label, is_destructive=is_destructive,
+    )  # fmt: skip
+
+
+def ask_for_confirmation(context: ApiContext, request: Request, problem: Unconfirmed) -> Response:
+    """Show a form that sends the refused one again, with a confirmation."""
+    response = render_page(
+        "confirm.html.j2", context, request, part="account", command="qdns token list", path=request.path,
+        method=problem.method, error=problem.detail if problem.is_wrong else "", reason=request.reason,
+        step=request.form.get("step"), sent=fields_to_repeat(context, request),
+    )  # fmt: skip
+    response.status_code = problem.status
+    return response

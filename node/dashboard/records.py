@@ -1,0 +1,54 @@
+"""Change records in all zones."""
+
+import json
+from dataclasses import replace
+from typing import Any
+from urllib.parse import urlencode
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Proposal, Reply, Request
+from node.api.http.request_body import read_model
+from node.api.v1.bulk import plan_row, propose_plan, try_plan
+from node.api.v1.models import RecordsBody
+from node.api.v1.records import plan_records
+from node.dashboard.layout import form, page, redirect_after, render_page
+from node.dashboard.record_fields import read_seconds
+
+CHANGES_SHOWN = 200
+_TEXTS = ("data", "type", "zone", "name", "new_data", "plan")
+_COMMAND = "qdns record replace TYPE OLD NEW"
+
+
+@page("/records")
+def get_records(context: ApiContext, request: Request) -> Response:
+    """Show the form to change records in all zones."""
+    values = request.form if request.form_problem else request.query
+    return render_page("records.html.j2", context, request, part="zones", command=_COMMAND, values=values)
+
+
+@form("/records", "records:write", is_heavy=True)
+def post_records(context: ApiContext, request: Request) -> Reply:
+    """Preview the changes, or make them: ``step`` is preview or commit."""
+    sent, state = request.form, context.state()
+    body: dict[str, Any] = {key: sent.get(key, "") for key in _TEXTS}
+    body["new_ttl"] = read_seconds(sent, "new_ttl")
+    api_request = replace(request, body=json.dumps(body).encode())
+    model = read_model(RecordsBody, api_request)
+    plan = plan_records(state, model)
+    if sent.get("step") == "commit":
+        reply = propose_plan(plan, model.plan, state)
+        return redirect_after(reply, "/activity", "Records changed.") if isinstance(reply, Proposal) else reply
+    try_plan(plan, state, request, context)
+    row = plan_row(plan, state.index)
+    changes = [change for change in row.changes if change.change != "left"]
+    selection = {key: value for key, value in body.items() if value and key != "plan"}
+    return render_page(
+        "records_plan.html.j2", context, request, part="zones",
+        command=_COMMAND, title="Change records", action="/records", submit_label="Change records",
+        back=(f"/records?{urlencode(selection)}", "Find and replace"),
+        changes=changes[:CHANGES_SHOWN], count=len(changes),
+        kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
+        sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row.plan},
+    )  # fmt: skip

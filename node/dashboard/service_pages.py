@@ -1,0 +1,387 @@
+"""The list of services, the pages that show a service, and the actions of operators."""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import islice
+from shlex import quote
+from statistics import mean, median_low
+from typing import Any
+
+import msgspec
+from starlette.responses import RedirectResponse, Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request, compute_if_large
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.query_params import read_count, read_duration_s
+from node.api.name_order import ROWS_PER_OBJECT
+from node.api.peers import PeerAnswer
+from node.api.record_index import natural_key
+from node.api.v1 import overrides
+from node.api.v1.push import TargetStatus
+from node.api.v1.rows import Row
+from node.api.v1.service_rows import ServiceSummary, service_row
+from node.api.v1.service_tests import ServiceTestRow, plan_trial, run_trial
+from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
+from node.dashboard.layout import form, format_duration, page, redirect_after, render_page, url_part
+from node.dashboard.preview import call_api, propose_or_preview
+from node.dashboard.sentences import activity_lines
+from node.dashboard.service_texts import describe_policy, describe_probes, format_uptime, summarize_endpoint
+from node.health import combinations
+from node.health.service import Endpoint, Service
+from node.health.verdict import quorum
+from node.probe.history import LATENCY_SPANS, Bar
+from node.state.changes.older_events import iter_kept_events
+from node.state.state import Event, ServiceState, listed_services, published_addresses
+from node.util.fields import Field, options, to_data
+from node.util.text import split_list
+from node.zone.name import plain, to_text
+
+PAGE_SIZE = 50
+LINES_MAX = 6
+"""Number of endpoints in the chart; it has as many colors."""
+EVENTS_SHOWN = 100
+EVENTS_SEARCHED = 20_000
+"""Number of the latest events of the cluster in which the History tab looks for those of its service."""
+_STATES = ("down", "degraded", "overridden", "up")
+"""The states by which the list is sorted and filtered, worst first."""
+_TONES = ("bad", "warn", "info", "", "ok")
+
+
+def service_path(fqdn: str) -> str:
+    """Return the path of the overview of a service."""
+    return f"/services/{url_part(fqdn)}"
+
+
+# --- the list -------------------------------------------------------------------------------------
+
+
+@page("/services")
+def list_services(context: ApiContext, request: Request) -> Reply:
+    """Show the services that match a filter, failed ones first."""
+    rows = ROWS_PER_OBJECT * len(context.state().services)
+    return compute_if_large(rows, lambda: _list_page(context, request))
+
+
+def _list_page(context: ApiContext, request: Request) -> Response:
+    services = listed_services(context.state())
+    words, wanted_state = request.query.get("q", "").lower().split(), request.query.get("state", "")
+    if wanted_state not in ("", "failing", *_STATES):
+        raise Problem("bad_request", f"state must be failing or one of {', '.join(_STATES)}")
+    wanted_states = {"": _STATES, "failing": _STATES[:2]}.get(wanted_state, (wanted_state,))
+    matching = []
+    for fqdn, stored in services.items():
+        name, state = plain(fqdn), _state_of(stored)
+        if state in wanted_states and _matches(name, stored.service, words):
+            matching.append((_STATES.index(state), natural_key(fqdn, from_left=True), name, fqdn))
+    matching.sort()
+    number = max(1, min(read_count(request, "page", 1), -(-len(matching) // PAGE_SIZE)))
+    rows = [
+        {
+            "fqdn": name,
+            "answer": _answer(services[fqdn]),
+            "cause": _first_cause(services[fqdn]),
+            "uptime": _uptime(context.prober.history.availability(fqdn)),
+        }
+        for *_, name, fqdn in matching[(number - 1) * PAGE_SIZE : number * PAGE_SIZE]
+    ]
+    filters = {key: request.query[key] for key in ("q", "state") if request.query.get(key)}
+    return render_page(
+        "services.html.j2", context, request, part="services", command="qdns service list",
+        rows=rows, has_services=bool(services), total=len(matching), number=number, size=PAGE_SIZE, filters=filters,
+    )  # fmt: skip
+
+
+def _state_of(stored: ServiceState) -> str:
+    if stored.is_down:
+        return "down"
+    overridden = dict(stored.overrides)
+    is_failing = any(
+        health.verdict == "down" and address not in overridden for address, health in stored.endpoints
+    )
+    if is_failing or any(host.unresolved_ms for host in stored.hosts.values()):
+        return "degraded"
+    return "overridden" if overridden or stored.maintenance else "up"
+
+
+def _matches(name: str, service: Service, words: Sequence[str]) -> bool:
+    if not words:
+        return True
+    texts = [name]
+    for endpoint in service.endpoints:
+        texts += (endpoint.address, endpoint.name, endpoint.site, *endpoint.tags)
+    text = " ".join(texts).lower()
+    return all(word in text for word in words)
+
+
+def _answer(stored: ServiceState) -> str:
+    return ", ".join(stored.published if stored.service.answer == "cname" else published_addresses(stored))
+
+
+def _first_cause(stored: ServiceState) -> str:
+    if _state_of(stored) not in ("down", "degraded"):
+        return ""
+    for endpoint in service_row(stored).endpoints:
+        summary = summarize_endpoint(endpoint, is_checked=stored.service.check.kind != "none")
+        if summary.tone == "bad":
+            return f"{endpoint.name or endpoint.address}: {summary.cause or 'down'}"
+    return next((f"{name} does not resolve" for name, host in stored.hosts.items() if host.unresolved_ms), "")
+
+
+def _uptime(bars: Sequence[Bar]) -> Row:
+    known_s = sum(bar.up_s + bar.degraded_s + bar.down_s for bar in bars)
+    down_s = sum(bar.down_s for bar in bars)
+    return {
+        "cells": ["some" if bar.state == "degraded" else bar.state for bar in bars],
+        "percent": format_uptime(bars),
+        "down": format_duration(down_s) if down_s else "",
+        "known": format_duration(known_s) if known_s else "",
+        "is_complete": sum(bar.unknown_s for bar in bars) < known_s / 100,
+    }
+
+
+@form("/services", "endpoints:operate", is_heavy=True)
+def post_overrides(context: ApiContext, request: Request) -> Reply:
+    """Preview or make one action on endpoints of any services."""
+    sent = request.form
+    body = {"endpoints": split_list(sent.get("endpoints", "")), "action": sent.get("action", "")}
+    proposal = call_api(overrides.post_overrides, context, request, {}, body | _read_duration(sent))
+    return propose_or_preview(
+        context, request, proposal, part="services", title=f"{sent['action'].capitalize()} {sent['endpoints']}",
+        command="qdns endpoint list", next_path="/services",
+    )  # fmt: skip
+
+
+# --- one service ----------------------------------------------------------------------------------
+
+
+def render_service_page(
+    template: str, context: ApiContext, request: Request, stored: ServiceState, *, tab: str, **values: Any
+) -> Response:
+    """Render a template that extends ``service_frame``."""
+    fqdn = plain(stored.service.fqdn)
+    return render_page(
+        template, context, request, part="services", command=f"qdns service show {quote(fqdn)}",
+        fqdn=fqdn, tab=tab, base=service_path(fqdn), stored=stored,
+        may_change=request.identity.may_change(stored.service), **values,
+    )  # fmt: skip
+
+
+@page("/services/{fqdn}")
+async def get_service(context: ApiContext, request: Request) -> Reply:
+    """Show the answer, the endpoints, their latency, and the push targets."""
+    return await _overview(context, request, None)
+
+
+async def _overview(context: ApiContext, request: Request, test: ServiceTestRow | None) -> Response | Compute:
+    span = request.query.get("range", "1h")
+    if span not in LATENCY_SPANS:
+        raise Problem("bad_request", f"range must be one of {', '.join(LATENCY_SPANS)}")
+    stored, histories = await _find_with_histories(context, request, span)
+    state, service = context.state(), stored.service
+    targets = sorted(name for name, target in state.targets.items() if target.spec.covers(service.zone))
+    pushes = dict(zip(targets, TargetStatus.of(context, state, targets), strict=True)) if targets else {}
+
+    def show() -> Response:
+        row = service_row(stored)
+        endpoints = _endpoints(context, stored, row, histories)
+        endpoints.sort(key=lambda endpoint: _TONES.index(endpoint["summary"].tone))
+        return render_service_page(
+            "service.html.j2", context, request, stored, tab="overview", service=row, endpoints=endpoints,
+            answer=_answer(stored), policy=describe_policy(service), is_signed=service.zone in state.signing,
+            check=describe_probes(service, with_secrets=request.identity.may_change(service)),
+            uptime=_uptime(context.prober.history.availability(service.fqdn, span="90d")[-30:]),
+            span=span, step_s=LATENCY_SPANS[span].step_s, series=_latency_series(service, histories),
+            measured_by=sorted(histories), endpoint_fields=endpoint_fields(service), test=test, pushes=pushes,
+        )  # fmt: skip
+
+    return compute_if_large(ROWS_PER_OBJECT * len(stored.endpoints), show)
+
+
+async def _find_with_histories(
+    context: ApiContext, request: Request, span: str
+) -> tuple[ServiceState, dict[str, ProbeHistoryRow]]:
+    """Return the service of the path, and the probes of the nodes that answer."""
+    name = plain(find_service(context.state(), request.values["fqdn"]).service.fqdn)
+    answers = await context.peers.ask(f"/v1/probe-history?service={url_part(name)}&span={span}")
+    stored = find_service(context.state(), name)  # it may have changed during the wait
+    histories = {node: row for node, answer in answers.items() if (row := _read_history(answer, span))}
+    histories[context.node] = probe_history_row(context, stored, span)
+    return stored, histories
+
+
+def _read_history(answer: PeerAnswer, span: str) -> ProbeHistoryRow | None:
+    """A node of another version may send something else."""
+    try:
+        row = msgspec.convert(answer.row, ProbeHistoryRow)
+    except msgspec.ValidationError:
+        return None
+    return row if all(len(cells) == LATENCY_SPANS[span].slots for cells in row.endpoints.values()) else None
+
+
+def _endpoints(
+    context: ApiContext, stored: ServiceState, row: ServiceSummary, histories: Mapping[str, ProbeHistoryRow]
+) -> list[Row]:
+    voters = sorted(member.name for member in context.state().members)
+    endpoints = []
+    for endpoint in row.endpoints:
+        votes = {vote.node: vote for vote in endpoint.votes}
+        excuses = {vote.node: vote.evidence for vote in endpoint.withdrawn_votes}
+        views: list[Row] = [
+            {
+                "node": node,
+                "up": votes[node].up if node in votes else None,
+                "evidence": votes[node].evidence if node in votes else excuses.get(node, "no result"),
+                "since_at": votes[node].at if node in votes else None,
+                "latency_ms": histories[node].latest_ms.get(endpoint.address) if node in histories else None,
+            }
+            for node in ((endpoint.probe_from or voters) if row.checked else ())
+        ]
+        latencies = [view["latency_ms"] for view in views if view["latency_ms"] is not None]
+        agreeing = sum(vote.up == (endpoint.verdict == "up") for vote in endpoint.votes)
+        follows_votes = row.checked and endpoint.reason != "unresolved" and endpoint.verdict != "undecided"
+        endpoints.append(
+            {
+                "row": endpoint,
+                "summary": summarize_endpoint(endpoint, is_checked=row.checked),
+                "views": views,
+                "is_unconfirmed": follows_votes and agreeing < quorum(len(views)),
+                "latency_ms": median_low(latencies) if latencies else None,
+                "uptime": _uptime(context.prober.history.availability(stored.service.fqdn, endpoint.address)),
+                "host": next((host for host in row.hosts if host.name == endpoint.address), None),
+            }
+        )
+    return endpoints
+
+
+def _mean_latencies(address: str, histories: Sequence[ProbeHistoryRow]) -> list[int | None]:
+    """Return the mean of these nodes for each period."""
+    by_node = [history.endpoints[address] for history in histories if address in history.endpoints]
+    means = []
+    for cells in zip(*by_node, strict=True):
+        values = [cell.mean_ms for cell in cells if cell is not None and cell.good]
+        means.append(round(mean(values)) if values else None)
+    return means
+
+
+def _latency_series(service: Service, histories: Mapping[str, ProbeHistoryRow]) -> dict[str, list[int | None]]:
+    series: dict[str, list[int | None]] = {}
+    for endpoint in service.endpoints[:LINES_MAX]:
+        label = endpoint.name if endpoint.name and endpoint.name not in series else endpoint.address
+        series[label] = _mean_latencies(endpoint.address, list(histories.values()))
+    return series
+
+
+def endpoint_fields(service: Service) -> list[Field]:
+    """Return the keys of an endpoint, without priority and weight where the service does not use them."""
+    samples = {"priority": Endpoint("", priority=2), "weight": Endpoint("", weight=2)}
+    unused = [key for key, sample in samples.items() if any(combinations.endpoint_conflicts(service, sample))]
+    return [field for field in options(Endpoint) if field.name not in unused]
+
+
+@page("/services/{fqdn}/endpoints/{address}")
+async def get_endpoint(context: ApiContext, request: Request) -> Reply:
+    """Show what each node sees of an endpoint, with its overrides and settings."""
+    stored, histories = await _find_with_histories(context, request, "1h")
+    address, row = read_address(request), service_row(stored)
+    row.endpoints = [endpoint for endpoint in row.endpoints if endpoint.address == address]
+    if not row.endpoints:
+        raise Problem("not_found", f"{row.fqdn} has no endpoint {address}")
+    (endpoint,) = _endpoints(context, stored, row, histories)
+    series = {node: _mean_latencies(address, [histories[node]]) for node in sorted(histories)}
+    definition = next(to_data(defined) for defined in stored.service.endpoints if defined.address == address)
+    return render_service_page(
+        "endpoint.html.j2", context, request, stored, tab="overview", endpoint=endpoint, definition=definition,
+        endpoint_fields=endpoint_fields(stored.service), series={node: values for node, values in series.items() if values},
+    )  # fmt: skip
+
+
+@page("/services/{fqdn}/history")
+def get_history(context: ApiContext, request: Request) -> Compute:
+    """Show 90 days of uptime, and what happened."""
+    state = context.state()
+    stored = find_service(state, request.values["fqdn"])
+    fqdn, text = stored.service.fqdn, to_text(stored.service.fqdn)
+
+    def is_wanted(event: Event) -> bool:
+        is_own = event.data.get("service") == text or event.subject.partition(" ")[0] == text
+        return is_own and not event.kind.startswith(("vote.", "zone."))
+
+    def show() -> Response:
+        labels = {"": "Whole service"} | {
+            endpoint.address: f"{endpoint.address} {endpoint.name}"
+            for endpoint in stored.service.endpoints[:PAGE_SIZE]
+        }
+        uptimes = [
+            (label, _uptime(context.prober.history.availability(fqdn, address, "90d")))
+            for address, label in labels.items()
+        ]
+        latest = list(islice(iter_kept_events(state), EVENTS_SEARCHED))
+        events = list(islice(filter(is_wanted, latest), EVENTS_SHOWN))
+        return render_service_page(
+            "service_history.html.j2", context, request, stored, tab="history", uptimes=uptimes,
+            lines=list(activity_lines(state, events)), is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
+        )  # fmt: skip
+
+    return Compute(show)
+
+
+# --- actions --------------------------------------------------------------------------------------
+
+
+def propose_override(context: ApiContext, request: Request, address: str, next_path: str) -> Reply:
+    """Drain, force, fail over, maintain, or end one of these, as the form's ``action`` says. Raises ``Problem``."""
+    fqdn = plain(find_service(context.state(), request.values["fqdn"]).service.fqdn)
+    handler, body, message = _read_action(request.form, fqdn, address)
+    content = b"" if body is None else json.dumps(body).encode()
+    reply = handler(context, replace(request, values={"fqdn": fqdn, "address": address}, body=content))
+    if isinstance(reply, Proposal):
+        return redirect_after(reply, next_path, message)
+    return RedirectResponse(next_path, 303)
+
+
+def _read_duration(sent: Mapping[str, str]) -> dict[str, float]:
+    try:
+        return {"for_s": read_duration_s(sent["for"])} if sent.get("for") else {}
+    except Problem:
+        raise invalid_body([("/for", "enter a duration such as 30m or 4h")]) from None
+
+
+def _read_action(sent: Mapping[str, str], fqdn: str, address: str) -> tuple[Handler, Row | None, str]:
+    """Return the handler of the form's action, the body it takes, and the message after it. Raises ``Problem``."""
+    until = _read_duration(sent)
+    limits = until | ({"allow_empty": True} if "allow_empty" in sent else {})
+    start = {"from_at": f"{sent['from_at']}Z"} if sent.get("from_at") else {}
+    held = {"endpoints": [f"{fqdn}/{address}"], "action": "failback"}
+    actions: dict[str, tuple[Handler, Row | None, str]] = {
+        "drain": (overrides.put_drain, limits, f"{address} drained."),
+        "undrain": (overrides.delete_drain, None, f"{address} is no longer drained."),
+        "force-up": (overrides.put_force, {"verdict": "up"} | limits, f"{address} forced up."),
+        "force-down": (overrides.put_force, {"verdict": "down"} | limits, f"{address} forced down."),
+        "unforce": (overrides.delete_force, None, f"{address} follows its health check again."),
+        "failover": (overrides.put_failover, {"to": address} | limits, f"Failed over to {address}."),
+        "failback": (overrides.delete_failover, None, "Overrides cleared. Drained endpoints stay drained."),
+        "end-hold": (overrides.post_overrides, held, f"{address} is no longer on hold."),
+        "maintenance": (
+            overrides.put_maintenance,
+            until | start,
+            "Maintenance planned." if start else "Maintenance started.",
+        ),
+        "maintained": (overrides.delete_maintenance, None, "Maintenance ended."),
+    }
+    action = sent.get("action", "")
+    if action not in actions:
+        raise Problem("bad_request", f"the action must be one of {', '.join(actions)}")
+    return actions[action]
+
+
+def run_test(context: ApiContext, request: Request) -> Reply:
+    """Test a service as it is, and show its overview with the results."""
+    fqdn = find_service(context.state(), request.values["fqdn"]).service.fqdn
+    trial = plan_trial(context, request, fqdn, None)
+
+    async def respond() -> Response | Compute:
+        return await _overview(context, request, await run_trial(context, request, trial))
+
+    return respond()

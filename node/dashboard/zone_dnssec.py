@@ -1,0 +1,105 @@
+"""The DNSSEC tab of a zone."""
+
+from collections.abc import Mapping
+from functools import partial
+from shlex import quote
+from typing import Any, NamedTuple
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request
+from node.api.http.names import named_zone
+from node.api.http.problem_details import Problem
+from node.api.v1 import dnssec
+from node.api.v1.signed_zones import SignedZone, replica_warnings, signing_row
+from node.dashboard.dnssec_steps import dnssec_steps
+from node.dashboard.layout import form, page, url_part
+from node.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.dashboard.zones import render_zone_page
+from node.state.apply.signing import zone_for_ds
+from node.state.model.token_scopes import Need, allows
+from node.state.state import is_automatic
+from node.zone.dnssec.key_algorithms import BY_NUMBER
+from node.zone.name import plain
+
+_DIGEST_NAMES = {"1": "SHA-1", "2": "SHA-256", "4": "SHA-384"}
+
+
+class _Action(NamedTuple):
+    title: str
+    """The zone's name replaces ``{}``."""
+    button: str
+    handler: Handler
+    body: Mapping[str, Any]
+    no_undo: str
+    message: str
+
+
+@page("/zones/{zone}/dnssec")
+def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
+    """Show how a zone is signed."""
+    state = context.state()
+    zone = named_zone(state, request.values["zone"])
+    may_sign = allows(request.identity.scopes, Need("records:write", zone.name))
+    signing = state.signing.get(zone.name)
+    row = signing_row(state, zone.name, replica_warnings(context.cluster.status())) if signing else None
+    parent = zone_for_ds(state, zone.name)
+    parent_name = plain(parent.name) if parent else ""
+    return render_zone_page(
+        "dnssec.html.j2", context, request, state, zone, tab="dnssec", command=f"qdns dnssec status {quote(plain(zone.name))}",
+        is_signed=zone.is_signed, may_sign=may_sign and not is_automatic(state, zone.name), dnssec=row, signing=signing,
+        steps=dnssec_steps(signing, parent_name), parent_name=parent_name,
+        mnemonics={algorithm.name: algorithm.mnemonic for algorithm in BY_NUMBER.values()},
+        ds_records=[_registrar_fields(ds, row) for ds in row.ds] if row else [],
+    )  # fmt: skip
+
+
+def _registrar_fields(ds: str, zone: SignedZone) -> list[tuple[str, str, str]]:
+    """Return the label, the value to copy and a remark for each field that registrars ask for."""
+    tag, algorithm, digest_type, digest = ds.split(maxsplit=3)
+    fields = [
+        ("Key tag", tag, ""),
+        ("Algorithm", algorithm, BY_NUMBER[int(algorithm)].mnemonic if int(algorithm) in BY_NUMBER else ""),
+        ("Digest type", digest_type, _DIGEST_NAMES.get(digest_type, "")),
+        ("Digest", digest.replace(" ", ""), ""),
+        ("DS record", ds, ""),
+    ]
+    # The DS of another operator's key has no DNSKEY here.
+    for key in zone.keys:
+        if key.tag == int(tag) and key.role != "zsk":
+            flags, protocol, _, public_key = key.dnskey.split(maxsplit=3)
+            public_key = public_key.replace(" ", "")
+            fields.append(("DNSKEY", f"{flags} {protocol} {algorithm} {public_key}", ""))
+            fields.append(("Public key", public_key, ""))
+    return fields
+
+
+@form("/zones/{zone}/dnssec", "records:write", is_heavy=True)
+def post_zone_dnssec(context: ApiContext, request: Request) -> Reply:
+    """Preview or make the change of the signing that the field ``dnssec`` names."""
+    zone = named_zone(context.state(), request.values["zone"])
+    signing = context.state().signing.get(zone.name)
+    change = partial(_change_signing, context, request, plain(zone.name))
+    return Compute(change) if signing is not None and dnssec.has_slow_roll(signing) else change()
+
+
+def _change_signing(context: ApiContext, request: Request, zone: str) -> Proposal | Response:
+    replace_ds = "You will have to replace the DS at your registrar."
+    actions = {
+        "sign": _Action("Sign {}", "Sign zone", dnssec.put_dnssec, {"nsec3": "nsec3" in request.form}, "You can stop signing later.", "Signing turned on."),
+        "roll": _Action("Replace the key of {}", "Replace key", dnssec.propose_roll, {}, replace_ds, "Key rollover started."),
+        "roll-algorithm": _Action("Change {} to P-256", "Change algorithm", dnssec.propose_roll, {"algorithm": "p256"}, replace_ds, "Algorithm rollover started."),
+        "ds-seen": _Action("Confirm that the DS of {} is published", "Confirm DS", dnssec.post_ds_seen, read_numbers(request.form, "tag"), "If the DS is missing, resolvers may reject the zone.", "DS confirmed."),
+        "unsign": _Action("Stop signing {}", "Stop signing", dnssec.delete_dnssec, {}, "The key is deleted once the DS is gone.", "DNSSEC is being turned off."),
+    }  # fmt: skip
+    action = request.form.get("dnssec", "")
+    if action not in actions:
+        raise Problem("bad_request", f"{action!r} is none of {', '.join(actions)}")
+    chosen = actions[action]
+    arguments = f"roll {quote(zone)} --algorithm" if action == "roll-algorithm" else f"{action} {quote(zone)}"
+    return propose_or_preview(
+        context, request, call_api(chosen.handler, context, request, {"zone": zone}, chosen.body), part="zones",
+        title=chosen.title.format(zone), submit_label=chosen.button, is_destructive=action == "unsign", message=chosen.message,
+        command=f"qdns dnssec {arguments}", next_path=f"/zones/{url_part(zone)}/dnssec", no_undo=chosen.no_undo,
+    )  # fmt: skip

@@ -1,0 +1,101 @@
+"""The History tab of a zone: who changed what."""
+
+from itertools import islice
+from shlex import quote
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Compute, Request
+from node.api.http.names import named_zone
+from node.api.http.query_params import read_count
+from node.api.record_index import record_text, records_of
+from node.api.v1.rows import Row, format_time
+from node.dashboard.layout import page
+from node.dashboard.record_fields import write_seconds
+from node.dashboard.zones import AUDIT_ENTRIES_READ, may_read_entry, render_zone_page, zones_of_entry
+from node.state.changes.audit_log import iter_newest
+from node.state.changes.plan_difference import Definition, PlanDifference
+from node.state.changes.undo import find_differences
+from node.state.state import AuditEntry
+from node.zone.name import Name, is_within, plain, relative_text, to_text
+from node.zone.rrset import RRset, type_to_text
+
+ENTRIES_SHOWN = 25
+LINES_SHOWN = 10
+CHANGES_BYTES_MAX = 16_384
+"""A larger change, such as an import, is shown by its summary: reading it would make the page slow."""
+
+
+@page("/zones/{zone}/history")
+def get_zone_history(context: ApiContext, request: Request) -> Compute:
+    """Show the entries of the audit log about a zone, from the number ``before`` back."""
+    return Compute(lambda: _history_page(context, request))
+
+
+def _history_page(context: ApiContext, request: Request) -> Response:
+    state = context.state()
+    zone, log = named_zone(state, request.values["zone"]), state.whole.audit
+    zone_text, rows, older = to_text(zone.name), list[Row](), None
+    entries = iter_newest(log, read_count(request, "before", log.next))
+    for count, (number, entry) in enumerate(entries):
+        is_wanted = zone_text in zones_of_entry(entry) and may_read_entry(state, entry)
+        if count == AUDIT_ENTRIES_READ or (is_wanted and len(rows) == ENTRIES_SHOWN):
+            older = number + 1
+            break
+        if is_wanted:
+            rows.append(_entry_row(entry, zone.name, can_undo=number >= log.first_own and bool(entry.changes)))
+    return render_zone_page(
+        "zone_history.html.j2", context, request, state, zone, tab="history", entries=rows, older=older,
+        command=f"qdns event audit --name {quote(plain(zone.name))}", is_first_page="before" not in request.query,
+    )  # fmt: skip
+
+
+def _entry_row(entry: AuditEntry, apex: Name, *, can_undo: bool) -> Row:
+    differences = find_differences(entry, raise_if_cancelled) if len(entry.changes) <= CHANGES_BYTES_MAX else ()
+    lines: list[tuple[str, str]] = []
+    for difference in differences:
+        if not _is_about_other_zone(difference, apex):
+            lines += _difference_lines(difference, apex)
+    if not lines:
+        lines = [
+            ("changed", f"{subject.removesuffix('.')}: {text}") for _, subject, text in entry.events if text
+        ]
+    return {
+        "index": entry.index,
+        "at": format_time(entry.at_ms),
+        "actor": entry.actor,
+        "reason": entry.reason,
+        "lines": list(islice(lines, LINES_SHOWN)),
+        "more": max(0, len(lines) - LINES_SHOWN),
+        "can_undo": can_undo,
+        "other_zones": len(set(zones_of_entry(entry)) - {to_text(apex)}),
+    }
+
+
+def _is_about_other_zone(difference: PlanDifference, apex: Name) -> bool:
+    if difference.kind == "zone":
+        return difference.name.removesuffix(".") != plain(apex).removesuffix(".")
+    rrset = difference.after or difference.before
+    return isinstance(rrset, RRset) and not is_within(rrset.name, apex)
+
+
+def _difference_lines(difference: PlanDifference, apex: Name) -> list[tuple[str, str]]:
+    """Return pairs of "added", "removed" or "changed" and a text; of an RRset only the records that differ."""
+    before, after = _record_lines(difference.before, apex), _record_lines(difference.after, apex)
+    if difference.kind != "record" or not (before or after):
+        return [(difference.change, f"{difference.kind} {difference.name} {difference.text}")]
+    removed = [("removed", line) for line in before if line not in after]
+    return removed + [("added", line) for line in after if line not in before]
+
+
+def _record_lines(rrset: Definition | None, apex: Name) -> list[str]:
+    if not isinstance(rrset, RRset):
+        return []
+    head = f"{relative_text(rrset.name, apex)} {write_seconds(rrset.ttl)} {type_to_text(rrset.type)}"
+    comment = f" ; {rrset.comment}" if rrset.comment else ""
+    return [
+        f"{head} {record_text(record)}{' (disabled)' if record.is_disabled else ''}{comment}"
+        for record in records_of(rrset)
+    ]

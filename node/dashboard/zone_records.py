@@ -1,0 +1,287 @@
+"""The record editor: the Records tab of a zone.
+
+The filter, the type and the page are the view. Links keep it in their query and forms in the field ``view``, so that it
+survives an edit.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from concurrent.futures import CancelledError
+from hashlib import blake2b
+from shlex import quote
+from urllib.parse import parse_qsl, urlencode
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Compute, Proposal, Reply, Request
+from node.api.http.names import default_ttl, named_zone, read_type
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.record_index import Record, record_text
+from node.api.v1.classes import rrset_rows
+from node.api.v1.models import COMMENT_CHARACTERS_MAX
+from node.api.v1.responses import write_response
+from node.api.v1.rows import Row
+from node.api.v1.rrsets import alias_addresses
+from node.dashboard import record_fields
+from node.dashboard.badges import Badge, health_badge
+from node.dashboard.layout import form, page, redirect_after
+from node.dashboard.paging import PAGE_ROWS, read_page
+from node.dashboard.preview import propose_or_preview
+from node.dashboard.record_edits import RecordLookup, ZoneEdit, record_key
+from node.dashboard.record_fields import (
+    field_values,
+    read_data,
+    read_owner,
+    read_seconds,
+    write_owner,
+    write_seconds,
+)
+from node.dashboard.zones import render_zone_page, zone_path
+from node.monitoring.last_queried import refresh_last_queried
+from node.state.apply.classes import iter_class_rrsets
+from node.state.model.token_scopes import Need, allows, includes_in_zone
+from node.state.state import State, is_read_only, why_read_only
+from node.util.text import pluralize
+from node.zone.lease import LeaseKey
+from node.zone.name import plain, relative_text
+from node.zone.rrset import AAAA, ALIAS, A, RRset, type_to_text
+from node.zone.zone import Zone
+
+CLASS_RRSETS_SHOWN = 100
+FILTER_CHARACTERS_MAX = 255
+LAST_QUERIES_SHOWN = 5
+STATISTICS_WAIT_S = 0.04
+"""The list waits this long for the statistics of the nodes. Its next update has the rest."""
+_VIEW_PARAMETERS = ("q", "type", "page")
+
+
+@page("/zones/{zone}")
+async def get_zone(context: ApiContext, request: Request) -> Compute:
+    """Show the records of a zone. ``add`` (a type) or ``edit`` (the key of a record) opens a form."""
+    loop = asyncio.get_running_loop()
+    return Compute(lambda: _records_page(context, request, loop))
+
+
+def _read_view(request: Request) -> dict[str, str]:
+    """Return the view in the form that was sent, or else in the query."""
+    given = dict(parse_qsl(request.form["view"])) if "view" in request.form else request.query
+    return {name: given[name][:FILTER_CHARACTERS_MAX] for name in _VIEW_PARAMETERS if given.get(name)}
+
+
+def _address(zone: Zone, parameters: Mapping[str, str]) -> str:
+    return zone_path(zone.name) + (f"?{urlencode(parameters)}" if parameters else "")
+
+
+def _records_page(context: ApiContext, request: Request, loop: asyncio.AbstractEventLoop) -> Response:
+    apex = named_zone(context.state(), request.values["zone"]).name
+    listing = context.record_indexes.list_records(apex, context.state)
+    if listing is None:
+        raise Problem("not_found", f"there is no zone {plain(apex)}")
+    state, zone, view = listing.state, listing.zone, _read_view(request)
+    type_ = read_type(view["type"]) if "type" in view else None
+    matches = listing.search(view.get("q", ""), type_)
+    paging = read_page(view, matches.count)
+    scopes = () if is_read_only(state, zone) else request.identity.scopes
+    records = list(matches.records(paging.start, paging.size))
+    refresh = refresh_last_queried(context, zone, [record.rrset.name for record in records], STATISTICS_WAIT_S)
+    with contextlib.suppress(TimeoutError, CancelledError):  # the event loop is busy, or the node stops
+        asyncio.run_coroutine_threadsafe(refresh, loop).result(timeout=1)
+    rows = [
+        _row(state, zone, record, scopes) | {"last_queried": context.last_queries.get(apex, record.rrset.name)}
+        for record in records
+    ]
+    types = sorted(map(type_to_text, {*listing.type_counts, *([] if type_ is None else [type_])}))
+    class_rrsets = sorted(
+        (stored for stored in iter_class_rrsets(state) if stored.zone == apex), key=lambda stored: stored.key
+    )
+    return render_zone_page(
+        "zone.html.j2", context, request, state, zone, tab="records", command=f"qdns record list {quote(plain(apex))}",
+        rows=rows, paging=paging, view=view, types={text: text for text in types}, editor=_editor(state, zone, request),
+        address=lambda **more: _address(zone, {name: text for name, text in (view | more).items() if text}),
+        read_only=why_read_only(state, apex) if is_read_only(state, zone) else "",
+        default_ttl=write_seconds(default_ttl(state, apex)), record_fields=record_fields,
+        class_rows=rrset_rows(state, class_rrsets[:CLASS_RRSETS_SHOWN]), class_count=len(class_rrsets),
+    )  # fmt: skip
+
+
+def _row(state: State, zone: Zone, record: Record, scopes: tuple[str, ...]) -> Row:
+    rrset, is_service = record.rrset, record.rdata is None
+    may_edit = not is_service and allows(scopes, Need("records:write", zone.name, rrset.name, rrset.type))
+    is_checkable = may_edit and rrset.type in (A, AAAA) and not record.is_disabled
+    return {
+        "key": "" if is_service else record_key(record),
+        "id": _row_id(record),
+        "name": relative_text(rrset.name, zone.name),
+        "fqdn": plain(rrset.name),
+        "type": type_to_text(rrset.type),
+        "data": record_text(record),
+        "ttl": write_seconds(rrset.ttl) if rrset.rdatas else "",
+        "comment": rrset.comment,
+        "is_disabled": record.is_disabled,
+        "is_service": is_service,
+        "badges": _record_badges(state, zone, record),
+        "addresses": alias_addresses(state, zone, rrset.name) if rrset.type == ALIAS else [],
+        "may_edit": may_edit,
+        "may_check": is_checkable and includes_in_zone(scopes, "services:write", zone.name),
+    }
+
+
+def _row_id(record: Record) -> str:
+    """Return a short name for a row. The parameter ``focus`` leads the keyboard back to it after an edit."""
+    content = record.rrset.name + record.rrset.type.to_bytes(2, "big") + (record.rdata or b"")
+    return blake2b(content, digest_size=5).hexdigest()
+
+
+def _record_badges(state: State, zone: Zone, record: Record) -> list[Badge]:
+    name, type_ = record.rrset.name, record.rrset.type
+    if record.rdata is None:
+        return [health_badge(state.services[name])]
+    if record.is_disabled:
+        return [("Disabled", "")]
+    if type_ == ALIAS and not alias_addresses(state, zone, name):
+        return [("No addresses", "warn")]
+    leases = (LeaseKey(zone.name, name, type_), LeaseKey(zone.name, name, type_, record.rdata))
+    return [("Expires unless renewed", "")] if any(key in state.leases for key in leases) else []
+
+
+def _editor(state: State, zone: Zone, request: Request) -> Row | None:
+    """Return the form that is open: the key that it sends, the row that it replaces, and its values."""
+    problem = request.form_problem
+    if problem is not None and request.form.get("action") in ("save", "delete"):
+        key, is_refused = request.form.get("record", ""), True
+    elif "edit" in request.query or "add" in request.query:
+        key, is_refused = request.query.get("edit", ""), False
+    else:
+        return None
+    # A form gets the key of the record as it is now only with its present values, or with the news of a conflict.
+    # With any other error it keeps its key, or the next attempt would overwrite a change that nobody has seen.
+    keeps_key = is_refused and problem is not None and problem.code != "precondition"
+    record = RecordLookup(state, zone, key).record if key else None
+    if record is None or record.rdata is None:
+        return {
+            "key": key if keeps_key else "",
+            "row_id": "",
+            "fields": {"type": request.query.get("add") or "A"},
+            "is_gone": bool(key) and not is_refused,
+        }
+    rrset = record.rrset
+    fields = {
+        "name": write_owner(rrset.name, zone.name),
+        "ttl": write_seconds(rrset.ttl),
+        "comment": rrset.comment,
+    }
+    return {
+        "key": key if keeps_key else record_key(record),
+        "row_id": _row_id(record),
+        "fqdn": plain(rrset.name),
+        "fields": fields | field_values(rrset.type, record.rdata) | {"disabled": record.is_disabled},
+        "set_size": len(rrset.rdatas) + len(rrset.disabled_rdatas),
+    }
+
+
+@form("/zones/{zone}", "records:write", is_heavy=True)
+def post_record(context: ApiContext, request: Request) -> Reply:
+    """Save or delete a record at once, or preview and make a change of the selected ones."""
+    state, action = context.state(), request.form.get("action")
+    zone = named_zone(state, request.values["zone"])
+    if action == "save":
+        return _save(state, zone, request)
+    if action == "delete":
+        return _delete(state, zone, request)
+    if action in ("delete-selected", "set-ttl"):
+        return _change_selected(context, state, zone, request)
+    raise Problem("bad_request", f"{action!r} is none of save, delete, delete-selected, set-ttl")
+
+
+def _proposal(edit: ZoneEdit) -> Proposal:
+    # If the RRsets change before the command is applied, the handler runs again and compares the record itself.
+    return Proposal(edit.command(), write_response, can_replan=True)
+
+
+def _save(state: State, zone: Zone, request: Request) -> Proposal:
+    sent, edit, old = request.form, ZoneEdit(state, zone), None
+    if sent.get("record"):
+        lookup = RecordLookup(state, zone, sent["record"])
+        outcome = "add yours as a new record" if lookup.record is None else "replace it with yours"
+        old = lookup.require_unchanged(f"Save again to {outcome}, or cancel.")
+        edit.remove(old)
+    name = read_owner(sent.get("name", ""), zone.name)
+    type_, rdata = read_data(sent, zone.name)
+    ttl, comment = read_seconds(sent, "ttl"), sent.get("comment", "")
+    if len(comment) > COMMENT_CHARACTERS_MAX:
+        raise invalid_body([("/comment", f"a comment can have at most {COMMENT_CHARACTERS_MAX} characters")])
+    others = edit.rrset(name, type_)
+    stays = old is not None and (old.rrset.name, old.rrset.type) == (name, type_)
+    if others is not None and not stays:  # empty fields must not reset what the other records have
+        ttl, comment = others.ttl if ttl is None else ttl, comment or others.comment
+    if ttl is None:
+        ttl = default_ttl(state, zone.name)
+    new = RRset(name, type_, ttl, (rdata,), comment, disabled="disabled" in sent)
+    edit.add(new)
+    verb = "Added" if old is None else "Saved"
+    message = f"{verb} the {type_to_text(type_)} record for {plain(name)}.{_describe_sharing(others, new)}"
+    next_path = _address(zone, _read_view(request) | {"focus": _row_id(Record(new, rdata))})
+    return redirect_after(_proposal(edit), next_path, message)
+
+
+def _describe_sharing(others: RRset | None, new: RRset) -> str:
+    """Return a sentence about the other records of the name and type, if they change too."""
+    if others is None:
+        return ""
+    changes = [("TTL", others.ttl != new.ttl), ("comment", others.comment != new.comment)]
+    shared = " and ".join(word for word, is_changed in changes if is_changed)
+    return f" All {type_to_text(new.type)} records with this name now have the same {shared}." if shared else ""
+
+
+def _delete(state: State, zone: Zone, request: Request) -> Proposal:
+    lookup, edit = RecordLookup(state, zone, request.form.get("record", "")), ZoneEdit(state, zone)
+    record = lookup.require_unchanged("" if lookup.record is None else "Delete it again if you still want to.")
+    edit.remove(record)
+    message = f"Deleted the {type_to_text(record.rrset.type)} record for {plain(record.rrset.name)}."
+    return redirect_after(_proposal(edit), _address(zone, _read_view(request)), message)
+
+
+def _describe_last_queries(context: ApiContext, zone: Zone, records: list[Record]) -> list[str]:
+    """Return what the list has shown about the names of these records, those queried last first."""
+    results = (context.last_queries.get(zone.name, record.rrset.name) for record in records)
+    by_name = {result.name: result for result in results if result is not None}
+    ordered = sorted(by_name.values(), key=lambda result: (result.days_ago is None, result.unused_s))
+    sentences = [result.sentence for result in ordered[:LAST_QUERIES_SHOWN]]
+    if rest := ordered[LAST_QUERIES_SHOWN:]:
+        sentences.append(f"For {pluralize(len(rest), 'more name')}, see the Last queried column.")
+    return sentences
+
+
+def _change_selected(context: ApiContext, state: State, zone: Zone, request: Request) -> Proposal | Response:
+    keys = dict.fromkeys(request.form_lists.get("selected", ()))
+    if not keys:
+        raise Problem("invalid", "select at least one record")
+    if len(keys) > PAGE_ROWS:  # each key costs a pass over its RRset, which can have thousands of records
+        raise Problem("invalid", f"select at most {PAGE_ROWS} records")
+    records = [RecordLookup(state, zone, key).require_unchanged("Select the records again.") for key in keys]
+    edit, count, notes = ZoneEdit(state, zone), pluralize(len(records), "record"), []
+    is_deletion = request.form["action"] == "delete-selected"
+    if is_deletion:
+        title, message = f"Delete {count}", f"{count} deleted."
+        for record in records:
+            edit.remove(record)
+        notes += _describe_last_queries(context, zone, records)
+    else:
+        ttl = read_seconds(request.form, "new_ttl")
+        if ttl is None:
+            raise invalid_body([("/new_ttl", "enter the new TTL, such as 5m")])
+        title, message = f"Set the TTL of {count} to {write_seconds(ttl)}", f"TTL set to {write_seconds(ttl)}."
+        for record in records:
+            edit.set_ttl(record, ttl)
+        rrsets = {record.rrset for record in records}
+        unselected = sum(len(rrset.rdatas) + len(rrset.disabled_rdatas) for rrset in rrsets) - len(records)
+        if unselected:
+            more = pluralize(unselected, "more record")
+            notes.append(f"Records of the same name and type share their TTL, so this also changes {more}.")
+    return propose_or_preview(
+        context, request, _proposal(edit), part="zones", title=title, notes=notes, message=message,
+        submit_label=f"Delete {count}" if is_deletion else "Set TTL", is_destructive=is_deletion,
+        command=f"qdns record list {quote(plain(zone.name))}", next_path=_address(zone, _read_view(request)),
+    )  # fmt: skip

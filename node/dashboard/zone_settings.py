@@ -1,0 +1,182 @@
+"""The Settings tab of a zone: SOA, import, export, check and deletion."""
+
+from dataclasses import replace
+from functools import partial
+from shlex import quote
+from uuid import uuid4
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
+from node.api.http.names import named_zone
+from node.api.http.problem_details import Problem
+from node.api.record_index import count_records
+from node.api.v1 import zone_files
+from node.api.v1.responses import write_response
+from node.api.v1.zone_rows import zone_row
+from node.api.v1.zones import delete_zone, put_zone
+from node.dashboard.layout import form, page, redirect_after
+from node.dashboard.preview import call_api, propose_or_preview
+from node.dashboard.record_fields import read_seconds, write_seconds
+from node.dashboard.zones import render_zone_page, zone_path
+from node.monitoring.traffic import RANGES_S, Traffic, ask_nodes
+from node.state.apply.quotas import zone_limits, zone_usage
+from node.state.apply.signing import format_minute
+from node.state.changes.staging import PART_CHANGES
+from node.state.state import is_read_only
+from node.stats.reader import Question
+from node.stats.samples import DAY_S
+from node.util.text import pluralize, split_list
+from node.zone.name import Name, plain
+from node.zone.zone import Zone
+
+FILE_BYTES_MAX = 1024 * 1024
+"""Longer zone files need ``qdns zone import``. A form encodes some characters with three bytes."""
+FINDINGS_SHOWN = 500
+_POLICIES = {
+    "increment": "Count up",
+    "date": "Date (YYYYMMDDnn)",
+    "unixtime": "Unix time",
+    "keep": "Keep the imported serial",
+}
+_TIMES = {
+    "default_ttl": ("Default TTL", "Used when a new record has no TTL."),
+    "negative_ttl": ("Negative TTL", "How long resolvers cache a missing name."),
+    "refresh_s": ("Refresh", "How often secondaries check for changes."),
+    "retry_s": ("Retry", "How soon secondaries retry after a failure."),
+    "expire_s": ("Expire", "How long secondaries answer without a refresh."),
+}
+
+
+@page("/zones/{zone}/settings")
+def get_zone_settings(context: ApiContext, request: Request) -> Response:
+    """Show the forms for a whole zone."""
+    state = context.state()
+    zone = named_zone(state, request.values["zone"])
+    row = zone_row(state, zone)
+    return render_zone_page(
+        "zone_settings.html.j2", context, request, state, zone, tab="settings",
+        command=f"qdns zone show {quote(row.zone)}", policies=_POLICIES, is_read_only=is_read_only(state, zone),
+        times=[(key, label, about, write_seconds(getattr(row, key))) for key, (label, about) in _TIMES.items()],
+        usage=zone_usage(state, zone.name), quota=zone_limits(state, zone.name),
+    )  # fmt: skip
+
+
+@page("/zones/{zone}/check")
+def get_zone_check(context: ApiContext, request: Request) -> Compute:
+    """Show what is wrong with the records of a zone."""
+    state = context.state()
+    zone = named_zone(state, request.values["zone"])
+
+    def show() -> Response:
+        findings = zone_files.finding_rows(state, zone)
+        return render_zone_page(
+            "zone_check.html.j2", context, request, state, zone, tab="settings",
+            command=f"qdns zone check {quote(plain(zone.name))}", findings=findings[:FINDINGS_SHOWN], count=len(findings),
+        )  # fmt: skip
+
+    return Compute(show)
+
+
+@page("/zones/{zone}/file")
+def get_zone_file(context: ApiContext, request: Request) -> Download:
+    """Download a zone file."""
+    return zone_files.get_file(context, request)
+
+
+@form("/zones/{zone}/settings", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX)
+def post_zone_settings(context: ApiContext, request: Request) -> Reply:
+    """Save the settings, or preview and make an import or the deletion: ``action`` says which."""
+    zone, action = named_zone(context.state(), request.values["zone"]), request.form.get("action")
+    if action == "import":
+        return import_file(context, request, zone.name)
+    if action == "delete":
+        return _delete(context, request, zone)
+    if action != "settings":
+        raise Problem("bad_request", f"{action!r} is none of settings, import, delete")
+    return _save_settings(context, request, zone)
+
+
+def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
+    name = plain(zone.name)
+    proposal = call_api(delete_zone, context, request, {"zone": name})
+    if request.form.get("step") == "commit":
+        return redirect_after(proposal, "/zones", f"Zone {name} deleted.")
+
+    def preview(traffic: Traffic) -> Proposal | Response:
+        records = pluralize(count_records(context.state(), zone), "record")
+        return propose_or_preview(
+            context, request, proposal, part="zones", title=f"Delete zone {name}", next_path="/zones",
+            command=f"qdns zone delete {quote(name)}", submit_label="Delete zone", is_destructive=True,
+            notes=[f"This deletes {records}.", _describe_last_query(name, traffic)],
+            no_undo="The DNSSEC keys of the zone are deleted too." if zone.name in context.state().signing else "",
+        )  # fmt: skip
+
+    async def ask_and_preview() -> Compute:
+        question = Question(context.cluster.now_ms() // 1000, RANGES_S["30d"], zones=(name,))
+        return Compute(partial(preview, await ask_nodes(context, question)))
+
+    return ask_and_preview()
+
+
+def _describe_last_query(name: str, traffic: Traffic) -> str:
+    """Say on which day (UTC) any name of a zone was last queried."""
+    starts_s: list[int] = []
+    for report in traffic.reports:
+        for steps in report.counts.values():
+            starts_s += [start_s for start_s, queries in steps.items() if queries]
+    since_s = max([traffic.question.starts_s.start, *(report.complete_since_s for report in traffic.reports)])
+    sentence = f"No queries for {name} have been recorded since {format_minute(int(since_s))}."
+    if starts_s:
+        days_ago = traffic.question.now_s // DAY_S - max(starts_s) // DAY_S
+        day = {0: "today", 1: "yesterday"}.get(days_ago, f"{days_ago} days ago")
+        sentence = f"{name} was last queried {day}."
+    if traffic.missing:
+        sentence += f" Queries to {', '.join(node.node for node in traffic.missing)} are not included."
+    return sentence
+
+
+def _save_settings(context: ApiContext, request: Request, zone: Zone) -> Proposal:
+    sent, row = request.form, zone_row(context.state(), zone)
+    if sent.get("index", str(row.index)) != str(row.index):
+        detail = "Someone else changed the SOA or other records at the top of this zone in the meantime."
+        raise Problem("precondition", detail, "See the History tab, or save again to replace their settings.")
+    body: dict[str, object] = {"nameservers": split_list(sent.get("nameservers", ""))}
+    for key in _TIMES:
+        seconds = read_seconds(sent, key)
+        body[key] = getattr(row, key) if seconds is None else seconds
+    body |= {key: sent[key] for key in ("contact", "serial_policy") if sent.get(key)}
+    proposal = replace(call_api(put_zone, context, request, {"zone": row.zone}, body), can_replan=True)
+    return redirect_after(proposal, f"{zone_path(zone.name)}/settings", "Settings saved.")
+
+
+def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal | Response:
+    """Preview or make the changes of a zone file in the form's field ``file``. Raises ``Problem``."""
+    zone_files.require_any_scope(request.identity, apex)
+    state = context.state()
+    plan = zone_files.plan_file(
+        state, apex, request.form.get("file", "").encode(), zone_files.GeneratedRecords(state, request.identity)
+    )
+    if request.form.get("step") != "commit":
+        plan = zone_files.try_import(plan, request, context)
+    row, name = plan.row(), plain(apex)
+    # A preview adds the zone's serial to the form, and the commit sends it back.
+    request.form = {"serial": str(plan.base_serial), **request.form}
+    if request.form["serial"] != str(plan.base_serial):
+        raise Problem("precondition", f"{name} changed since the preview", "preview the import again")
+    notes = list(row.findings)
+    if row.diff_is_cut:
+        notes.append("Only the first differences are shown.")
+    command = plan.at_once(PART_CHANGES)
+    if command is None:
+        import_id = uuid4().hex
+        parts = tuple(plan.parts(import_id))
+        proposal = Proposal(plan.commit(import_id, len(parts)), write_response, staging=parts)
+    else:
+        proposal = Proposal(command, write_response)
+    return propose_or_preview(
+        context, request, proposal, part="zones", title=f"Import {name}", message="Zone file imported.",
+        command=f"qdns zone import {name} FILE", next_path=zone_path(apex),
+        lines=row.diff, notes=notes, submit_label="Import",
+    )  # fmt: skip

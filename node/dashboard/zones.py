@@ -1,0 +1,123 @@
+"""The list of zones, and the header that all pages of one zone share."""
+
+from collections.abc import Callable, Collection
+from itertools import islice
+from typing import Any, TypeVar
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Compute, Request
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.record_index import count_records, natural_key
+from node.api.v1.rows import Row, format_time
+from node.api.v1.zone_rows import zone_row
+from node.dashboard.badges import signing_badges, source_badges
+from node.dashboard.layout import page, render_page, url_part
+from node.dashboard.paging import read_page
+from node.state.changes.audit_log import iter_newest
+from node.state.model.token_scopes import Need, allows, includes_in_zone
+from node.state.state import AuditEntry, State, is_read_only
+from node.state.zone_view import find_readable_entry
+from node.zone.name import Name, plain, to_text
+from node.zone.zone import Zone, sort_names
+
+AUDIT_ENTRIES_READ = 20_000
+"""A page looks through at most this many entries of the audit log."""
+T = TypeVar("T")
+
+
+@page("/zones")
+def list_zones(context: ApiContext, request: Request) -> Compute:
+    """Show the zones whose names contain ``q``."""
+    context.record_indexes.prepare(context.state)
+    return Compute(lambda: _zones_page(context, request))
+
+
+def _zones_page(context: ApiContext, request: Request) -> Response:
+    state, text = context.state(), request.query.get("q", "").strip()
+    names = [name for name in until_cancelled(state.zones) if not text or text.lower() in to_text(name)]
+    paging = read_page(request.query, len(names))
+    shown = list(islice(sort_names(until_cancelled(names), _alphabetic_key), paging.start, paging.end))
+    changes = _last_changes(state, shown)
+    return render_page(
+        "zones.html.j2", context, request, part="zones", command="qdns zone list", text=text, paging=paging,
+        zones=[_list_row(state, state.zones[name], changes.get(name)) for name in shown], total=len(state.zones),
+    )  # fmt: skip
+
+
+def _alphabetic_key(name: Name) -> tuple[bytes, ...]:
+    """People look for a zone by its first letters, not by its top-level domain."""
+    return natural_key(name, from_left=True)
+
+
+def _list_row(state: State, zone: Zone, change: AuditEntry | None) -> Row:
+    return {
+        "name": plain(zone.name),
+        "records": count_records(state, zone),
+        "serial": zone.serial,
+        "source": source_badges(state, zone),
+        "signing": signing_badges(state, zone),
+        "changed_at": change and format_time(change.at_ms),
+        "changed_by": change and change.actor,
+    }
+
+
+def _last_changes(state: State, names: Collection[Name]) -> dict[Name, AuditEntry]:
+    """Return the newest entry of the audit log for those zones that have a recent one."""
+    wanted = {to_text(name): name for name in names}
+    changes = {}
+    for _, entry in islice(iter_newest(state.whole.audit), AUDIT_ENTRIES_READ):
+        if not wanted:
+            break
+        for zone_text in zones_of_entry(entry):
+            if zone_text in wanted and may_read_entry(state, entry):
+                changes[wanted.pop(zone_text)] = entry
+    return changes
+
+
+def zones_of_entry(entry: AuditEntry) -> Collection[str]:
+    """Return the zones that an entry changed, with final dots."""
+    return entry.zones or [
+        subject for kind, subject, _ in entry.events if kind.startswith(("zone.", "dnssec."))
+    ]
+
+
+def may_read_entry(state: State, entry: AuditEntry) -> bool:
+    """Return whether the client of this State may see an entry of the audit log."""
+    return state.whole is state or find_readable_entry(state, entry.index) is entry
+
+
+def zone_path(name: Name) -> str:
+    """Return the path of the records of a zone."""
+    return f"/zones/{url_part(plain(name))}"
+
+
+def render_zone_page(
+    template: str,
+    context: ApiContext,
+    request: Request,
+    state: State,
+    zone: Zone,
+    /,
+    *,
+    command: str,
+    **values: Any,
+) -> Response:
+    """Render a template that extends ``zone_frame.html.j2``."""
+    scopes = request.identity.scopes
+    return render_page(
+        template, context, request, part="zones", command=command, zone=zone_row(state, zone),
+        zone_name=plain(zone.name), zone_path=zone_path(zone.name),
+        may_add=includes_in_zone(scopes, "records:write", zone.name) and not is_read_only(state, zone),
+        may_manage=allows(scopes, Need("records:write", zone.name)), **values,
+    )  # fmt: skip
+
+
+def read_field(field: str, read: Callable[[], T]) -> T:
+    """Read a field of the form. Raises ``Problem`` with its name."""
+    try:
+        return read()
+    except Problem as problem:
+        raise invalid_body([(f"/{field}", problem.detail)]) from None

@@ -1,0 +1,268 @@
+"""Find out what a source is, and read it."""
+
+import contextlib
+import re
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from types import ModuleType
+
+from node.cli.errors import Failure, os_reason, usage
+from node.cli.zone_files import resolve_links, zone_of_file_name
+from node.migrate.sources import exports, knot, nsd, powerdns
+from node.migrate.sources.archive import read_archive
+from node.migrate.sources.gdnsd import reader as gdnsd
+from node.migrate.sources.named_conf import read_named_conf
+from node.migrate.sources.source import (
+    Found,
+    Loss,
+    Skipped,
+    SourceOptions,
+    includes,
+    read_text,
+    read_zone_file,
+)
+from node.migrate.sources.tinydns import read_tinydns
+from node.migrate.sources.transfer import read_address, read_transfers
+from node.zone.files.zone_file import open_text
+from node.zone.files.zone_file_outline import iter_included_files, outline
+
+HEAD_BYTES = 64 * 1024
+_JOURNAL = "the newest updates may be only in the journal: run rndc sync -clean, then import again"
+_ZONE_READ = re.compile(r"(;.*\n|\s)*\[\S+\.\] ")
+"""The start of the output of ``knotc zone-read``, which has the records of several zones."""
+Reader = Callable[[Path, SourceOptions], Found]
+_CONFIGURATIONS = ("named.conf", "knot.conf", "nsd.conf")
+"""Files that name the zone files of a folder."""
+_SIGNATURES: tuple[tuple[bytes, Reader], ...] = (
+    (powerdns.SQLITE_HEAD, powerdns.read_sqlite),
+    (b"PK\3\4", read_archive),
+)
+_PATTERNS: tuple[tuple[str, Reader], ...] = (
+    (r"(?i)^(CREATE TABLE|INSERT INTO|COPY) |\A--.*\bdump\b", powerdns.read_dump),
+    (gdnsd.CONFIGURATION, gdnsd.read_gdnsd),
+    (
+        r"^[ \t]*(zonefile|zonesdir|zonelistfile|include-pattern|ip-address):\s|^include:.*\bnsd\b",
+        nsd.read_nsd_conf,
+    ),
+    (r"^[ \t]*- +domain: |^include: |^server:", knot.read_knot_conf),
+    (
+        r'(?i)^[ \t]*((zone|view)\s*"?[\w./-]+"?(\s+\w+)?|options)\s*\{|^[ \t]*include[ \t]+"[^"]+"[ \t]*;',
+        read_named_conf,
+    ),
+    (r"\A(#.*\n|\s)*[.&=+@'^CZ:%36-][^\s:;]*:", read_tinydns),
+)
+"""For files that are no zone files: a pattern for the start, and the reader of that format. The first match wins."""
+
+
+def read_source(source: str, options: SourceOptions) -> Found:
+    """Read the zones of a file, folder or server. Raises ``Failure`` if it is none of them."""
+    if source.startswith(("http://", "https://")):
+        _require_effect(options, has_key=True)
+        return _read_all(source, lambda: powerdns.read_api(source, options))
+    path = Path(source)
+    try:
+        if gdnsd.is_gdnsd_folder(path):
+            _require_effect(options, has_root=True)
+            return _read_all(source, partial(gdnsd.read_gdnsd, path / "config", options))
+        if path.is_dir():
+            path = next((path / name for name in _CONFIGURATIONS if (path / name).is_file()), path)
+        if path.is_dir():
+            path = _find_octodns_configuration(path, options) or path
+        if path.is_dir():
+            has_yaml = any(file.suffix in exports.YAML_SUFFIXES for file in path.iterdir())
+            _require_effect(options, has_root=has_yaml)
+            return _read_folder(path, options)
+        if path.is_file():
+            return _read_all(source, partial(_read_any_file, path, options))
+        if path.exists():
+            raise usage(f"{source} is not a regular file", "save its content to a file first")
+    except OSError as error:
+        raise usage(f"cannot read {source}: {os_reason(error)}") from None
+    address = read_address(source)
+    if address is None:
+        raise usage(
+            f"{source} is neither a file nor a folder nor the address of a server", "qdns import --help"
+        )
+    _require_effect(options, has_key=True)
+    return read_transfers(address, options)
+
+
+def _require_effect(
+    options: SourceOptions, *, has_views: bool = False, has_key: bool = False, has_root: bool = False
+) -> None:
+    """Refuse options that the source would ignore. Raises ``Failure``."""
+    if options.view is not None and not has_views:
+        raise usage("--view is only for named.conf", "import named.conf, or remove the option")
+    if options.key is not None and not has_key:
+        raise usage("--key is only for the address or URL of a server", "remove the option")
+    if options.root is not None and not has_root:
+        raise usage("--root is only for the configuration of a server or of octoDNS", "remove the option")
+
+
+def _read_any_file(path: Path, options: SourceOptions) -> Found:
+    reader = _reader_of(path) or _read_single_zone
+    has_root = reader in (
+        read_named_conf,
+        knot.read_knot_conf,
+        nsd.read_nsd_conf,
+        gdnsd.read_gdnsd,
+        _read_octodns,
+    )
+    _require_effect(options, has_views=reader is read_named_conf, has_root=has_root)
+    return reader(path, options)
+
+
+def _read_all(source: str, read: Callable[[], Found]) -> Found:
+    """Read a whole source. Raises ``Failure``, also if the data is not as its program writes it."""
+    try:
+        # The readers are generators. They must run to their end here, or their errors would be raised
+        # elsewhere.
+        return iter([*read()])
+    except OSError as error:
+        raise usage(f"cannot read {source}: {os_reason(error)}") from None
+    except (LookupError, TypeError, AttributeError, ValueError, RecursionError) as error:
+        raise usage(f"{source} is damaged: {type(error).__name__}: {error}") from None
+
+
+def _reader_of(path: Path) -> Reader | None:
+    """Return the reader of a file's format, None if it is unknown. Raises ``OSError``."""
+    if path.suffix in exports.YAML_SUFFIXES:
+        return _read_octodns
+    with path.open("rb") as opened:
+        head = opened.read(HEAD_BYTES)
+    for signature, reader in _SIGNATURES:
+        if head.startswith(signature):
+            return reader
+    text = open_text(head).read()
+    if _ZONE_READ.match(text):
+        return knot.read_zone_read
+    # Parsers come before patterns, which could also match a comment or a TXT record.
+    if exports.is_export(text, includes(path.resolve().parent)):
+        return _read_single_zone
+    for pattern, reader in _PATTERNS:
+        if re.search(pattern, text, re.MULTILINE):
+            return reader
+    return None
+
+
+def _read_single_zone(path: Path, options: SourceOptions, *, is_in_folder: bool = False) -> Found:
+    """Read a zone file or an export. For a file alone, a single --zone names the zone. Raises ``OSError``."""
+    given = options.zones[0] if len(options.zones) == 1 and not is_in_folder else None
+    zone = exports.read_export(path, read_zone_file(path), includes(path.resolve().parent), options, given)
+    journal = path.with_name(f"{path.name}.jnl")
+    if journal.exists():
+        zone = exports.with_losses(zone, [Loss(_JOURNAL, str(journal), "BIND's journal")])
+    if isinstance(zone, Skipped) or options.wants(zone.name):
+        yield zone
+
+
+def _import_octodns() -> ModuleType:
+    try:
+        from node.migrate.sources import octodns
+    except ImportError as error:
+        message = f"octoDNS files need the package octodns, version 1.22 or later ({error})"
+        raise usage(f"{message}: install quorumdns with the extra [octodns]") from None
+    return octodns
+
+
+def _read_octodns(path: Path, options: SourceOptions) -> Found:
+    yield from _import_octodns().read_octodns(path, options)
+
+
+def _find_octodns_configuration(folder: Path, options: SourceOptions) -> Path | None:
+    """Return the configuration in a folder or its subfolder ``config``. Raises ``OSError`` and ``Failure``."""
+    paths = []
+    for path in sorted((*folder.glob("*"), *folder.glob("config/*"))):
+        # The search for the word keeps other YAML files from needing octoDNS.
+        is_candidate = (
+            path.suffix in exports.YAML_SUFFIXES and path.is_file() and "octodns.provider" in read_text(path)
+        )
+        if is_candidate and _import_octodns().is_configuration(path, options):
+            paths.append(path)
+    if len(paths) > 1:
+        raise usage(f"{folder} has several octoDNS configurations", f"name one: {', '.join(map(str, paths))}")
+    return paths[0] if paths else None
+
+
+def _read_folder(folder: Path, options: SourceOptions) -> Found:
+    """Read the zones in the files of a folder. Whatever else may hold zones is an error. Raises ``Failure``."""
+    try:
+        paths = sorted(path for path in folder.iterdir() if not path.name.startswith("."))
+    except OSError as error:
+        raise usage(f"cannot read {folder}: {os_reason(error)}") from None
+    included = {file for path in paths for file in _iter_included(path)}
+    restrictions: list[Loss] = []
+    for path in filter(exports.is_configuration, paths):
+        with contextlib.suppress(OSError):  # the error is reported when the file is read as a zone
+            restrictions += exports.iter_restrictions(path, read_text(path))
+    for path in paths:
+        try:
+            for zone in _read_all(str(path), partial(_read_entry, path, options, included)):
+                yield exports.with_losses(zone, restrictions)
+        except Failure as failure:
+            yield Skipped(path.name, failure.message)
+
+
+def _iter_included(path: Path) -> Iterator[Path]:
+    """Yield the files that a file names in $INCLUDE."""
+    try:
+        text = read_zone_file(path) if path.is_file() else ""
+        yield from (resolve_links(path.parent / name) for name in iter_included_files(text))
+    except (OSError, ValueError):
+        return  # the error is reported when the file is read as a zone
+
+
+def _read_entry(path: Path, options: SourceOptions, included: set[Path]) -> Found:
+    """Read a file of a folder, or say why it is skipped. Raises ``OSError`` and ``Failure``."""
+    if path.is_dir() and path.is_symlink():  # it may lead to all files of this machine
+        yield Skipped(path.name, "it is a link to a folder: if that has zones, import it by itself")
+    elif path.is_dir():
+        has_zones = any(_is_zone(file) and file.resolve() not in included for file in _iter_files(path))
+        reason = (
+            "it is a folder with zones: import it by itself" if has_zones else "it is a folder without zones"
+        )
+        yield Skipped(path.name, reason, is_error=has_zones)
+    elif not path.is_file():
+        yield Skipped(path.name, "it is not a regular file, or a broken link")
+    elif path.resolve() in included:
+        yield _skip_included(path)
+    elif path.suffix in exports.YAML_SUFFIXES and not exports.is_octodns_zone(path):
+        yield Skipped(path.name, "its name is not that of an octoDNS zone file", is_error=False)
+    else:
+        yield from _read_file(path, options)
+
+
+def _read_file(path: Path, options: SourceOptions) -> Found:
+    reader = _reader_of(path)
+    if reader in (_read_octodns, knot.read_zone_read):
+        yield from reader(path, options)
+    elif reader is _read_single_zone or (reader is None and _is_zone(path)):
+        yield from _read_single_zone(path, options, is_in_folder=True)
+    elif reader in (None, read_named_conf, knot.read_knot_conf, nsd.read_nsd_conf):
+        yield exports.skip_other_file(path.name, read_zone_file(path))
+    else:
+        yield Skipped(path.name, "it may have several zones: import it by itself")
+
+
+def _skip_included(path: Path) -> Skipped:
+    # One zone may include the whole file of another one, to have the same records.
+    contents = outline(read_zone_file(path))
+    is_named_as_zone = path.suffix not in (".inc", ".include") and zone_of_file_name(path.name) is not None
+    if contents.has_soa and (contents.zone or is_named_as_zone):
+        return Skipped(path.name, "another file includes it: if it is a zone of its own, import it by itself")
+    return Skipped(path.name, "another file includes it", is_error=False)
+
+
+def _iter_files(folder: Path) -> Iterator[Path]:
+    for path in folder.rglob("*"):
+        if path.is_file() and not any(part.startswith(".") for part in path.relative_to(folder).parts):
+            yield path
+
+
+def _is_zone(path: Path) -> bool:
+    """Return whether a file holds a zone. Raises ``OSError``."""
+    if path.suffix in exports.YAML_SUFFIXES:
+        # A split zone of octoDNS is a folder such as "example.org.", with a file for each name.
+        return exports.is_octodns_zone(path) or "." in path.parent.name
+    return exports.is_export(read_zone_file(path), includes(path.resolve().parent))

@@ -1,0 +1,204 @@
+"""Zones in the configuration of NSD."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from node.cli.errors import os_reason, usage
+from node.migrate.sources import source
+from node.migrate.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone, file_line
+from node.zone.files.zone_file import Dialect
+
+DEPTH_MAX = 10
+_TOKEN = re.compile(
+    r'#.*|"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<key>[a-z0-9-]+):(?![^\s"])|(?P<word>(?:[^\s"\\]|\\.)+)'
+)
+_SECTIONS = ("server", "zone", "pattern", "key", "remote-control", "verify", "tls-auth", "dnstap")
+_ZONE_LISTS = ("/var/lib/nsd/zone.list", "/var/db/nsd/zone.list", "/var/nsd/db/zone.list")
+"""Where packages of NSD keep the zones of ``nsd-control addzone``."""
+_DEFAULT_TTL_S = 3_600
+_ALL_CLIENTS = ("0.0.0.0/0", "::/0", "::0/0")
+_NOTES = {
+    "provide-xfr": "provide-xfr is not imported: set [dns] allow_transfer",
+    "notify": "notify is not imported: use qdns settings set --also-notify",
+}
+
+
+@dataclass(slots=True)
+class _Setting:
+    """A key with its values, or the start of a section."""
+
+    key: str
+    place: str
+    values: list[str] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        return f"{self.key}: {' '.join(self.values)}"
+
+
+def _value(settings: list[_Setting], key: str) -> str:
+    """Return the last value of a key, empty without one."""
+    return next(
+        (setting.values[0] for setting in reversed(settings) if setting.key == key and setting.values), ""
+    )
+
+
+class _Server:
+    """The configuration of one NSD."""
+
+    def __init__(self, path: Path, root: Path | None) -> None:
+        self.folder = path.parent
+        self.root = root
+        self.files = source.ServerFiles(path, root)
+        self.skipped: list[Skipped] = []
+        self.settings: list[_Setting] = []
+        self.zones: list[list[_Setting]] = []
+        self.patterns: dict[str, list[_Setting]] = {}
+        sections: list[list[_Setting]] = []
+        for setting in self._iter_settings(path, 0):
+            if setting.key in _SECTIONS or not sections:
+                sections.append([])
+            sections[-1].append(setting)
+        for head, *settings in sections:
+            if head.key == "server":
+                self.settings += settings
+            elif head.key == "zone":
+                self.zones.append(self.with_patterns(settings))
+            elif head.key == "pattern":
+                self.patterns[_value(settings, "name")] = self.with_patterns(settings)
+        self.directory = self.locate(_value(self.settings, "zonesdir") or ".", self.folder)
+
+    def locate(self, name: str, folder: Path) -> Path:
+        """Return the path of a file; a relative one is in ``folder``."""
+        return source.under(self.root, name) if name.startswith("/") else folder / name
+
+    def with_patterns(self, settings: list[_Setting]) -> list[_Setting]:
+        """Return the settings with those of the patterns that they include. Raises ``Failure``."""
+        expanded = []
+        for setting in settings:
+            if setting.key != "include-pattern":
+                expanded.append(setting)
+                continue
+            pattern = self.patterns.get(_value([setting], setting.key))
+            if pattern is None and self.skipped:
+                raise usage(
+                    f"{setting.place}: {setting}: it may be in {self.skipped[0].name}, which is missing"
+                )
+            if pattern is None:
+                raise usage(
+                    f"{setting.place}: {setting}: no such pattern is defined above", "run nsd-checkconf"
+                )
+            expanded += [inherited for inherited in pattern if inherited.key != "name"]
+        # Otherwise patterns that include another one twice would double at each step.
+        return list({id(setting): setting for setting in reversed(expanded)}.values())[::-1]
+
+    def _iter_settings(self, path: Path, depth: int) -> Iterator[_Setting]:
+        """Yield the settings of a file and those it includes. An ``include`` stays if its file cannot be read."""
+        if depth > DEPTH_MAX:
+            raise OSError(0, f"it is more than {DEPTH_MAX} files deep")
+        for setting in _parse(self.files.read_configuration(path), path):
+            if setting.key != "include" or not setting.values:
+                yield setting
+                continue
+            pattern = self.locate(setting.values[0], self.folder)
+            # A missing folder may not have been copied, so it is reported even for a pattern.
+            missing = [] if pattern.parent.exists() and "{" not in pattern.name else [pattern]
+            for included in source.find_included(pattern) or missing:
+                try:
+                    yield from self._iter_settings(included, depth + 1)
+                except OSError as error:
+                    self.skipped.append(Skipped(str(included), f"cannot be included: {os_reason(error)}"))
+                    yield setting
+
+
+def _parse(text: str, path: Path) -> list[_Setting]:
+    """Return the settings of one file; line breaks and indentation mean nothing. Raises ``Failure``."""
+    settings: list[_Setting] = []
+    for number, line in enumerate(text.split("\n"), 1):
+        for token in _TOKEN.finditer(line):
+            if token["key"]:
+                settings.append(_Setting(token["key"], file_line(path, number)))
+            elif token.lastgroup and not settings:
+                raise usage(f"{file_line(path, number)}: this is not an NSD setting", "run nsd-checkconf")
+            elif token.lastgroup:
+                settings[-1].values.append(token[token.lastgroup])
+    return settings
+
+
+def read_nsd_conf(path: Path, options: SourceOptions) -> Found:
+    """Read the primary zones of ``nsd.conf`` and of its list of added zones. Raises ``OSError`` and ``Failure``."""
+    server = _Server(path, options.root)
+    yield from server.skipped
+    given = _value(server.settings, "zonelistfile")
+    candidates = [server.locate(name, server.directory) for name in ([given] if given else _ZONE_LISTS)]
+    zone_list = next((candidate for candidate in candidates if candidate.is_file()), None)
+    added = [] if zone_list is None or not server.patterns else list(_iter_added_zones(server, zone_list))
+    if zone_list is None and server.patterns:
+        yield Skipped(
+            str(candidates[0]), "it is missing: copy it if you use nsd-control addzone", is_error=False
+        )
+    for settings in server.zones + added:
+        name = source.plain_name(_value(settings, "name"))
+        if options.wants(name):
+            yield _read_zone(server, name, settings)
+
+
+def _iter_added_zones(server: _Server, path: Path) -> Iterator[list[_Setting]]:
+    """Read the lines ``add ZONE PATTERN``; NSD deletes a zone by replacing "add" with "del"."""
+    for number, line in enumerate(server.files.read_configuration(path).split("\n"), 1):
+        words, place = line.split(maxsplit=2), file_line(path, number)
+        if words[:1] in (["add"], ["cat"]) and len(words) == 3:
+            settings = [_Setting("name", place, words[1:2]), _Setting("include-pattern", place, words[2:])]
+            if words[0] == "cat":  # a member of a catalog, with its ID after the pattern
+                settings[1].values = [words[2].rpartition(" ")[0]]
+            yield server.with_patterns(settings)
+
+
+def _read_zone(server: _Server, name: str, settings: list[_Setting]) -> SourceZone | Skipped:
+    if _value(settings, "request-xfr"):
+        return Skipped(name, source.SECONDARY, is_error=False)
+    if _value(settings, "catalog"):
+        return Skipped(name, source.CATALOG, is_error=False)
+    written_name = _value(settings, "name")
+    file = re.sub("%[s123xyz]", lambda match: _format(match[0][1], written_name), _value(settings, "zonefile"))
+    if not file:
+        return Skipped(name, "it has no zone file: transfer it from the running server")
+    path = server.locate(file, server.directory)
+    try:
+        text = server.files.read_zone_file(path)
+    except OSError as error:
+        return Skipped(name, f"cannot read {path}: {os_reason(error)}")
+    losses = [
+        Loss(source.UNREAD_SETTINGS, unread.place, str(unread))
+        for unread in settings
+        if unread.key == "include"
+    ]
+    rules = [setting for setting in settings if setting.key == "allow-query"]
+    is_open = any(rule.values[1:] == ["NOKEY"] and rule.values[0] in _ALL_CLIENTS for rule in rules)
+    restrictions = [rule for rule in rules if not is_open or rule.values[1:] == ["BLOCKED"]]
+    losses += [Loss(source.RESTRICTED, rule.place, str(rule)) for rule in restrictions]
+    notes = tuple(note for key, note in _NOTES.items() if _value(settings, key))
+    include = server.files.includes(server.directory, path.parent)
+    return SourceZone(
+        name,
+        text,
+        str(path),
+        include,
+        notes,
+        tuple(losses),
+        needs_soa=True,
+        dialect=Dialect.NSD,
+        default_ttl=_DEFAULT_TTL_S,
+    )
+
+
+def _format(formatter: str, zone: str) -> str:
+    """Return what a formatter such as ``%s`` in a file name stands for; a dot if the name is too short."""
+    if formatter == "s":
+        return zone
+    if formatter.isdigit():
+        parts, index = list(zone), int(formatter) - 1
+    else:
+        parts, index = zone.lower().rstrip(".").split(".")[::-1], "zyx".index(formatter)
+    return parts[index] if index < len(parts) else "."

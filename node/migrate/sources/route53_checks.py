@@ -1,0 +1,72 @@
+"""Health checks of Route 53: the output of ``aws route53 list-health-checks``."""
+
+import re
+from pathlib import Path
+
+import msgspec
+
+from node.cli.errors import os_reason, usage
+from node.migrate.sources.policies import HealthCheck, Inexact, Table
+from node.migrate.sources.source import CheckConfig, plain_name, read_text
+
+_HINT = "aws route53 list-health-checks > checks.json"
+_SCHEMES = {"HTTP": "http", "HTTP_STR_MATCH": "http", "HTTPS": "https", "HTTPS_STR_MATCH": "https"}
+_TIMEOUT = "6s"
+"""Route 53 waits 4 seconds for the connection, and 2 for the response."""
+
+
+class _Check(msgspec.Struct, rename="pascal"):
+    id: str
+    health_check_config: CheckConfig
+
+
+class _Listing(msgspec.Struct, rename="pascal"):
+    health_checks: list[_Check]
+
+
+def read_health_checks(path: Path) -> dict[str, CheckConfig]:
+    """Return the checks of a file by their IDs. Raises ``Failure``."""
+    try:
+        listing = msgspec.json.decode(read_text(path), type=_Listing)
+    except OSError as error:
+        raise usage(f"cannot read {path}: {os_reason(error)}") from None
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise usage(f"{path} is not a list of Route 53 health checks: {error}", _HINT) from None
+    return {check.id: check.health_check_config for check in listing.health_checks}
+
+
+def translate_check(config: CheckConfig) -> HealthCheck | None:
+    """Return the check for a service; None if it always passes. Raises ``Inexact``."""
+    if config.inverted:
+        raise Inexact("it is inverted")
+    if config.disabled:
+        return None
+    check: Table
+    if config.type == "TCP":
+        check = {"tcp": f"{{}}:{config.port}"}
+    elif config.type in _SCHEMES:
+        check = web_check(_SCHEMES[config.type], config.port, config.resource_path)
+        if config.type.endswith("_STR_MATCH"):
+            check["expect_body"] = re.escape(config.search_string)
+    else:
+        raise Inexact(f"it has the type {config.type}")
+    keys = {"healthcheck": check} | probe_keys(config.request_interval, config.failure_threshold)
+    return HealthCheck(keys, config.address, config.host and plain_name(config.host))
+
+
+def web_check(scheme: str, port: int, path: str) -> Table:
+    """Return a check by HTTP or HTTPS; port 0 is the usual one. Route 53 accepts any certificate."""
+    url = f"{scheme}://{{}}{f':{port}' if port else ''}/{path.removeprefix('/')}"
+    return {"url": url, "verify": False} if scheme == "https" else {"url": url}
+
+
+def probe_keys(interval_s: int, threshold: int) -> Table:
+    """Return the keys of a service whose verdict changes after ``threshold`` probes."""
+    interval = f"{interval_s}s"
+    return {
+        "interval": interval,
+        "recheck": interval,
+        "timeout": _TIMEOUT,
+        "rise": threshold,
+        "fall": threshold,
+    }

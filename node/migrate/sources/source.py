@@ -1,0 +1,329 @@
+"""Zones as other servers have them.
+
+A reader yields each zone as the text of a zone file, and what it cannot read with the reason. It never raises for one zone.
+Each record or setting that the cluster would answer differently is a ``Loss``, which keeps its zone from being imported.
+"""
+
+import codecs
+import glob
+import re
+import stat
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from node.cli.errors import os_reason, usage
+from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
+from node.migrate.sources.geography import NeededMap
+from node.zone.files.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
+from node.zone.files.zone_file_entries import IncludeLimit, TooManyIncludes
+
+SIGNED = "signed on the old server: import its key before you switch"
+"""Note of a signed zone; left out if the cluster signs the zone."""
+SECONDARY = "secondary zone: import it from its primary, or: qdns zone follow"
+"""The reason why a secondary zone is skipped."""
+CATALOG = "catalog zone: create one with qdns catalog create"
+"""The reason why a catalog zone is skipped."""
+RESTRICTED = "only some clients may query the zone, but anyone can query the cluster"
+"""The kind of loss if a private zone would become public."""
+UNREAD_SETTINGS = "settings may be in a file that cannot be read: copy it, too"
+"""The kind of loss if an included file may restrict or change a zone."""
+_KEY_BYTES_MAX = 1024 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """A record or setting that cannot be imported exactly."""
+
+    kind: str
+    """The problem and its remedy. Losses are grouped by this text, so it names no record."""
+    place: str
+    """File and line, as ``file_line`` returns them. A source without lines has its path or address here."""
+    detail: str
+    """The record or setting."""
+
+
+def file_line(path: Path | str, line: int) -> str:
+    """Return a position for messages; lines count from 1."""
+    return str(ZoneFilePosition(str(path), line))
+
+
+@dataclass(frozen=True, slots=True)
+class SourceService:
+    """A name whose answers depend on health, weights or the client. The zone has no addresses or CNAME at it."""
+
+    table: dict[str, Any]
+    """The keys of ``[[services]]`` in cluster.toml, without ``zone``. Missing keys get the cluster's defaults."""
+    place: str
+
+
+@dataclass(frozen=True, slots=True)
+class SourceZone:
+    """A zone of another server."""
+
+    name: str
+    text: str
+    """The records in the format of a zone file."""
+    place: str = ""
+    """The path of the zone's file, for messages."""
+    include: Include | None = None
+    notes: tuple[str, ...] = ()
+    """Advice that changes no answer to a query, such as where to allow zone transfers."""
+    losses: tuple[Loss, ...] = ()
+    """What ``text`` lacks or has only in part. The command adds the lines of ``text`` that cannot be stored."""
+    line_places: tuple[str, ...] = ()
+    """If a reader wrote ``text``: the position in the source of each of its lines."""
+    is_name_guessed: bool = False
+    """Whether only the name of the file says which zone it is."""
+    needs_soa: bool = False
+    """Whether the old server has no zone without an SOA record. Then the text is a fragment, or the wrong file."""
+    dialect: Dialect = Dialect.BIND
+    default_ttl: int = 5
+    """Seconds for records without a TTL, unless the dialect takes one from the file."""
+    reads_health_checks: bool = False
+    """Whether the format is one for --health-checks."""
+    services: tuple[SourceService, ...] = ()
+    classes: tuple[dict[str, Any], ...] = ()
+    """The client classes that the zone needs, with the keys of ``[[classes]]``. All zones must agree on a class."""
+    class_files: dict[str, str] = field(default_factory=dict)
+    """The records of each client class, in the format of a zone file."""
+    needed_maps: tuple[NeededMap, ...] = ()
+    """The maps for ``classes``, except those of locations, which depend on all zones of the cluster."""
+
+
+@dataclass(slots=True)
+class SourceZoneBuilder:
+    """Collects a zone from a source that is not a zone file."""
+
+    name: str
+    notes: list[str] = field(default_factory=list)
+    losses: list[Loss] = field(default_factory=list)
+    services: list[SourceService] = field(default_factory=list)
+    classes: dict[str, dict[str, Any]] = field(default_factory=dict)
+    """The tables of ``SourceZone.classes``, by name."""
+    needed_maps: list[NeededMap] = field(default_factory=list)
+    _class_lines: dict[str, list[str]] = field(default_factory=dict)
+    _lines: list[str] = field(default_factory=list)
+    _places: list[str] = field(default_factory=list)
+
+    def add(self, line: str, place: str, class_name: str = "") -> None:
+        """Add one line of a zone file, without its line break; ``place`` is as in ``Loss``.
+
+        With ``class_name``, only that client class gets the record.
+        """
+        # Otherwise the data of one record could add other records or directives.
+        if "\n" in line or "\r" in line:
+            self.losses.append(Loss(str(ProblemKind.INVALID), place, f"{line!r} has a line break"))
+            return
+        if class_name:
+            self.classes.setdefault(class_name, {"name": class_name})
+            self._class_lines.setdefault(class_name, []).append(f"{line}\n")
+            return
+        self._lines.append(f"{line}\n")
+        self._places.append(place)
+
+    def build(self) -> SourceZone:
+        """Return the zone."""
+        return SourceZone(
+            self.name,
+            "".join(self._lines),
+            notes=tuple(self.notes),
+            losses=tuple(self.losses),
+            line_places=tuple(self._places),
+            services=tuple(self.services),
+            classes=tuple(self.classes.values()),
+            class_files={name: "".join(lines) for name, lines in self._class_lines.items()},
+            needed_maps=tuple(self.needed_maps),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Skipped:
+    """A zone or file that cannot be taken over."""
+
+    name: str
+    reason: str
+    is_error: bool = True
+    """False if the cluster does not need the zone or file."""
+
+
+Found = Iterator[SourceZone | Skipped]
+
+
+class CheckConfig(msgspec.Struct, rename="pascal"):
+    """The settings of a health check of Route 53, with its defaults."""
+
+    type: str
+    address: str = msgspec.field(default="", name="IPAddress")
+    host: str = msgspec.field(default="", name="FullyQualifiedDomainName")
+    port: int = 0
+    resource_path: str = "/"
+    search_string: str = ""
+    request_interval: int = 30
+    failure_threshold: int = 3
+    inverted: bool = False
+    disabled: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class SourceOptions:
+    """Options of ``qdns import`` for readers."""
+
+    root: Path | None = None
+    """Folder with copies of the other server's files, which stand there under their absolute paths."""
+    view: str | None = None
+    zones: tuple[str, ...] = ()
+    """The zones to read, in lower case without final dots; empty for all."""
+    key: Path | None = None
+    """File with a TSIG key, or with the API key of PowerDNS."""
+    health_checks: Mapping[str, CheckConfig] = field(default_factory=dict)
+    """The health checks of Route 53, by ID."""
+
+    def wants(self, zone: str) -> bool:
+        """Return whether a zone is to be read."""
+        return not self.zones or plain_name(zone) in self.zones
+
+
+def plain_name(zone: str) -> str:
+    """Return a zone's name in lower case without its final dot."""
+    return zone.lower().rstrip(".") or "."
+
+
+def read_bytes(path: Path) -> bytes:
+    """Read a file of limited size. Raises ``OSError``."""
+    if not stat.S_ISREG(path.stat().st_mode):  # a pipe or a terminal would block forever
+        raise OSError(0, "it is not a regular file")
+    with path.open("rb") as opened:
+        content = opened.read(FILE_BYTES_MAX + 1)
+    if len(content) > FILE_BYTES_MAX:
+        raise OSError(0, f"it is larger than {FILE_BYTES_MAX >> 20} MiB")
+    return content
+
+
+def read_text(path: Path) -> str:
+    """Read UTF-8, or UTF-16 as Windows PowerShell saves the output of programs. Raises ``OSError``."""
+    return _decode(read_bytes(path))
+
+
+def read_key_file(path: Path) -> str:
+    """Read the file of --key, which may be a pipe. Raises ``Failure``."""
+    try:
+        with path.open("rb") as opened:
+            return _decode(opened.read(_KEY_BYTES_MAX))
+    except OSError as error:
+        raise usage(f"cannot read {path}: {os_reason(error)}") from None
+
+
+def _decode(content: bytes) -> str:
+    encoding = "utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
+    return content.decode(encoding, "replace").replace("\r\n", "\n")
+
+
+RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")
+"""The first bytes of BIND's raw and map files."""
+_RETURN_IN_COMMENT = re.compile(rb"^[^;\n]*;[^\r\n]*\r[\r \t]*+[^\s\0]", re.MULTILINE)
+
+
+def read_zone_file(path: Path) -> str:
+    """Return the text of a zone file. Raises ``OSError``."""
+    content = read_bytes(path)
+    if content[:4] in RAW_FORMATS:
+        raise OSError(0, "it is binary: transfer the zone, or convert it with named-compilezone -f raw")
+    return decode_zone_file(content)
+
+
+def decode_zone_file(content: bytes) -> str:
+    """Return the text of a zone file. Raises ``OSError``."""
+    # For BIND, only a line feed ends a comment. Here the rest of the comment would become a record.
+    if b"\r" in content and b"\n" in content and (match := _RETURN_IN_COMMENT.search(content)):
+        line = content.count(b"\n", 0, match.start()) + 1
+        raise OSError(0, f"line {line} has a carriage return inside a comment: remove it")
+    return open_text(content).read()
+
+
+def includes(*folders: Path, root: Path | None = None) -> Include:
+    """Return a reader of $INCLUDE files, which must be below one of the folders."""
+
+    def read(name: str) -> str:
+        if "\0" in name:
+            raise OSError(0, "a file name cannot contain a NUL character")
+        paths = [under(root, name)] if name.startswith("/") else [folder / name for folder in folders]
+        path = resolve_links(next((candidate for candidate in paths if candidate.exists()), paths[0]))
+        # Otherwise a zone file could publish other files of this machine, or quote them in an error.
+        if not any(path.is_relative_to(resolve_links(folder)) for folder in folders):
+            raise OSError(0, f"it is outside of {', '.join(map(str, dict.fromkeys(folders)))}")
+        return read_zone_file(path)
+
+    return read
+
+
+class ServerFiles:
+    """Reads the files that a configuration names.
+
+    With a root, they must be below it or beside the configuration. Otherwise ``..`` or a copied link with an absolute
+    target would lead to a file of this machine instead of the old server's.
+    """
+
+    def __init__(self, configuration: Path, root: Path | None) -> None:
+        self._root = root
+        self._folders = [resolve_links(configuration.parent), resolve_links(root or Path("/"))]
+        self._limit = IncludeLimit()
+
+    def read_configuration(self, path: Path) -> str:
+        """Read a file of the configuration. Raises ``OSError``, and ``Failure`` if includes multiply."""
+        try:
+            return self._limit.read(str(self.confine(path)), lambda name: read_text(Path(name)))
+        except TooManyIncludes as error:
+            raise usage(f"{path}: {error}", "check whether a file includes itself") from None
+
+    def read_zone_file(self, path: Path) -> str:
+        """Return the text of a zone file. Raises ``OSError``."""
+        return read_zone_file(self.confine(path))
+
+    def includes(self, *folders: Path) -> Include:
+        """Return a reader of $INCLUDE files, which must be below one of the folders."""
+        allowed = [folder for folder in folders if self._is_inside(folder)]
+        return includes(*(allowed or self._folders), root=self._root)
+
+    def _is_inside(self, path: Path) -> bool:
+        return any(map(resolve_links(path).is_relative_to, self._folders))
+
+    def confine(self, path: Path) -> Path:
+        """Return a path without links. Raises ``OSError`` if it leads to a file of this machine."""
+        if not self._is_inside(path):
+            raise OSError(0, f"it is outside of {self._root}, perhaps through a link")
+        return resolve_links(path)
+
+
+def under(root: Path | None, name: str) -> Path:
+    """Return the path of a file of the other server, below ``root`` if the files are copies."""
+    return Path(name) if root is None else root / name.lstrip("/")
+
+
+_MATCHES_MAX = 200_000
+
+
+def find_included(pattern: Path) -> list[Path]:
+    """Return the files that a pattern in a configuration includes. A plain path is returned even if it is missing.
+
+    Raises ``Failure`` if the pattern matches too much.
+    """
+    if not any(character in str(pattern) for character in "*?[") or pattern.exists():
+        return [pattern]
+    if "\0" in str(pattern):
+        return []
+    # Level by level, because each "*/../" multiplies the folders to list, also if nothing matches in the end.
+    paths, count = [Path(pattern.anchor)], 0
+    for part in pattern.relative_to(pattern.anchor).parts:
+        matches: list[Path] = []
+        for folder in paths:
+            names = glob.glob(part, root_dir=folder)  # noqa: PTH207 - it leaves out hidden files
+            matches += (folder / name for name in names)
+            count += 1 + len(names)
+            if count > _MATCHES_MAX:
+                raise usage(f"{pattern} matches too many files and folders", "include a narrower pattern")
+        paths = matches
+    return sorted(paths)

@@ -1,0 +1,174 @@
+"""Problems that need an operator, and notes on overrides and maintenance.
+
+The modules ``*_problems`` beside this one find them, by subject. Clients without the scope ``admin``
+read these texts, so no text contains the name of a token.
+
+Every node evaluates this list periodically (``node.daemon.problem_monitor``), so keep it cheap. Code and subject identify
+a problem in log lines and notifications: they must stay the same while it lasts. Codes are labels of a metric.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from typing import Literal
+
+from msgspec.structs import replace
+
+from node.api.context import ApiContext
+from node.api.v1.rows import Row, format_time
+from node.api.v1.service_rows import ServiceSummary, service_row
+from node.monitoring.class_problems import find_class_problems
+from node.monitoring.delivery_problems import (
+    find_push_problems,
+    find_receiver_problems,
+    find_transfer_problems,
+)
+from node.monitoring.host_problems import find_host_problems
+from node.monitoring.node_problems import (
+    find_clock_problems,
+    find_config_problems,
+    find_fault_problems,
+    find_node_problems,
+)
+from node.monitoring.node_status import NodeStatus
+from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.replication_problems import (
+    find_consistency_problems,
+    find_digest_problems,
+    find_quorum_problems,
+    find_replication_problems,
+    find_restore_problems,
+)
+from node.monitoring.service_problems import find_service_problems, unsettled_services
+from node.monitoring.signing_problems import find_signing_problems
+from node.monitoring.trust_problems import find_token_problems, find_trust_problems
+from node.monitoring.upgrade_status import find_upgrade_problems
+from node.monitoring.zone_problems import find_record_faults
+from node.state.state import State, ZoneView
+from node.util.text import DIVERGED_TEXT
+from node.zone.name import Name
+from raft.status import RaftStatus
+
+Health = Literal["healthy", "degraded", "critical"]
+
+REPLICA_PROBLEMS_MAX = 3
+"""If more replicas have the same problem, it is reported once."""
+_SEVERITIES = ("critical", "warning", "note")
+
+
+def find_problems(
+    context: ApiContext,
+    state: State,
+    replica: RaftStatus,
+    nodes: list[NodeStatus],
+    pushes: list[Row],
+    services: Mapping[Name, ServiceSummary],
+    *,
+    is_for_people: bool = True,
+) -> list[StatusProblem]:
+    """Return the problems: critical ones, warnings, then notes.
+
+    With ``is_for_people``, the list includes what replicas have found and notified themselves, and a problem of many
+    replicas appears once. ``services`` has the rows that the caller has built already, if any.
+    """
+    now_ms = context.cluster.now_ms()
+    own = next(row for row in nodes if row.name == context.node)
+    zone_problems = list(_find_zone_problems(context, state, services, now_ms))
+    if not replica.clock.is_agreed:
+        zone_problems = [_doubt_time(problem, context.node, now_ms) for problem in zone_problems]
+    if isinstance(state, ZoneView):  # a client of some zones learns only what affects their answers
+        if replica.is_diverged:
+            zone_problems.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
+        return sorted([*find_quorum_problems(replica, own), *zone_problems], key=_rank)
+    member_problems: list[StatusProblem] = []
+    replica_problems: list[StatusProblem] = []
+    fault_problems: list[StatusProblem] = []
+    for row in nodes:
+        role_problems = replica_problems if row.member_role == "replica" else member_problems
+        for problem in find_node_problems(row, is_cut_off=row is not own and replica.has_quorum):
+            role_problems.append(replace(problem, subject=row.name))
+        fault_problems += find_fault_problems(row)
+    push_problems: list[StatusProblem] = []
+    for push in pushes:
+        push_problems += find_push_problems(state, push, now_ms)
+    receiver_problems = list(find_receiver_problems(context))
+    if is_for_people:
+        # Nodes also report a receiver as a fault of their own when it does not take their alarms.
+        failing = {(problem.code, problem.subject) for problem in receiver_problems}
+        fault_problems = [fault for fault in fault_problems if (fault.code, fault.subject) not in failing]
+    problems = [
+        *find_digest_problems(nodes),
+        *find_consistency_problems(nodes),
+        *find_restore_problems(state),
+        *find_replication_problems(nodes),
+        *find_quorum_problems(replica, own),
+        *member_problems,
+        *(_summarize(replica_problems) if is_for_people else replica_problems),
+        *fault_problems,
+        *find_upgrade_problems(state.format, nodes),
+        *find_trust_problems(nodes),
+        *find_clock_problems(replica),
+        *find_token_problems(state, context.file.tokens, now_ms),
+        *find_config_problems(context, state, nodes),
+        *zone_problems,
+        *find_class_problems(state),
+        *push_problems,
+        *receiver_problems,
+        *find_transfer_problems(state, nodes),
+    ]
+    if is_for_people:
+        listed = {(problem.code, problem.subject) for problem in (*problems, *replica_problems)}
+        # The leader's status carries what the replicas have found themselves.
+        relayed: list[StatusProblem] = []
+        for row in nodes:
+            if row.role == "leader":
+                relayed += row.replica_problems
+        problems += _summarize(
+            [problem for problem in relayed if (problem.code, problem.subject) not in listed]
+        )
+    return sorted(problems, key=_rank)
+
+
+def _find_zone_problems(
+    context: ApiContext, state: State, services: Mapping[Name, ServiceSummary], now_ms: int
+) -> Iterator[StatusProblem]:
+    """Yield the problems of signatures, records and services."""
+    yield from find_signing_problems(state, now_ms // 1000)
+    for fault in find_record_faults(context.zone_checks, state, now_ms // 1000):
+        yield problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
+    for stored in unsettled_services(state):
+        row = services.get(stored.service.fqdn) or service_row(stored)
+        yield from find_service_problems(state, row, stored, now_ms)
+    yield from find_host_problems(state, now_ms)
+
+
+def _doubt_time(problem: StatusProblem, node: str, now_ms: int) -> StatusProblem:
+    """Name the time by which signatures were judged. After a power cut, the clock is more often wrong than they are."""
+    if problem.code not in ("signatures_end", "signatures_ahead"):
+        return problem
+    doubt = f"check the clock of {node} first: it shows {format_time(now_ms)}, which no majority of the nodes confirms"
+    return replace(problem, text=f"{problem.text}; {doubt}")
+
+
+def _summarize(replica_problems: list[StatusProblem]) -> Iterator[StatusProblem]:
+    """Yield the problems of replicas; one that many have appears once, with their number."""
+    by_code: dict[str, list[StatusProblem]] = defaultdict(list)
+    for problem in replica_problems:
+        by_code[problem.code].append(problem)
+    for problems in by_code.values():
+        if len(problems) <= REPLICA_PROBLEMS_MAX:
+            yield from problems
+        else:
+            text = f"{len(problems)} replicas have this problem: {problems[0].text}"
+            yield replace(problems[0], subject="", text=text, next=["qdns", "node", "list"])
+
+
+def _rank(problem: StatusProblem) -> int:
+    return _SEVERITIES.index(problem.severity)
+
+
+def health_of(problems: list[StatusProblem]) -> Health:
+    """Return healthy, degraded or critical."""
+    severities = {problem.severity for problem in problems}
+    if "critical" in severities:
+        return "critical"
+    return "degraded" if "warning" in severities else "healthy"

@@ -1,0 +1,458 @@
+"""The status document, and links to the other nodes.
+
+A page links only to ``http`` and ``https`` URLs, and never from ``https`` to ``http``. Its scripts may only query nodes
+with the same scheme, by name or IPv4 address: a Content-Security-Policy cannot contain IPv6 addresses.
+"""
+
+import asyncio
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Annotated
+from urllib.parse import urlencode, urlsplit
+
+import msgspec
+from msgspec import UNSET, Struct
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.cancellation import until_cancelled
+from node.api.http.field_types import Index, reference
+from node.api.http.http_types import Compute, Request, compute_if_large
+from node.api.name_order import ROWS_PER_OBJECT
+from node.api.peers import PeerAnswer, announced_url
+from node.api.v1.push import TARGETS
+from node.api.v1.rows import DAY_MS, Row, format_time
+from node.api.v1.service_rows import ServiceSummary, service_row
+from node.api.v1.zone_rows import ZoneSummary
+from node.metrics.counters import ProbeSummary
+from node.monitoring.cluster_problems import Health, find_problems, health_of
+from node.monitoring.node_status import (
+    CertificateRow,
+    Consistency,
+    NodeState,
+    NodeStatus,
+    ProberStatus,
+)
+from node.monitoring.problem_rows import StatusProblem
+from node.monitoring.replica_rows import ReplicaReport, best_reports, report_replicas
+from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
+from node.state.model.command import Member
+from node.state.node_tags import decode
+from node.state.state import State, ZoneView, count_rrsets, is_served, listed_services
+from node.util.faults import faults
+from node.zone.name import plain
+from node.zone.zone import sort_names
+from raft.status import CertificateStatus, PeerStatus, RaftStatus
+
+
+def local_row(context: ApiContext, *, has_digest: bool = True) -> NodeStatus:
+    """Return the status of this node; other nodes fetch it, too.
+
+    The digest visits every zone and service, which is too much for periodic work.
+    """
+    replica = context.cluster.status()
+    if has_digest:
+        applied, digest = context.cluster.digest()
+    else:
+        applied, digest = max(context.state().index, replica.applied_index), ""
+    return NodeStatus(
+        **_member_row(context.state(), replica, context.node, context.api_url),
+        configured_raft=context.raft_address,
+        has_shared_config=bool(context.configured),
+        renews_api_certificate=context.renewal is not None and context.renewal.api is not None,
+        role=replica.role,
+        leader=replica.leader,
+        quorum=replica.has_quorum,
+        state=_own_state(context, replica),
+        term=replica.term,
+        commit_index=replica.commit_index,
+        applied_index=applied,
+        lag_entries=max(0, replica.commit_index - applied),
+        state_digest=digest,
+        consistency=_consistency_row(replica, context.cluster.skipped_index()),
+        version=context.version,
+        started_at=format_time(context.started_at_ms),
+        dns=list(context.dns.server.addresses),
+        format=context.state().format,
+        reads_format=context.reads_format,
+        config_hashes=dict(context.file.config_hashes),
+        probes=_probe_row(context.probes()),
+        answers=dict(context.answers()),
+        stale_s=None if replica.stale_s is None else round(replica.stale_s, 3),
+        election_timeout_ms=round(1000 * replica.election_timeout_s),
+        heartbeat_ms=round(1000 * replica.heartbeat_s),
+        disk_write_ms=round(1000 * replica.sync_s),
+        stalled_s=round(replica.stalled_s, 1),
+        lost_entries={
+            peer.name: peer.lost_entries for peer in (*replica.peers, *replica.learners) if peer.lost_entries
+        },
+        error=_own_error(context, replica) or None,
+        worker_problem=context.worker_problem() or None,
+        certificate=_certificate_row(replica.certificate, context.cluster.now_ms()),
+        refusals=dict(replica.refusals),
+        unreadable=[f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
+        secondary_warnings=list(context.dns.monitor.warnings),
+        faults=list(faults.present()),
+        replica_problems=list(context.findings.replica_problems),
+        clock_ms=context.cluster.now_ms() + round(1000 * replica.clock.offsets_s.get(context.node, 0.0)),
+        replicas=report_replicas(replica),
+    )
+
+
+def monitor_row(context: ApiContext) -> NodeStatus:
+    """Return the status of this node for the periodic requests of the others."""
+    alarms = context.findings.alarms
+    row = local_row(context, has_digest=False)
+    row.alarms = [] if alarms is None else list(alarms.shared())
+    return row
+
+
+def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
+    """Return the problems of the status without building the document. A replica leaves out those of other nodes.
+
+    It takes a context ``for_thread``, and continues the scan of signatures: call it periodically, from one thread at a time.
+    """
+    state, replica = context.state(), context.cluster.status()
+    context.zone_checks.scan_signatures(state)
+    nodes = node_rows(context, answers, has_digest=False)
+    if context.node in replica.replica_names:
+        nodes = [row for row in nodes if row.name == context.node]
+    return find_problems(
+        context, state, replica, nodes, TARGETS.show_all(context, state), {}, is_for_people=False
+    )
+
+
+def _own_state(context: ApiContext, status: RaftStatus) -> NodeState:
+    if context.dns.freshness.is_expired():
+        return "expired"
+    if status.halt is not None:
+        return "halted"
+    if status.is_diverged:
+        return "diverged"
+    if status.ready:
+        return "ready"
+    return "outdated" if context.dns.freshness.outdated_reason() else "starting"
+
+
+def _own_error(context: ApiContext, status: RaftStatus) -> str:
+    freshness = context.dns.freshness
+    if status.halt is not None:
+        expiry = f"{freshness.not_ready_reason()}; " if freshness.is_expired() else ""
+        return expiry + status.halt.reason
+    if status.ready:
+        return freshness.not_ready_reason()
+    return freshness.not_ready_reason() or freshness.outdated_reason()
+
+
+def _consistency_row(status: RaftStatus, skipped_index: int | None) -> Consistency:
+    repair = status.repair
+    return Consistency(
+        differing=dict(status.divergence.differing),
+        sides=[list(side) for side in status.divergence.sides],
+        is_repairing=repair.is_running,
+        next_repair_s=round(repair.next_attempt_s),
+        repair_error=repair.error,
+        repaired_s=None if repair.repaired_s is None else round(repair.repaired_s),
+        skipped_index=skipped_index,
+        is_other_program=repair.is_other_program,
+    )
+
+
+def _certificate_row(certificate: CertificateStatus | None, now_ms: int) -> CertificateRow | None:
+    if certificate is None:
+        return None
+    ends_ms = int(certificate.ends_at_s * 1000)
+    days_left = (ends_ms - now_ms) // DAY_MS
+    return CertificateRow(ends_at=format_time(ends_ms), days_left=days_left, problem=certificate.problem)
+
+
+def _probe_row(probes: ProbeSummary) -> ProberStatus:
+    return ProberStatus(
+        running=True,
+        endpoints=probes.endpoints,
+        late=probes.overdue,
+        late_percent=probes.late_percent,
+        delay_ms=probes.schedule_delay_ms,
+        load=probes.load_factor,
+        isolated=probes.is_isolated,
+        stale=probes.stale,
+        why_stale=probes.why_stale,
+    )
+
+
+async def compute_with_status(
+    context: ApiContext, show: Callable[..., Response], *paths: str, replicas: Collection[str] = ()
+) -> Response | Compute:
+    """Call ``show`` with a context, the status document, and the answers of the other nodes on these paths.
+
+    Of the replicas, only those in ``replicas`` are asked, and only for their status. A large document is built and shown in a thread.
+    """
+    answers, *path_answers = await asyncio.gather(
+        context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
+    )
+    state, context = context.state(), context.for_thread()
+    rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
+    return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))
+
+
+class LogFormats(Struct):
+    """Format of the cluster, newest format that a node reads, and nodes that block the upgrade."""
+
+    present: int
+    newest: int
+    blocked_by: list[str]
+
+
+class ClusterStatus(Struct):
+    """Status of the cluster as one node sees it."""
+
+    cluster: str
+    health: Health
+    node: str
+    leader: str | None
+    term: int
+    quorum: bool
+    commit_index: Index
+    applied_index: Index
+    state_digest: str
+    format: LogFormats
+    nodes: list[NodeStatus]
+    services: list[ServiceSummary]
+    pushes: list[Annotated[Row, reference("PushTarget")]]
+    zones: list[ZoneSummary]
+    problems: list[StatusProblem]
+
+
+def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> ClusterStatus:
+    """Return the status document from this node's view and the status of the others."""
+    state, replica, nodes = context.state(), context.cluster.status(), node_rows(context, answers)
+    own = next(row for row in nodes if row.name == context.node)
+    newest = max(state.format, newest_read(nodes))
+    blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
+    zones = (state.zones[name] for name in sort_names(state.zones))
+    pushes = TARGETS.show_all(context, state)
+    services = {
+        fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(listed_services(state)))
+    }
+    problems = find_problems(context, state, replica, nodes, pushes, services)
+    return ClusterStatus(
+        cluster=context.cluster_name,
+        health=health_of(problems),
+        problems=problems,
+        node=context.node,
+        leader=replica.leader,
+        term=replica.term,
+        quorum=replica.has_quorum,
+        commit_index=replica.commit_index,
+        applied_index=own.applied_index or 0,
+        state_digest=own.state_digest or "",
+        format=LogFormats(present=state.format, newest=newest, blocked_by=list(blocked_by)),
+        nodes=[readable_row(state, row) for row in nodes],
+        services=list(services.values()),
+        pushes=pushes,
+        zones=[
+            ZoneSummary(
+                zone=plain(zone.name),
+                serial=zone.serial,
+                rrsets=count_rrsets(state, zone),
+                is_served=is_served(state, zone.name),
+            )
+            for zone in zones
+        ],
+    )
+
+
+def readable_row(state: State, node: NodeStatus) -> NodeStatus:
+    """Return the status of a node; clients of some zones learn only where it is and whether it is up to date."""
+    if not isinstance(state, ZoneView):
+        return node
+    keys = ("name", "member_role", "site", "api", "dns", "role", "leader", "quorum", "state", "applied_index")
+    return NodeStatus(**{key: getattr(node, key) for key in keys})
+
+
+def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
+    """Return the fields of ``NodeStatus`` that the list of members decides."""
+    roles = {voter.name: (voter, "voter") for voter in state.members}
+    roles |= {learner.member.name: (learner.member, learner.role) for learner in state.learners}
+    member, role = roles.get(name, (Member(name), "replica" if name in status.replica_names else "voter"))
+    return {
+        "name": name,
+        "member_role": role,
+        "site": member.site,
+        "raft": member.raft,
+        "api": url or member.api,
+    }
+
+
+def node_rows(
+    context: ApiContext, answers: Mapping[str, PeerAnswer], *, has_digest: bool = True
+) -> list[NodeStatus]:
+    """Return a row for each node; for an unreachable one it says why."""
+    state, replica = context.state(), context.cluster.status()
+    peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
+    # This node may itself be behind, so lags are measured against the highest commit index that any node
+    # reports.
+    commit_index = max(
+        [replica.commit_index, *(_number(answer, "commit_index") for answer in answers.values())]
+    )
+    reports = best_reports(replica, answers)
+    announced = {name: announced_url(peer) for name, peer in peers.items()}
+    rows = []
+    for name in node_names(context, state):
+        answer = _read_status(answers.get(name, PeerAnswer(error="its API address is unknown")))
+        member = _member_row(state, replica, name, announced.get(name, ""))
+        if name == context.node:
+            row = local_row(context, has_digest=has_digest)
+            row.lag_entries = _lag(commit_index, row.applied_index)
+        elif isinstance(answer, NodeStatus):
+            row = msgspec.structs.replace(answer, **member)
+            row.lag_entries = _lag(commit_index, row.applied_index)
+            if name in peers and not peers[name].connected:
+                error = f"no Raft connection with {peers[name].address}"
+                _mark_unreachable(context, row, error, peers[name].last_contact_s)
+        elif member["member_role"] == "replica":
+            # Replicas are usually not asked; their rows come from the report of a voter.
+            row = _replica_row(context, member, reports.get(name))
+            if name in answers and row.state == "connected":
+                row.error = f"its status is unknown: {answer}"
+        else:
+            row = _silent_row(context, member, answer, peers.get(name))
+            # For a silent node, ``commit_index`` holds the match index, which only the leader knows.
+            row.lag_entries = _lag(commit_index, row.commit_index)
+        row.replicas = UNSET
+        offset_s = replica.clock.offsets_s.get(name)
+        row.clock_offset_s = None if offset_s is None else round(offset_s, 3)
+        if name in peers and (round_trip_s := peers[name].round_trip_s) is not None:
+            row.round_trip_ms = round(1000 * round_trip_s, 1)
+        rows.append(row)
+    return rows
+
+
+def _read_status(answer: PeerAnswer) -> NodeStatus | str:
+    """Return the status that a node has sent, or why there is none. A node of another version may send something else."""
+    if answer.row is None:
+        return answer.error
+    try:
+        return msgspec.convert(answer.row, NodeStatus)
+    except msgspec.ValidationError as error:
+        return f"its answer cannot be read: {error}"
+
+
+def _lag(commit_index: int, index: int | None) -> int | None:
+    return None if index is None else max(0, commit_index - index)
+
+
+def _replica_row(context: ApiContext, member: Row, reported: tuple[str, ReplicaReport] | None) -> NodeStatus:
+    """Return what a voter knows of a replica; ``reported`` is the name of the voter and its report."""
+    if reported is None:
+        return NodeStatus(**member, state="unknown", error="no voter has reported on it")
+    reporter, report = reported
+    row = NodeStatus(
+        **member,
+        state="connected",
+        commit_index=report.index,
+        lag_entries=report.lag_entries,
+        version=report.version,
+        reads_format=report.reads_format,
+    )
+    row.api = report.api or row.api
+    if not report.connected:
+        _mark_unreachable(context, row, f"no Raft connection with {reporter}", report.last_contact_s)
+    elif report.halt_reason is not None:
+        row.state, row.error, row.applied_index = "halted", report.halt_reason, report.index
+    elif report.is_empty:
+        row.error = f"it has not confirmed any data to {reporter}"
+    return row
+
+
+def node_names(context: ApiContext, state: State) -> list[str]:
+    """Return the names of all nodes, from the State or the configuration."""
+    names = [member.name for member in state.members] + [learner.member.name for learner in state.learners]
+    if not names:  # the cluster is not seeded yet
+        names = list(context.directory.configured_urls)
+    return list(dict.fromkeys([*names, context.node]))
+
+
+def _number(answer: PeerAnswer, key: str) -> int:
+    value = answer.row.get(key) if answer.row is not None else None
+    return value if isinstance(value, int) else 0
+
+
+def _silent_row(context: ApiContext, member: Row, error: str, peer: PeerStatus | None) -> NodeStatus:
+    """Return what is known of a node whose status cannot be read."""
+    if peer is None:
+        return NodeStatus(**member, error=error)
+    row = NodeStatus(**member, commit_index=peer.match_index)
+    if not peer.connected:
+        _mark_unreachable(context, row, error, peer.last_contact_s)
+        return row
+    tags = decode(peer.tags)
+    row.state, row.error = "connected", f"its status is unknown: {error}"
+    row.version, row.reads_format = tags.version or None, tags.reads_format or None
+    return row
+
+
+def _mark_unreachable(context: ApiContext, row: NodeStatus, error: str, last_contact_s: float | None) -> None:
+    """Change the row of a node whose Raft connection is down."""
+    row.state, row.error = "unreachable", error
+    if last_contact_s is not None:
+        row.since_at = format_time(context.cluster.now_ms() - int(last_contact_s * 1000))
+
+
+_HOST_AND_PORT = re.compile(r"(?:[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?|\[[0-9a-f:.]+\])(?::[0-9]{1,5})?")
+_PORTS = {"http": ":80", "https": ":443"}
+
+
+@dataclass(frozen=True, slots=True)
+class NodeLink:
+    """A link from a page to another node."""
+
+    name: str
+    href: str
+    """URL of the same page on that node."""
+    ready: str
+    """URL of its readiness check; empty if the page may not query it."""
+    origin: str
+
+
+def node_links(context: ApiContext, request: Request) -> tuple[NodeLink, ...]:
+    """Return the other voters and learners to which a page may link, by name."""
+    links = (_node_link(name, url, request) for name, url in sorted(context.directory.urls_to_ask().items()))
+    return tuple(filter(None, links))
+
+
+def origin_of(url: str) -> str | None:
+    """Return the origin of an http or https URL as browsers write it, else None."""
+    try:
+        parts = urlsplit(url.lower())
+    except ValueError:
+        return None
+    if parts.scheme not in _PORTS or not _HOST_AND_PORT.fullmatch(parts.netloc):
+        return None
+    return f"{parts.scheme}://{parts.netloc.removesuffix(_PORTS[parts.scheme])}"
+
+
+def cors_headers(context: ApiContext, request: Request) -> dict[str, str]:
+    """Return the headers with which dashboards of other nodes can read a public response; none for other pages."""
+    origin = request.headers.get("origin", "")
+    if origin and origin in {origin_of(url) for url in context.directory.urls().values()}:
+        return {"Access-Control-Allow-Origin": origin, "Vary": "Origin"}
+    return {}
+
+
+def linked_origins(links: Iterable[NodeLink]) -> tuple[str, ...]:
+    """Return the other origins that a page's scripts may query."""
+    return tuple(sorted({link.origin for link in links if link.ready}))
+
+
+def _node_link(name: str, url: str, request: Request) -> NodeLink | None:
+    origin = origin_of(url)
+    if origin is None or (request.is_tls and not origin.startswith("https:")):
+        return None
+    base = origin + urlsplit(url).path.rstrip("/")
+    # ``done`` shows the result of a form, which is not part of the page to link to.
+    query = {key: value for key, value in request.query.items() if key != "done"}
+    href = f"{base}{request.path}" + (f"?{urlencode(query)}" if query else "")
+    may_query = origin.startswith("https:") == request.is_tls and "[" not in origin
+    return NodeLink(name, href, f"{base}/readyz" if may_query else "", origin)

@@ -1,0 +1,104 @@
+"""Problems of the host names that services and ALIAS records point at."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from node.api.v1.rows import format_time
+from node.health.hosts import HostState
+from node.health.service import alias_target
+from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
+from node.state.state import ServiceState, State, entry_time_ms, published_addresses
+from node.util.times import is_in_future
+from node.zone.name import plain
+
+PENDING_MS_MAX = 30_000
+"""Time in which the nodes should have looked up a new name."""
+SPREAD_MS_MAX = 330_000
+"""Time in which all nodes see a change: they look a name up at least every five minutes."""
+
+
+class HostUse(NamedTuple):
+    """A host name of one service or ALIAS."""
+
+    fqdn: str
+    name: str
+    host: HostState
+    stored: ServiceState
+
+
+def iter_hosts(state: State) -> Iterator[HostUse]:
+    """Yield the host names of all services and ALIAS records, in any order."""
+    for fqdn, stored in state.services.items():
+        for name, host in stored.hosts.items():
+            yield HostUse(plain(fqdn), name, host, stored)
+
+
+def find_host_problems(state: State, now_ms: int) -> Iterator[StatusProblem]:
+    """Yield a problem for each name without addresses, and one for each node that the others outvote."""
+    failing: list[HostUse] = []
+    outvoted: dict[str, list[HostUse]] = {}
+    for use in iter_hosts(state):
+        if host_status(use.host) != "resolved":
+            failing.append(use)
+        for node, report in use.host.reports:
+            if is_outvoted(use.host, report):
+                outvoted.setdefault(node, []).append(use)
+    for use in sorted(failing, key=lambda use: (use.fqdn, use.name)):
+        yield from _address_problems(state, use, now_ms)
+    for node in sorted(outvoted):
+        yield _resolver_problem(node, outvoted[node], now_ms)
+
+
+def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[StatusProblem]:
+    fqdn, name, host, stored = use
+    since_ms = host.unresolved_ms or entry_time_ms(state, stored.index)
+    is_new = (
+        not host.unresolved_ms and now_ms - since_ms < PENDING_MS_MAX and not is_in_future(since_ms, now_ms)
+    )
+    # A service from the configuration file has no first lookup, so its clients get no address at first.
+    if is_new and (stored.service.answer == "cname" or published_addresses(stored)):
+        return
+    if stored.maintenance is not None and stored.maintenance.active:
+        return
+    since_at = format_time(since_ms)
+    text = f"{fqdn}: {name} {describe_host(name, host)}"
+    code = "host_unresolved" if host.unresolved_ms else "host_pending"
+    yield problem_row(code, "warning", text, "qdns explain", fqdn, since_at=since_at)
+    if stored.service.answer == "cname":  # kept addresses do not help: clients look the name up themselves
+        is_empty = bool(host.unresolved_ms) and stored.published == (name,)
+    else:
+        failing = (key for key, other in stored.hosts.items() if host_status(other) != "resolved")
+        is_empty = name == next(failing) and not published_addresses(stored)  # once for each service
+    has_own_problem = stored.is_down and alias_target(stored.service) is None  # service_down
+    if is_empty and not is_new and not has_own_problem:
+        text = f"{fqdn} has no address for its clients, because {name} has none"
+        yield problem_row("no_address", "critical", text, "qdns explain", fqdn, since_at=since_at)
+
+
+def _resolver_problem(node: str, uses: list[HostUse], now_ms: int) -> StatusProblem:
+    """Report a node whose look-ups differ from those of the majority.
+
+    Other addresses are only a note, since a CDN gives each region its own. It is a warning if the node and the majority
+    disagree on whether a name has addresses at all, for longer than a change takes to reach them.
+    """
+
+    def is_lasting_contradiction(use: HostUse) -> bool:
+        newest_ms = max(report.at_ms for _, report in use.host.reports)
+        is_contradiction = bool(use.host.unresolved_ms) or not dict(use.host.reports)[node].addresses
+        return is_contradiction and now_ms - newest_ms > SPREAD_MS_MAX
+
+    use = min(uses, key=lambda use: (not is_lasting_contradiction(use), use.fqdn, use.name))
+    report = dict(use.host.reports)[node]
+    more = f", and differs on {len(uses) - 1} more" if len(uses) > 1 else ""
+    text = (
+        f"{node} finds {describe_report(report)} for {use.name}, unlike the majority{more}; check its resolver"
+    )
+    return StatusProblem(
+        code="resolver_disagrees",
+        subject=node,
+        severity="warning" if is_lasting_contradiction(use) else "note",
+        text=text,
+        since_at=format_time(report.at_ms),
+        next=["qdns", "explain", use.fqdn],
+    )

@@ -1,0 +1,123 @@
+"""The status of one node, as it tells it to clients and to the other nodes."""
+
+from typing import Annotated, Any, Literal
+
+from msgspec import UNSET, Struct, UnsetType
+
+from node.api.http.field_types import Timestamp, doc
+from node.monitoring.problem_rows import StatusProblem
+from node.monitoring.replica_rows import ReplicaReport
+from node.util.faults import Fault
+
+NodeState = Literal[
+    "ready", "starting", "outdated", "expired", "connected", "halted", "diverged", "unreachable", "unknown"
+]
+
+
+class ProberStatus(Struct):
+    """State of a node's prober."""
+
+    running: bool = False
+    endpoints: int = 0
+    late: int = 0
+    late_percent: float = 0.0
+    delay_ms: int = 0
+    load: float = 0.0
+    isolated: bool = False
+    stale: Annotated[int, doc("endpoints that the node cannot check")] = 0
+    why_stale: Annotated[str, doc("the reasons, three at most")] = ""
+
+
+class CertificateRow(Struct):
+    """A node's own certificate."""
+
+    ends_at: Timestamp
+    days_left: int
+    problem: str
+
+
+class Consistency(Struct):
+    """What a node knows from comparing digests with the others, and its own repairs."""
+
+    differing: Annotated[dict[str, int], doc("nodes that differ from the majority, with the log index")]
+    sides: Annotated[list[list[str]], doc("the voters by digest, if they differ and none has a majority")]
+    is_repairing: bool
+    next_repair_s: Annotated[int, doc("seconds until another repair is allowed")]
+    repair_error: Annotated[str, doc("why the latest repair failed")]
+    repaired_s: Annotated[int | None, doc("seconds since the latest repair")]
+    skipped_index: Annotated[int | None, doc("a log entry that it could not apply in the last hour")]
+    is_other_program: Annotated[bool, doc("it is not repaired, as the majority runs another version")] = False
+
+
+class NodeStatus(Struct):
+    """Status of a node; unknown values are null. Of a replica that was not asked, it has what the leader knows.
+
+    Every field but the name has a default, as a node of another version may not send it.
+    """
+
+    name: str
+    member_role: Literal["voter", "learner", "replica"] = "voter"
+    site: str = ""
+    raft: Annotated[str, doc("Raft address in the list of members")] = ""
+    configured_raft: Annotated[str | None, doc("Raft address in its own configuration")] = None
+    has_shared_config: Annotated[bool | None, doc("whether its configuration must list all voters")] = None
+    renews_api_certificate: Annotated[bool | None, doc("true with an online CA")] = None
+    api: str = ""
+    role: str | None = None
+    leader: str | None = None
+    quorum: bool | None = None
+    state: Annotated[
+        NodeState,
+        doc(
+            "outdated: it answers DNS from its disk, and has not caught up since its start; "
+            "expired: it answers SERVFAIL because of serve_stale_for; "
+            "connected: its Raft connection works, its status is unknown; "
+            "unreachable: that connection is down; "
+            "halted: its disk has failed, or it is a replica that cannot apply the log; "
+            "it answers DNS from its old data, or SERVFAIL without any; "
+            "diverged: its data differs from that of the majority; "
+            "unknown: no voter has reported on this replica"
+        ),
+    ] = "unreachable"
+    term: int | None = None
+    commit_index: int | None = None
+    applied_index: int | None = None
+    lag_entries: int | None = None
+    state_digest: str | None = None
+    consistency: Consistency | None = None
+    version: str | None = None
+    started_at: Timestamp = None
+    dns: list[str] = []
+    format: int | None = None
+    reads_format: int | None = None
+    config_hashes: Annotated[dict[str, str], doc("of the settings that must be equal")] = {}
+    probes: ProberStatus | None = None
+    answers: Annotated[dict[str, Any], doc("counts of DNS answers since the start")] = {}
+    stale_s: Annotated[float | None, doc("since it heard a leader")] = None
+    election_timeout_ms: Annotated[int | None, doc("minimum; grows with the round-trip time")] = None
+    heartbeat_ms: Annotated[int | None, doc("heartbeat interval while it is the leader")] = None
+    disk_write_ms: Annotated[int | None, doc("median of its latest writes to disk")] = None
+    stalled_s: Annotated[float | None, doc("for how long this leader cannot commit")] = None
+    lost_entries: Annotated[
+        dict[str, int], doc("by node: acknowledged changes that it lacked in the last 5 minutes")
+    ] = {}
+    error: Annotated[str | None, doc("why it is not ready, and what to do")] = None
+    worker_problem: Annotated[str | None, doc("which UDP or TCP workers do not answer, and why")] = None
+    certificate: CertificateRow | None = None
+    refusals: Annotated[dict[str, str], doc("by node: why there is no connection")] = {}
+    secondary_warnings: Annotated[list[str], doc("what the leader finds at secondaries")] = []
+    unreadable: Annotated[
+        list[str], doc("receivers and TSIG keys of the cluster that it cannot use, and why")
+    ] = []
+    faults: list[Fault] = []
+    replica_problems: Annotated[
+        list[StatusProblem], doc("found by replicas; only on them and on the leader")
+    ] = []
+    alarms: Annotated[list[dict[str, Any]] | UnsetType, doc("what was notified; only with scope=monitor")] = (
+        UNSET
+    )
+    clock_offset_s: Annotated[float | None, doc("how far its clock is ahead of the cluster's time")] = None
+    round_trip_ms: Annotated[float | None, doc("between it and the node that answers")] = None
+    clock_ms: int | UnsetType = UNSET
+    replicas: Annotated[dict[str, ReplicaReport] | UnsetType, doc("by name; only with scope=local")] = UNSET
+    since_at: Timestamp = None

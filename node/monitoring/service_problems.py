@@ -1,0 +1,183 @@
+"""Problems of services, and notes on their overrides and maintenance."""
+
+from collections.abc import Iterator
+
+from node.api.http.cancellation import until_cancelled
+from node.api.v1.rows import format_time
+from node.api.v1.service_rows import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
+from node.health.combinations import find_idle_settings
+from node.health.service import Endpoint, alias_target
+from node.health.verdict import evaluate_votes
+from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.state.apply.health_evaluation import verdict_without_votes
+from node.state.state import EndpointState, ServiceState, State, entry_time_ms
+from node.util.times import is_in_future
+from node.zone.zone import sort_names
+
+UNDECIDED_INTERVALS = 5
+_OVERRIDES = {
+    "drain": ("drained", "is drained", "qdns endpoint undrain {}"),
+    "up": ("forced", "is forced up", "qdns endpoint force {} auto"),
+    "down": ("forced", "is forced down", "qdns endpoint force {} auto"),
+}
+
+
+def unsettled_services(state: State) -> Iterator[ServiceState]:
+    """Yield, by name, the services that may have a problem or a note; rows for all would take long.
+
+    A new problem of a service whose endpoints are all up needs its condition here, too.
+    """
+    names = [
+        fqdn
+        for fqdn, stored in state.services.items()
+        if stored.maintenance is not None
+        or stored.overrides
+        or stored.is_down
+        or any(
+            endpoint.verdict != "up" or endpoint.hold is not None or endpoint.withdrawn_votes
+            for _, endpoint in stored.endpoints
+        )
+        or any(find_idle_settings(stored.service, len(state.members)))
+    ]
+    # An ALIAS has only the problems of its host name, and those of the service that it points at.
+    names = [fqdn for fqdn in names if alias_target(state.services[fqdn].service) is None]
+    return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
+
+
+def find_service_problems(
+    state: State, row: ServiceSummary, stored: ServiceState, now_ms: int
+) -> Iterator[StatusProblem]:
+    """Yield the problems and notes of a service; ``row`` is its ``service_row``."""
+    fqdn, maintenance = row.fqdn, row.maintenance
+    if maintenance is not None:
+        yield _maintenance_note(row, maintenance)
+    for endpoint_row in row.endpoints:
+        yield from _endpoint_notes(fqdn, endpoint_row)
+    for conflict in find_idle_settings(stored.service, len(state.members)):
+        yield problem_row(
+            "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
+        )
+    if maintenance is not None and maintenance.active:
+        return  # endpoints are expected to fail during maintenance
+    judged = [endpoint for endpoint in row.endpoints if endpoint.override is None]
+    down = [endpoint for endpoint in judged if endpoint.verdict == "down"]
+    since_at = max((endpoint.since_at for endpoint in down if endpoint.since_at), default=None)
+    if stored.is_down:
+        which = "its only endpoint is" if len(judged) == 1 else f"all {len(judged)} endpoints are"
+        text = f"{fqdn} is down: {which} down; {_published_text(row)}"
+        yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
+    elif row.fail_open:
+        text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
+        yield problem_row("fail_open", "warning", text, "qdns service show", fqdn, since_at=since_at)
+    else:
+        for endpoint in down:
+            against = sum(not vote.up for vote in endpoint.votes)
+            voters = len(endpoint.probe_from) or len(state.members)
+            why = f"{against} of {voters} nodes voted down" if against else "it is down"
+            host = stored.hosts.get(endpoint.address)
+            if host is not None and host.is_down:
+                why = "all endpoints of that service are down"
+            elif host is not None and not host.addresses:
+                why = "it has no address"
+            text = f"{fqdn} {endpoint.address} is withdrawn: {why}"
+            yield problem_row(
+                "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
+            )
+    yield from _frozen_problems(state, stored, fqdn)
+    undecided = [endpoint.address for endpoint in judged if endpoint.verdict == "undecided"]
+    if not undecided:
+        return
+    patience_ms = UNDECIDED_INTERVALS * max(stored.service.interval_ms, stored.service.timeout_ms)
+    defined_ms = entry_time_ms(state, stored.index)
+    if now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms):
+        text = f"{fqdn}: no majority yet for {', '.join(undecided)}; they stay published until then"
+        since_at = format_time(defined_ms)
+        yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
+
+
+def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[StatusProblem]:
+    """Report endpoints that keep an old verdict, because too few nodes can check them."""
+    if stored.service.check.kind == "push":  # nodes that get no heartbeat have no vote, and need none
+        return
+    overridden = dict(stored.overrides)
+    frozen = {
+        address: health
+        for endpoint, (address, health) in zip(stored.service.endpoints, stored.endpoints, strict=True)
+        if address not in overridden and _is_frozen(state, stored, endpoint, health)
+    }
+    if not frozen:
+        return
+    address, health = next(iter(frozen.items()))
+    more = f" and {len(frozen) - 1} more" if len(frozen) > 1 else ""
+    node, withdrawal = health.withdrawn_votes[0]
+    text = (
+        f"{fqdn}: failover is frozen: too few nodes can check {address}{more}, so the last verdict stays "
+        f"({node}: {withdrawal.evidence})"
+    )
+    since_at = format_time(max(vote.at_ms for _, vote in health.withdrawn_votes))
+    yield problem_row("failover_frozen", "critical", text, "qdns service show", fqdn, since_at=since_at)
+
+
+def _is_frozen(state: State, stored: ServiceState, endpoint: Endpoint, health: EndpointState) -> bool:
+    """Return whether the verdict would stay even if all nodes that still vote voted against it."""
+    if not health.withdrawn_votes or health.verdict == "undecided":
+        return False
+    fixed_verdict, _ = verdict_without_votes(stored, endpoint.address)
+    if fixed_verdict is not None:  # such as a host name without an address, which is down whatever the votes
+        return False
+    sites = {
+        member.name: member.site
+        for member in state.members
+        if not endpoint.probe_from or member.name in endpoint.probe_from
+    }
+    # A vote is true for "up". So every remaining vote is set to the opposite of the verdict.
+    against = {node: health.verdict == "down" for node, _ in health.votes}
+    return evaluate_votes(stored.service.rule, against, sites, health.verdict) == health.verdict
+
+
+def _maintenance_note(row: ServiceSummary, maintenance: MaintenanceRow) -> StatusProblem:
+    fqdn, command = row.fqdn, f"qdns service maintenance {row.fqdn} off"
+    if not maintenance.active:
+        text = f"{fqdn} will be in maintenance from {maintenance.from_at}{_author_text(maintenance)}"
+        return problem_row("maintenance_planned", "note", text, command)
+    down = sum(endpoint.verdict == "down" for endpoint in row.endpoints)
+    meanwhile = f"; {down} of {len(row.endpoints)} endpoints are down" if down else ""
+    text = f"{fqdn} is in maintenance{_author_text(maintenance)}; its records are frozen{meanwhile}"
+    return problem_row("maintenance", "note", text, command, since_at=maintenance.from_at)
+
+
+def _endpoint_notes(fqdn: str, endpoint: EndpointRow) -> Iterator[StatusProblem]:
+    """Report the override of an endpoint, else its hold."""
+    place, command_place = f"{fqdn} {endpoint.address}", f"{fqdn}/{endpoint.address}"
+    override, hold, is_down = endpoint.override, endpoint.hold, endpoint.verdict == "down"
+    if override is not None:
+        code, words, command = _OVERRIDES[override.kind]
+        against = "; its health check is failing" if override.kind == "up" and is_down else ""
+        text = f"{place} {words}{_author_text(override)}{against}"
+        yield problem_row(code, "note", text, command.format(command_place), since_at=override.since_at)
+    elif hold is not None and not is_down:
+        until = f" until {hold.until_at[:19]}Z" if hold.until_at else ""
+        code, text = "held", f"{place} is flapping and on hold{until}"
+        if hold.kind != "flapping":
+            code, text = "failback", f"{place} has recovered and is on hold{until or ' until failback'}"
+        command = f"qdns endpoint failback {command_place}"
+        yield problem_row(code, "note", text, command, since_at=hold.since_at)
+
+
+def _author_text(row: OverrideRow | MaintenanceRow) -> str:
+    """Return author, reason and end of an override as text."""
+    by = f" by {row.author}" if row.author else ""
+    why = f" ({row.reason})" if row.reason else ""
+    until = f" until {row.until_at[:19]}Z" if row.until_at else ""
+    return f"{by}{why}{until}"
+
+
+def _published_text(row: ServiceSummary) -> str:
+    """Return which addresses of a service that is down are published, as text."""
+    addresses = {endpoint.address for endpoint in row.endpoints}
+    if not row.published:
+        return "no address is published"
+    if not addresses.issuperset(row.published):
+        return "its fallback addresses are published"
+    has_all = len(row.published) == len(addresses)
+    return "all stay published" if has_all else f"{len(row.published)} of them stay published"

@@ -1,0 +1,71 @@
+"""Problems of certificates, refused connections and admin tokens."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+from node.api.context import Token
+from node.api.v1.rows import DAY_MS, format_time
+from node.monitoring.node_status import CertificateRow, NodeStatus
+from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.state.apply.tokens import has_administrator, is_administrator
+from node.state.model.token_scopes import Need, allows
+from node.state.state import State
+from node.util.text import pluralize
+
+EXPIRY_DAYS = 30
+"""A certificate that expires sooner is a problem. An earlier expiry of the last admin token is a warning, not a note."""
+
+
+def find_trust_problems(rows: Sequence[NodeStatus]) -> Iterator[StatusProblem]:
+    """Yield problems with certificates and connections."""
+    for row in rows:
+        yield from _certificate_problems(row.name, row.certificate)
+    seen_by: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for row in rows:
+        for name, reason in row.refusals.items():
+            seen_by[name, reason].append(row.name)
+    for (name, reason), observers in seen_by.items():
+        if reason.startswith("lost its data"):
+            text, command = (
+                f"{name} lost its data, unless its data directory is not mounted",
+                "qdns node replace",
+            )
+        else:
+            text, command = f"{', '.join(observers)}: no connection to {name}: it {reason}", "qdns node show"
+        yield problem_row("node_refused", "warning", text, command, name)
+
+
+def _certificate_problems(name: str, certificate: CertificateRow | None) -> Iterator[StatusProblem]:
+    if not certificate:
+        return
+    days, day = certificate.days_left, str(certificate.ends_at)[:10]
+    if days < 0:
+        text = f"the certificate of {name} expired on {day}; other nodes refuse new connections"
+        yield problem_row("certificate_expired", "critical", text, "qdns cert renew", name)
+    elif days < EXPIRY_DAYS:
+        text = f"the certificate of {name} expires in {pluralize(days, 'day')}, on {day}"
+        yield problem_row("certificate_ends_soon", "warning", text, "qdns cert renew", name)
+    if certificate.problem:
+        text = f"{name} still uses its old certificate: {certificate.problem}"
+        yield problem_row("certificate_unusable", "warning", text, "qdns config check --node", name)
+
+
+def find_token_problems(state: State, in_file: Sequence[Token], now_ms: int) -> Iterator[StatusProblem]:
+    """Warn if every admin token expires and the configuration of this node has none.
+
+    A cluster without admin tokens is administered over the Unix socket.
+    """
+    ends = [stored.spec.expires_ms for stored in state.tokens.values() if is_administrator(stored.spec)]
+    in_file_too = any(allows(token.scopes, Need("cluster:admin")) for token in in_file)
+    if not ends or has_administrator(state) or in_file_too:
+        return
+    last_ms, command = max(ends), "qdns token create NAME --scope admin"
+    day = (format_time(last_ms) or "")[:10]
+    if last_ms <= now_ms:
+        text = f"all admin tokens have expired, the last on {day}; create a new one over the Unix socket"
+        yield problem_row("no_administrator", "warning", text, command)
+        return
+    text = f"the last admin token expires on {day}; create one without an expiry date"
+    severity: Literal["warning", "note"] = "warning" if last_ms - now_ms < EXPIRY_DAYS * DAY_MS else "note"
+    yield problem_row("administrator_ends", severity, text, command)

@@ -1,0 +1,1 @@
+"""Looks up the host names of endpoints and ALIAS records, and reports their addresses."""

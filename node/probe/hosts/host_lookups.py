@@ -1,0 +1,366 @@
+"""Looks up the host names of all services, each name once and again after its TTL. Only voters do.
+
+What a name gives one service is derived from the answers when it is needed: a limited client's service gets only the
+addresses that it may reach, and a name that leads back to the service gives it none.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Literal, NamedTuple
+from weakref import WeakValueDictionary
+
+import structlog
+
+from node.health.hosts import Family, HostState, in_family, limit_addresses
+from node.probe.hosts.resolver import Answer, Resolver
+from node.probe.hosts.rotation import RotationFilter
+from node.state.host_targets import find_target
+from node.state.state import State
+from node.util.egress import EgressPolicy
+from node.util.faults import Fault, faults
+from node.zone.name import Name, from_text, plain
+from node.zone.rrset import AAAA, A
+
+INTERVAL_S_MIN, INTERVAL_S_MAX = 10.0, 300.0
+TIMEOUT_S = 4.0
+LOOKUPS_MAX = 64
+"""Maximum number of names of each ``_Queue`` that are looked up at once. One zone gets half of that.
+
+Limited clients have as many again, so that their names cannot delay those of administrators.
+"""
+_LOOP_NAMES_MAX = 64
+"""Maximum number of names that are searched for a loop, the nearest first."""
+_COMPARE_S = 60.0
+"""Seconds after which an unchanged answer is passed on again: other services may have closed a loop through it."""
+_CONTRADICTION_S = 2 * INTERVAL_S_MAX
+"""Seconds for which NXDOMAIN for one family is ignored while the other has addresses."""
+
+_RECORD_TYPES: dict[Family, tuple[int, ...]] = {"both": (A, AAAA), "ipv4": (A,), "ipv6": (AAAA,)}
+
+_Queue = Literal["new", "working", "failing"]
+"""Names wait only for others with the same past, so those that hang do not delay those that work."""
+
+logger = structlog.get_logger()
+
+
+class HostResult(NamedTuple):
+    """What a host name gives one service."""
+
+    addresses: tuple[str, ...] | None
+    """As ``limit_addresses`` returns them; empty if the name has none, None if this node does not know."""
+    loop: str = ""
+    """How CNAME records form a loop, if that is why there is no address."""
+    error: str = ""
+    """Why the last lookup gave no result. ``addresses`` are then from an earlier one."""
+    failing_s: float = 0.0
+    """Seconds for which there has been an ``error``."""
+
+
+class _Outage(NamedTuple):
+    error: str
+    since_s: float
+
+
+@dataclass(slots=True)
+class HostLookup:
+    """A name that is looked up, and its answers so far."""
+
+    name: Name
+    zone: Name
+    """The zone whose share of the lookups it uses: that of its first service."""
+    is_limited: bool = False
+    """Whether only limited clients have asked for it."""
+    services: set[Name] = field(default_factory=set)
+    families: dict[int, RotationFilter] = field(default_factory=dict)
+    """By record type. A family is missing until it has had a result."""
+    cnames: tuple[Name, ...] = ()
+    is_loop: bool = False
+    no_ipv6_until_s: float = 0.0
+    error: str = ""
+    """Why the last lookup failed in one family or both."""
+    failures: int = 0
+    """Number of lookups in a row with an ``error``."""
+    outages: dict[Family, _Outage] = field(default_factory=dict)
+    """For each ``family`` of a service whose lookups fail and find no address."""
+
+    @property
+    def queue(self) -> _Queue:
+        if self.failures:
+            return "failing"
+        return "working" if self.families else "new"
+
+    @property
+    def findings(self) -> tuple[object, ...]:
+        """All that results are derived from, to see whether a lookup has changed anything."""
+        addresses = {type_: family.addresses for type_, family in self.families.items()}
+        return addresses, self.cnames, self.is_loop, self.error
+
+    def update(self, ipv4: Answer, ipv6: Answer, now_s: float) -> None:
+        """Process a lookup. A family that fails keeps its addresses."""
+        for type_, answer, other in ((A, ipv4, ipv6), (AAAA, ipv6, ipv4)):
+            if answer.error:
+                continue
+            # A resolver caches each type on its own. If a name is deleted and its A records expire first, the AAAA
+            # records alone must not become the last addresses, which are kept for an hour.
+            is_contradicted = answer.is_nxdomain and bool(other.addresses) and type_ in self.families
+            if not is_contradicted or now_s - self.families[type_].updated_s > _CONTRADICTION_S:
+                self.families.setdefault(type_, RotationFilter()).update(answer.addresses, now_s)
+        if not (ipv4.error and ipv6.error):
+            self.cnames = (*ipv4.cnames, *ipv6.cnames)
+            self.is_loop = ipv4.is_loop or ipv6.is_loop
+        ipv6_error = ipv6.error and f"AAAA: {ipv6.error}"
+        self.error = ipv4.error or ipv6_error
+        self.failures = self.failures + 1 if self.error else 0
+        self._update_outage("both", "" if ipv4.addresses or ipv6.addresses else self.error, now_s)
+        self._update_outage("ipv4", ipv4.error, now_s)
+        self._update_outage("ipv6", ipv6_error, now_s)
+
+    def _update_outage(self, family: Family, error: str, now_s: float) -> None:
+        before = self.outages.pop(family, None)
+        if error:
+            self.outages[family] = _Outage(error, now_s if before is None else before.since_s)
+
+
+def _hides_failures(stored: HostState) -> bool:
+    """Return whether a failed lookup must look like NXDOMAIN: SERVFAIL would reveal an internal zone to a limited client.
+
+    A name with addresses is exempt, as an outage of the resolvers must not end them.
+    """
+    return stored.is_limited and not stored.addresses
+
+
+class HostLookups:
+    """The names that this node looks up. Use it in one event loop."""
+
+    def __init__(
+        self,
+        node: str,
+        state: Callable[[], State],
+        resolver: Resolver,
+        egress: EgressPolicy,
+        clock_s: Callable[[], float],
+        on_result: Callable[[Iterable[Name]], None],
+    ) -> None:
+        """``on_result`` gets the services of a name whose results may have changed."""
+        self.resolver = resolver
+        self._node = node
+        self._state = state
+        self._egress = egress
+        self._clock_s = clock_s
+        self._on_result = on_result
+        self._is_voter = False
+        self._hosts: dict[str, HostLookup] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._names: dict[Name, set[str]] = {}
+        """The keys of ``_hosts`` that each service uses."""
+        self._failing: dict[str, None] = {}
+        """Names whose last two lookups failed; a single failure is no problem of the node."""
+        self._slots: WeakValueDictionary[tuple[_Queue, bool, Name | None], asyncio.Semaphore] = (
+            WeakValueDictionary()
+        )
+
+    def __len__(self) -> int:
+        return len(self._hosts)
+
+    @property
+    def failing_count(self) -> int:
+        return len(self._failing)
+
+    async def stop(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+        faults.end("lookup_failed")
+
+    def refresh(self, fqdns: Iterable[Name] | None = None) -> None:
+        """Start and end the lookups for these services, or for all."""
+        state = self._state()
+        was_voter, self._is_voter = self._is_voter, any(member.name == self._node for member in state.members)
+        if fqdns is None or was_voter != self._is_voter:
+            fqdns = (*self._names, *state.services)
+        for fqdn in fqdns:
+            stored = state.services.get(fqdn)
+            before = self._names.pop(fqdn, set())
+            names = set()
+            if stored is not None and stored.hosts and self._is_voter:
+                names = self._names[fqdn] = {host.lookup for host in stored.hosts.values() if host.lookup}
+                for host in stored.hosts.values():
+                    if host.lookup:
+                        self._add(host.lookup, fqdn, stored.service.zone, is_limited=host.is_limited)
+                self._on_result((fqdn,))
+            for name in before - names:
+                self._remove(name, fqdn)
+
+    def review(self) -> None:
+        """Follow a change of this node's role, and report failing lookups. Call it about once a second."""
+        self.refresh(())
+        first = next(iter(self._failing), None)
+        if first is None:
+            faults.end("lookup_failed")
+            return
+        more = f" and {len(self._failing) - 1} more" if len(self._failing) > 1 else ""
+        text = f"it cannot look up {first}{more} ({self._hosts[first].error}); check the name and [checks] resolvers"
+        faults.begin(Fault("lookup_failed", "warning", text))
+
+    def result(self, fqdn: Name, stored: HostState) -> HostResult:
+        """Return what this node has found for a host name of a service."""
+        host = self._hosts.get(stored.lookup)
+        if host is None:
+            return HostResult(None)
+        # After a restart, a family that fails at once has the addresses that this node or the cluster had before.
+        own_report = dict(stored.reports).get(self._node)
+        former = stored.addresses if own_report is None else own_report.addresses
+        service_state = self._state().services.get(fqdn)
+        family = "both" if service_state is None else service_state.service.family
+        result = self.derive_result(
+            host, fqdn, former, family=family, is_limited=stored.is_limited, is_redirected=bool(stored.names)
+        )
+        if result.error and not result.addresses and _hides_failures(stored):
+            return HostResult((), result.loop)
+        return result
+
+    # --- schedule ----------------------------------------------------------------------------------
+
+    def _add(self, name: str, fqdn: Name, zone: Name, *, is_limited: bool) -> None:
+        if name not in self._hosts:
+            self._hosts[name] = HostLookup(from_text(name), zone, is_limited)
+            self._tasks[name] = asyncio.create_task(self._follow(name, self._hosts[name]))
+        self._hosts[name].services.add(fqdn)
+        self._hosts[name].is_limited &= is_limited
+
+    def _remove(self, name: str, fqdn: Name) -> None:
+        self._hosts[name].services.remove(fqdn)
+        if not self._hosts[name].services:
+            del self._hosts[name]
+            self._failing.pop(name, None)
+            self._tasks.pop(name).cancel()
+
+    async def _follow(self, name: str, host: HostLookup) -> None:
+        compare_at_s = 0.0
+        while True:
+            findings_before = host.findings
+            try:
+                next_s = await self.run(host, TIMEOUT_S)
+            except Exception:
+                logger.exception("lookup.internal_error", host=name)
+                next_s = self._clock_s() + INTERVAL_S_MAX
+            if host.failures >= 2 and self._may_show_failure(name):
+                self._failing[name] = None
+            else:
+                self._failing.pop(name, None)
+            if host.failures == 2:
+                logger.warning("lookup.failed", host=name, detail=host.error)
+            if host.error or host.findings != findings_before or self._clock_s() >= compare_at_s:
+                compare_at_s = self._clock_s() + _COMPARE_S
+                self._on_result(host.services)
+            # Lookups that start at the same full second share the turns of the event loop, which saves time.
+            await asyncio.sleep(round(next_s) - self._clock_s())
+
+    def _may_show_failure(self, name: str) -> bool:
+        """Return whether the status may name a failing lookup. Limited clients can read the status, too."""
+        services = self._state().services
+        for fqdn in self._hosts[name].services:
+            hosts = services[fqdn].hosts.values() if fqdn in services else ()
+            if any(stored.lookup == name and not _hides_failures(stored) for stored in hosts):
+                return True
+        return False
+
+    async def run(self, host: HostLookup, timeout_s: float) -> float:
+        """Wait for a free slot, and look up both families within ``timeout_s`` each. Return the time of the next lookup."""
+        async with self._slot(host, host.zone), self._slot(host, None):
+            started_s = self._clock_s()
+            ipv4, ipv6 = await self._ask(host, timeout_s)
+        host.update(ipv4, ipv6, self._clock_s())
+        # A family without records has no say: its negative TTL may be missing, and must not cause more queries.
+        ttls_s = [answer.ttl_s for answer in (ipv4, ipv6) if answer.addresses or answer.error]
+        ttl_s = min(ttls_s or (ipv4.ttl_s, ipv6.ttl_s))
+        # Resolvers round down, and still answer from their cache in the last second.
+        return started_s + min(max(ttl_s + 1, INTERVAL_S_MIN), INTERVAL_S_MAX)
+
+    async def _ask(self, host: HostLookup, timeout_s: float) -> tuple[Answer, Answer]:
+        """Return the answers for A and AAAA. Most names lack AAAA records, and that result holds for its own TTL."""
+        if self._clock_s() < host.no_ipv6_until_s:
+            ipv4 = await self.resolver.look_up(host.name, A, timeout_s)
+            if ipv4.addresses:
+                return ipv4, Answer()
+            ipv6 = await self.resolver.look_up(host.name, AAAA, timeout_s)
+        else:
+            ipv4, ipv6 = await asyncio.gather(
+                self.resolver.look_up(host.name, A, timeout_s),
+                self.resolver.look_up(host.name, AAAA, timeout_s),
+            )
+        lacks_ipv6 = bool(ipv4.addresses) and not (ipv6.addresses or ipv6.error or ipv6.is_nxdomain)
+        host.no_ipv6_until_s = self._clock_s() + min(ipv6.ttl_s, INTERVAL_S_MAX) if lacks_ipv6 else 0.0
+        return ipv4, ipv6
+
+    def _slot(self, host: HostLookup, zone: Name | None) -> asyncio.Semaphore:
+        """Return the limit of a name's queue for one zone, or for all together."""
+        count = LOOKUPS_MAX if zone is None else LOOKUPS_MAX // 2
+        return self._slots.setdefault((host.queue, host.is_limited, zone), asyncio.Semaphore(count))
+
+    # --- results -----------------------------------------------------------------------------------
+
+    def derive_result(
+        self,
+        host: HostLookup,
+        fqdn: Name,
+        former: tuple[str, ...] = (),
+        *,
+        family: Family = "both",
+        is_limited: bool,
+        is_redirected: bool,
+    ) -> HostResult:
+        """Return what a name gives a service. ``former`` has the addresses for a family that has had no result.
+
+        ``is_redirected``: a CNAME, DNAME or delegation of our zones led to the name. A limited client may have set that.
+        """
+        addresses: list[str] = []
+        for type_ in _RECORD_TYPES[family]:
+            if type_ in host.families:
+                addresses += host.families[type_].addresses
+            else:
+                addresses += in_family(former, "ipv4" if type_ == A else "ipv6")
+        has_results = [type_ in host.families for type_ in _RECORD_TYPES[family]]
+        is_conclusive = all(has_results) or (any(has_results) and bool(addresses))
+        if is_limited:  # a name with forbidden addresses must look like one that does not exist
+            addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
+        elif is_redirected:
+            addresses = [address for address in addresses if not self._egress.is_denied(address)]
+        if self._leads_back(host, fqdn):
+            result = HostResult((), f"its CNAME records lead back to {plain(fqdn)}")
+        elif host.is_loop and not is_limited:
+            result = HostResult((), "its CNAME records form a loop or too long a chain")
+        else:
+            result = HostResult(limit_addresses(addresses) if is_conclusive else None)
+        outage = host.outages.get(family)
+        if outage is None:
+            return result
+        return result._replace(error=outage.error, failing_s=self._clock_s() - outage.since_s)
+
+    def _leads_back(self, host: HostLookup, fqdn: Name) -> bool:
+        """Return whether a name gets its addresses from the service itself, perhaps through other services.
+
+        A resolver sees no loop there, as the service answers with addresses. These would confirm themselves forever.
+        """
+        state = self._state()
+        names = list(dict.fromkeys((host.name, *host.cnames)))
+        for name in islice(names, _LOOP_NAMES_MAX):  # the list grows
+            service = name if name in state.services else find_target(state, plain(name), None).service
+            if fqdn in (name, service):
+                return True
+            if service is None:
+                continue
+            for inner in state.services[service].hosts.values():
+                if len(names) >= _LOOP_NAMES_MAX:
+                    break
+                names += [further for further in self._next_names(inner) if further not in names]
+        return False
+
+    def _next_names(self, stored: HostState) -> tuple[Name, ...]:
+        """Return the names from which a host name gets its addresses."""
+        if stored.service is not None:
+            return (stored.service,)
+        host = self._hosts.get(stored.lookup)
+        return () if host is None else tuple(dict.fromkeys((host.name, *host.cnames)))

@@ -1,0 +1,1 @@
+"""The health checks, with a module for each protocol."""

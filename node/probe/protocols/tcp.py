@@ -1,0 +1,212 @@
+"""TCP and TLS checks."""
+
+import asyncio
+import errno
+import ssl
+from typing import cast
+
+from node.health.check import Check
+from node.probe.protocols.tls import certificate_evidence, end_of_validity, expiry_warning
+from node.probe.protocols.transport import HandshakeProtocol, TcpTransport, Tls, TlsTransport
+from node.probe.result import ProbeFailed, Progress
+from node.probe.shares import EXHAUSTED
+
+_ENDPOINT_ERRORS = {
+    errno.ECONNREFUSED: "connection refused",
+    errno.ECONNRESET: "connection reset",
+    errno.ECONNABORTED: "connection reset",
+    errno.EPIPE: "connection closed",
+}
+"""Errors caused by the endpoint."""
+_NETWORK_ERRORS = {
+    errno.ENETUNREACH: "network unreachable",
+    errno.EHOSTUNREACH: "host unreachable",
+    errno.EHOSTDOWN: "host is down",
+    errno.ETIMEDOUT: "connection timed out",
+    errno.EACCES: "prohibited by a router or firewall",  # ICMPv6, as firewalld rejects
+    errno.ENOPROTOOPT: "protocol unreachable",
+    errno.EPROTO: "protocol unreachable",
+}
+"""Errors caused by the network."""
+_LOCAL_ERRORS = {
+    errno.EADDRNOTAVAIL: "this node has no local address or port to connect from",
+    errno.EPERM: "connecting is not permitted on this node",
+    errno.EMFILE: "this node has no file descriptor left",
+    errno.ENFILE: "this node has no file descriptor left",
+    errno.ENOBUFS: "this node has no buffers left",
+    errno.ENOMEM: "this node has no memory left",
+    errno.EDQUOT: EXHAUSTED,
+    errno.EAFNOSUPPORT: "this node does not support this address family",
+}
+
+
+class Exchange(HandshakeProtocol):
+    """Base class for checks over a connection; ``finished`` gets the evidence or ``ProbeFailed``."""
+
+    def __init__(self, progress: Progress) -> None:
+        self.progress = progress
+        self.finished: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self.transport: asyncio.Transport | None = None
+        self.tls_name = ""
+        """Expected name in the certificate."""
+
+    def connected(self) -> None:
+        self.progress.wait_for_endpoint("no TLS handshake")
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+        self.progress.wait_for_endpoint("no answer")
+        self.check_connection(self.transport)
+        self.begin(self.transport)
+
+    def check_connection(self, transport: asyncio.Transport) -> None:
+        """Check the connection before the request is sent."""
+
+    def begin(self, transport: asyncio.Transport) -> None:
+        """Send the request; the connection is ready."""
+        raise NotImplementedError
+
+    def data_received(self, data: bytes) -> None:
+        if not self.finished.done():
+            try:
+                self.read(data)
+            except ProbeFailed as failure:
+                self.fail(str(failure))
+
+    def read(self, data: bytes) -> None:
+        """Process received data. Raises ``ProbeFailed``."""
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self.finished.done():
+            return
+        if isinstance(exc, OSError):
+            self.finished.set_exception(explain_os_error(exc, self.progress, self.tls_name))
+        else:
+            self.fail(f"connection lost: {exc}" if exc else "connection closed")
+
+    def succeed(self, evidence: str) -> None:
+        """Finish with success; later data is ignored."""
+        if not self.finished.done():
+            self.finished.set_result(evidence)
+
+    def fail(self, evidence: str) -> None:
+        """Finish with a failure; later data is ignored."""
+        if not self.finished.done():
+            self.finished.set_exception(ProbeFailed(evidence))
+
+
+async def run_exchange(exchange: Exchange, address: str, port: int, tls: Tls | None = None) -> str:
+    """Connect, run the check and return its evidence; abort the connection at the end.
+
+    Raises ``ProbeFailed`` or ``OSError``; the caller sets the deadline.
+    """
+    try:
+        exchange.transport = _connect(exchange, address, port, tls)
+        return await exchange.finished
+    finally:
+        if exchange.transport is not None:
+            exchange.transport.abort()
+        exchange.finished.cancel()  # ignore later events
+        if not exchange.finished.cancelled():
+            exchange.finished.exception()  # avoid a warning about an unread exception
+
+
+def _connect(exchange: Exchange, address: str, port: int, tls: Tls | None) -> asyncio.Transport:
+    try:
+        if tls is None:
+            return TcpTransport(exchange, address, port)
+        exchange.tls_name = tls.name
+        return TlsTransport(exchange, address, port, tls)
+    except OSError as error:
+        raise explain_connect_error(error) from None
+
+
+def explain_os_error(error: OSError, progress: Progress, tls_name: str = "") -> ProbeFailed:
+    """Return the failure for an error of the operating system or of TLS.
+
+    Only errors that the endpoint or the network can cause count against the endpoint.
+    """
+    if isinstance(error, ssl.SSLError):  # its error numbers are not those of the system
+        return ProbeFailed(certificate_evidence(error, tls_name))
+    error_number = error.errno or (errno.ECONNRESET if isinstance(error, ConnectionError) else 0)
+    if error_number in _ENDPOINT_ERRORS:
+        return ProbeFailed(_ENDPOINT_ERRORS[error_number])
+    if error_number in _NETWORK_ERRORS:
+        return ProbeFailed(_NETWORK_ERRORS[error_number], answered=progress.answered)
+    evidence = _LOCAL_ERRORS.get(error_number, f"this node cannot connect: {error.strerror or error}")
+    return ProbeFailed(evidence, answered=progress.answered, tried=False)
+
+
+def explain_connect_error(error: OSError) -> OSError | ProbeFailed:
+    """Return the meaning of an error before anything was sent.
+
+    Without a route to its network (for example without IPv6), this node cannot check an endpoint. ``EACCES`` comes from this
+    node here, and from a router or the endpoint's firewall later.
+    """
+    if error.errno == errno.EACCES:
+        return OSError(errno.EPERM, error.strerror)
+    if error.errno == errno.ENETUNREACH:
+        return ProbeFailed(
+            f"this node has no route to the endpoint: {error.strerror}", answered=False, tried=False
+        )
+    return error
+
+
+async def probe_tls(check: Check, address: str, tls: Tls, progress: Progress) -> str:
+    """Shake hands, and return the TLS version and expiry date. Raises ``ProbeFailed`` or ``OSError``."""
+    return await run_exchange(_TlsExchange(check, progress), address, check.port, tls)
+
+
+class _TlsExchange(Exchange):
+    """Succeeds after the handshake."""
+
+    def __init__(self, check: Check, progress: Progress) -> None:
+        super().__init__(progress)
+        self._check = check
+
+    def begin(self, transport: asyncio.Transport) -> None:
+        """Finish with the TLS version and the certificate's expiry date."""
+        session = transport.get_extra_info("ssl_object")
+        self.progress.warning = expiry_warning(session, self._check.warn_expiry_days)
+        version = str(session.version()).replace("v", " ", 1)
+        not_after = end_of_validity(session)
+        self.succeed(f"{version}, certificate until {not_after:%Y-%m-%d}" if not_after else version)
+
+
+EXPECT_BYTES_MAX = 64 * 1024
+
+
+async def probe_tcp(check: Check, address: str, progress: Progress) -> str:
+    """Connect, send and expect. Raises ``ProbeFailed`` or ``OSError``."""
+    return await run_exchange(_TcpExchange(check, progress), address, check.port)
+
+
+class _TcpExchange(Exchange):
+    """Sends ``check.send`` and waits for ``check.expect``."""
+
+    def __init__(self, check: Check, progress: Progress) -> None:
+        super().__init__(progress)
+        self._send = check.send.encode()
+        self._expect = check.expect.encode()
+        self._received = bytearray()
+
+    def begin(self, transport: asyncio.Transport) -> None:
+        if self._send:
+            transport.write(self._send)
+        if not self._expect:
+            self.succeed("connected")
+
+    def read(self, data: bytes) -> None:
+        self.progress.missing = "expected text not received"
+        # The text may begin in the previous piece, but not earlier: that part has been searched.
+        start = max(0, len(self._received) - len(self._expect) + 1)
+        self._received += data
+        if self._received.find(self._expect, start, EXPECT_BYTES_MAX) >= 0:
+            self.succeed("expected text received")
+        elif len(self._received) >= EXPECT_BYTES_MAX:
+            self.fail("expected text not in the first 64 KiB")
+
+    def eof_received(self) -> None:
+        self.fail(
+            "connection closed before the expected text" if self._received else "connection closed unanswered"
+        )

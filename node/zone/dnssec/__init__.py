@@ -1,0 +1,1 @@
+"""DNSSEC keys, and the signing and checking of zones."""

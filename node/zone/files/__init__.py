@@ -1,0 +1,1 @@
+"""Reads and writes zone files (RFC 1035 section 5)."""

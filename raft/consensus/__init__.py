@@ -1,0 +1,1 @@
+"""PySyncObj and its guards: elections, log replication and membership."""

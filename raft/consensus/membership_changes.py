@@ -1,0 +1,123 @@
+"""Adding, removing and replacing members on the leader.
+
+A new node starts as a learner. The leader records its data directory ID, and makes it a voter once it has
+caught up. A leader that is to be removed transfers leadership first, and the next leader removes it.
+"""
+
+from typing import Final
+
+from raft.consensus.core import Core
+from raft.consensus.member_tracker import by_name
+from raft.consensus.membership import Change, Membership, RefusedChange, apply_change
+from raft.consensus.pysyncobj_adapter import Node
+
+BEHIND_MAX: Final = 100
+"""A learner with at most this many missing entries becomes a voter, unless it needs a snapshot."""
+
+LogPosition = tuple[int, int]
+"""Index and term of the entry for a change; term 0 if the index is enough."""
+
+
+class MembershipChanges:
+    """Changes the membership on the leader."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._complete: Membership | None = None
+        """A membership without learners, in which all data directories are recorded."""
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a change is not committed yet, or no entry of this leader's term is; True on a follower."""
+        core = self._core
+        # A former leader's uncommitted change may still be in another log. Together with a change of this leader, it
+        # could give two majorities that do not overlap. A commit in this term makes sure that it can never win.
+        return not core.leadership.has_committed_in_term or core.members.log.index > core.engine.commit_index
+
+    def propose(self, change: Change) -> LogPosition | None:
+        """Append a change; None if it has to wait. Raises ``RefusedChange``."""
+        if self.is_pending:
+            return None
+        if change.kind in ("promote", "record"):
+            raise RefusedChange(f"{change.kind} is decided by the leader alone")
+        if change.kind == "lead":
+            return self._transfer_leadership(change.name)
+        changed = apply_change(self._core.members.log.current, change)
+        if changed is self._core.members.log.current:
+            return self._core.members.log.index, 0
+        if change.name == self._core.engine.own.id and change.kind in ("remove", "replace"):
+            self._transfer_before(change.kind)
+            return None
+        self._require_securable(changed)
+        self._require_reachable(change, changed)
+        return self._core.leadership.append_membership(changed)
+
+    def _transfer_leadership(self, name: str) -> LogPosition:
+        core = self._core
+        if name != core.engine.own.id:
+            if name not in core.members.log.current.voters:
+                raise RefusedChange(f"{name} is not a voter, so it cannot lead")
+            if not core.leadership.transfer(name):
+                raise RefusedChange(f"{name} is not connected or not up to date; try again when it is")
+        return core.engine.commit_index, 0
+
+    def _transfer_before(self, kind: str) -> None:
+        """Transfer leadership; the next leader makes the change."""
+        if not self._core.leadership.transfer():
+            raise RefusedChange(
+                f"the leader can only {kind} itself after a leadership transfer, and no voter is connected and up to date; try again"
+            )
+
+    def _require_securable(self, changed: Membership) -> None:
+        """Raise ``RaftError`` for an address that needs more security: it would end every node that reads the entry."""
+        for member in set(changed.members) - set(self._core.members.log.current.members):
+            self._core.transport.check_member(member.name, member.address)
+
+    def _require_reachable(self, change: Change, changed: Membership) -> None:
+        """Refuse a change after which no majority can be reached."""
+        if change.kind not in ("remove", "replace"):
+            return
+        reachable = {str(self._core.engine.own.id), *(str(node.id) for node in self._core.halts.working_peers)}
+        voters = changed.voters
+        reached = [name for name in voters if name in reachable]
+        if len(reached) < len(voters) // 2 + 1:
+            missing = ", ".join(name for name in voters if name not in reachable)
+            raise RefusedChange(
+                f"the quorum would be lost: of the {len(voters)} remaining voters, {missing} cannot be reached. "
+                f"Start {missing} first, or remove it instead"
+            )
+
+    def run(self) -> None:
+        """Record data directories and promote learners that have caught up; one change at a time."""
+        core = self._core
+        core.members.drop_removed()
+        current = core.members.log.current
+        if current is self._complete:
+            return
+        if all(member.data_dir_id and member.role != "learner" for member in current.members):
+            self._complete = current
+            return
+        if self.is_pending or core.leadership.is_transferring or not core.members.data_dir_id:
+            return
+        for node in by_name(core.members.connected):
+            change = self._due(node)
+            if change is not None:
+                core.leadership.append_membership(apply_change(current, change))
+                return
+
+    def _due(self, node: Node) -> Change | None:
+        core, name = self._core, str(node.id)
+        member = core.members.log.current.member(name)
+        if member is None:
+            return None
+        if not member.data_dir_id:
+            directory = core.transport.data_dir_id_of(node)
+            return Change("record", name, data_dir_id=directory) if directory else None
+        matched = core.engine.match_index.get(node, 0)
+        needed = max(core.engine.base_index, core.engine.commit_index - BEHIND_MAX)
+        # A halted node confirms nothing. As the second voter, it would take the majority from the first.
+        # A new connection says nothing about that yet. The node announces a halt before it answers the first ping.
+        is_working = node in core.halts.working_peers and node in core.timeouts.round_trips_s
+        if member.role == "learner" and matched >= needed and is_working:
+            return Change("promote", name)
+        return None

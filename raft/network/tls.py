@@ -1,0 +1,371 @@
+"""The TLS credentials of a node: certificate files, or a certificate derived from the shared secret.
+
+Files are reloaded when they change. If new files cannot be used, the old ones stay in use and the error is logged.
+"""
+
+import datetime as dt
+import os
+import ssl
+import stat
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Protocol
+
+import structlog
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+
+from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal, RefusalCode
+from raft.identity import NodeIdentity
+from raft.network.certificates import BadCertificate, derive_certificate, is_issued_by, read_identity
+from raft.settings import TlsFiles
+
+_NOT_YET_VALID: Final = 9
+_HAS_EXPIRED: Final = 10
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+_CODES: Final[tuple[tuple[str, RefusalCode], ...]] = (
+    ("CERTIFICATE_EXPIRED", "expired"),
+    ("UNKNOWN_CA", "unknown-ca"),
+    ("BAD_CERTIFICATE", "not-yet-valid"),  # OpenSSL's alert for a certificate that is not valid yet
+    ("CERTIFICATE_UNKNOWN", "unknown-ca"),
+    ("CERTIFICATE_VERIFY", "unknown-ca"),
+    ("DECRYPT_ERROR", "unknown-ca"),
+    ("BAD_RECORD_MAC", "bad-frame"),
+)
+REVOKED_BYTES_MAX: Final = 1024 * 1024
+_FINGERPRINT_DIGITS: Final = 64
+
+
+@dataclass(frozen=True, slots=True)
+class CertificateStatus:
+    """The certificate that this node uses. Times in seconds since 1970."""
+
+    begins_at_s: float
+    ends_at_s: float
+    problem: str
+    """Reason why newer files are not in use; empty if they are."""
+
+
+class Credentials(Protocol):
+    """The contexts for mutual TLS 1.3, and the meaning of their results."""
+
+    accepting: ssl.SSLContext
+    dialling: ssl.SSLContext
+
+    def certified(self, der: bytes, /) -> NodeIdentity | None:
+        """Return the identity in a peer's certificate, if it has one. Raises ``Refusal`` unless it is trusted now."""
+
+    def refusal_of(self, error: ssl.SSLError, /) -> Refusal:
+        """Return why TLS failed."""
+
+
+class SecretCredentials:
+    """Trusts exactly the nodes that have the same secret; their hellos say which nodes they are.
+
+    Without a secret, anyone can derive the key. ``raft.settings.check_security`` allows this on loopback only.
+    """
+
+    def __init__(self, secret: bytes | None) -> None:
+        pair = derive_certificate(secret or b"")
+        self.accepting = _new_context(ssl.PROTOCOL_TLS_SERVER)
+        self.dialling = _new_context(ssl.PROTOCOL_TLS_CLIENT)
+        with _readable_at_path(pair.certificate + pair.key) as path:
+            for context in (self.accepting, self.dialling):
+                context.load_verify_locations(cadata=pair.certificate.decode())
+                context.load_cert_chain(path)
+
+    def certified(self, _der: bytes) -> None:
+        """The derived certificate names no node, and cannot be revoked."""
+
+    def refusal_of(self, error: ssl.SSLError) -> Refusal:
+        refusal = _refusal_of(error)
+        if refusal.code in ("unknown-ca", "expired", "not-yet-valid"):  # only another certificate can fail
+            return Refusal("secret", "", by_peer=refusal.by_peer)
+        return refusal
+
+
+@contextmanager
+def _readable_at_path(data: bytes) -> Iterator[str]:
+    """Yield the path of a private file in memory: the ssl module reads keys only from paths."""
+    if Path("/proc/self/fd").is_dir() and hasattr(os, "memfd_create"):
+        with os.fdopen(os.memfd_create("raft-key"), "wb", buffering=0) as file:
+            file.write(data)
+            yield f"/proc/self/fd/{file.fileno()}"
+    else:  # a strict container, or a portable build of Python
+        with tempfile.NamedTemporaryFile(dir="/dev/shm", buffering=0) as named:
+            named.write(data)
+            yield named.name
+
+
+class FileCredentials:
+    """The TLS files of a node, read once. Raises ``RaftError`` unless they are valid for ``own``."""
+
+    def __init__(self, files: TlsFiles, own: NodeIdentity) -> None:
+        self.certificate = self._check_own(files, own)
+        self.authorities = _read_authorities(files.authority)
+        self._check_issuer(files)
+        self.revoked = read_revoked(files.revoked) if files.revoked is not None else frozenset()
+        """SHA-256 fingerprints of revoked certificates."""
+        self.accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
+        self.dialling = _context(ssl.PROTOCOL_TLS_CLIENT, files)
+
+    def certified(self, der: bytes) -> NodeIdentity:
+        """Return the identity in the peer's certificate if it is trusted now. Raises ``Refusal``."""
+        try:
+            certificate = x509.load_der_x509_certificate(der)
+            identity = read_identity(certificate)
+        except (BadCertificate, ValueError) as error:
+            raise Refusal("certificate", str(error)) from error
+        if fingerprint(certificate) in self.revoked:
+            raise Refusal("revoked", f"{identity.node}, {fingerprint(certificate)[:16]}")
+        if not any(is_issued_by(certificate, authority) for authority in self.authorities):
+            raise Refusal("unknown-ca", identity.node)  # its CA was removed after the connection began
+        return identity
+
+    def refusal_of(self, error: ssl.SSLError) -> Refusal:
+        return _refusal_of(error)
+
+    def _check_own(self, files: TlsFiles, own: NodeIdentity) -> x509.Certificate:
+        try:
+            certificate = x509.load_pem_x509_certificate(files.certificate.read_bytes())
+            named = read_identity(certificate)
+        except (OSError, ValueError, BadCertificate) as error:
+            raise _unusable(f"the certificate {files.certificate}", error) from error
+        if named != own:
+            raise RaftError(
+                f"The certificate {files.certificate} belongs to the {named.role} {named.node!r} of cluster "
+                f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: give this node its own.",
+                exit_code=EXIT_WRONG_SETUP,
+            )
+        if not files.is_renewed:
+            _check_time(files, certificate)
+        return certificate
+
+    def _check_issuer(self, files: TlsFiles) -> None:
+        if not any(is_issued_by(self.certificate, authority) for authority in self.authorities):
+            raise RaftError(
+                f"The certificate {files.certificate} was not issued by the CA in {files.authority}: give "
+                "this node the ca.pem and the certificate of the same cluster.",
+                exit_code=EXIT_WRONG_SETUP,
+            )
+
+
+def fingerprint(certificate: x509.Certificate) -> str:
+    """Return the SHA-256 fingerprint in lower-case hexadecimal, as ``openssl x509 -fingerprint -sha256`` does."""
+    return certificate.fingerprint(SHA256()).hex()
+
+
+def read_revoked(path: Path) -> frozenset[str]:
+    """Read fingerprints, one per line, without colons and ``#`` comments. Raises ``RaftError``."""
+    fingerprints = set()
+    try:
+        with path.open("rb") as file:
+            data = file.read(REVOKED_BYTES_MAX + 1)
+    except OSError as error:
+        raise _unusable(f"the list of revoked certificates {path}", error) from error
+    if len(data) > REVOKED_BYTES_MAX:
+        raise _bad_revoked(path, f"has more than {REVOKED_BYTES_MAX} bytes")
+    for number, line in enumerate(data.decode("utf-8", "replace").splitlines(), 1):
+        digits = line.partition("#")[0].strip().replace(":", "").lower()
+        if digits and (len(digits) != _FINGERPRINT_DIGITS or not set(digits) <= set("0123456789abcdef")):
+            raise _bad_revoked(path, f"has no SHA-256 fingerprint in line {number}")
+        fingerprints.add(digits)
+    return frozenset(fingerprints - {""})
+
+
+def _refusal_of(error: ssl.SSLError) -> Refusal:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return Refusal(_verification_code(error.verify_code), error.verify_message)
+    reason = error.reason or ""
+    detail = reason.lower().replace("_", " ")
+    for part, code in _CODES:
+        if part in reason:
+            return Refusal(code, detail, by_peer="ALERT" in reason)  # an alert is the peer's verdict
+    return Refusal("tls", detail)
+
+
+def _verification_code(openssl_code: int) -> RefusalCode:
+    if openssl_code == _NOT_YET_VALID:
+        return "not-yet-valid"
+    return "expired" if openssl_code == _HAS_EXPIRED else "unknown-ca"
+
+
+def _check_time(files: TlsFiles, certificate: x509.Certificate) -> None:
+    now = dt.datetime.now(dt.UTC)
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if begins <= now <= ends:
+        return
+    if now > ends:
+        what = "it has expired: run qdns cert renew NODE on the machine that has the CA key"
+    else:
+        what = "it is not valid yet: synchronize the clock of this machine with NTP"
+    raise RaftError(
+        f"The certificate {files.certificate} is valid from {begins:%Y-%m-%d} to {ends:%Y-%m-%d}, and the clock says "
+        f"{now:%Y-%m-%d}; {what}.",
+        exit_code=EXIT_WRONG_SETUP,
+    )
+
+
+def _read_authorities(path: Path) -> list[x509.Certificate]:
+    try:
+        return x509.load_pem_x509_certificates(path.read_bytes())
+    except (OSError, ValueError) as error:
+        raise _unusable(f"the CA certificate {path}", error) from error
+
+
+def _new_context(protocol: int) -> ssl.SSLContext:
+    context = ssl.SSLContext(protocol)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False  # a node is identified by the URI in its certificate, not by its address
+    context.verify_mode = ssl.CERT_REQUIRED
+    if protocol == ssl.PROTOCOL_TLS_SERVER:
+        context.num_tickets = 0  # no resumption: every connection verifies the certificates
+    return context
+
+
+def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
+    context = _new_context(protocol)
+    try:
+        context.load_verify_locations(files.authority)
+    except (OSError, ValueError) as error:
+        raise _unusable(f"the CA certificate {files.authority}", error) from error
+    try:
+        files.key.open("rb").close()
+    except OSError as error:
+        raise _unusable(f"the key {files.key}", error) from error
+    try:
+        context.load_cert_chain(files.certificate, files.key, password=_no_password)
+    except (OSError, ValueError) as error:
+        raise _unusable(f"the key {files.key}, or it does not match the certificate", error) from error
+    return context
+
+
+def _no_password() -> bytes:
+    raise ValueError("it is encrypted with a password; a node needs it unencrypted")
+
+
+def _bad_revoked(path: Path, what: str) -> RaftError:
+    return RaftError(
+        f"The list of revoked certificates {path} {what}: write one fingerprint per line, as openssl x509 -noout -fingerprint -sha256 "
+        "prints it after the equals sign.",
+        exit_code=EXIT_WRONG_SETUP,
+    )
+
+
+def _unusable(what: str, error: Exception) -> RaftError:
+    detail = error.strerror if isinstance(error, OSError) and error.strerror else error
+    return RaftError(
+        f"The node cannot use {what}: {detail}. Correct the path or its permissions, or create the file again with qdns init.",
+        exit_code=EXIT_WRONG_SETUP,
+    )
+
+
+logger = structlog.get_logger()
+
+WARN_DAYS: Final = 30
+"""Warn this long before a certificate expires."""
+_WARN_AGAIN: Final = dt.timedelta(hours=12)
+
+_Stamps = tuple[tuple[int, int, int] | None, ...]
+
+
+def _now() -> dt.datetime:
+    return dt.datetime.now(dt.UTC)
+
+
+class TlsReloader:
+    """The TLS files of the node ``own``. Raises ``RaftError`` if they cannot be used at the start."""
+
+    def __init__(self, files: TlsFiles, own: NodeIdentity, *, now: Callable[[], dt.datetime] = _now) -> None:
+        self._files = files
+        self._own = own
+        self._now = now
+        self._loaded = self._seen = _stamps(files)
+        self._warned_event = ""
+        self._warned_at = dt.datetime.min.replace(tzinfo=dt.UTC)
+        self.credentials = FileCredentials(files, own)
+        self.status = self._described()
+        self._warn_if_key_is_exposed()
+        self.warn_of_expiry()
+
+    def look(self) -> bool:
+        """Reload the files once they have changed and are stable for one call; return whether the new ones are in use."""
+        stamps = _stamps(self._files)
+        # Certificate and key are replaced one after the other. In between they do not match.
+        is_still, self._seen = stamps == self._seen, stamps
+        return is_still and stamps != self._loaded and self.reload()
+
+    def reload(self) -> bool:
+        """Reload the files now. False if they cannot be used; ``status`` has the reason."""
+        self._loaded = self._seen = _stamps(self._files)
+        try:
+            self.credentials = FileCredentials(self._files, self._own)
+        except RaftError as error:
+            self.status = self._described(str(error))
+            logger.error("certificate.not_reloaded", detail=str(error))
+            return False
+        self.status = self._described()
+        self._warned_event = ""
+        ends = self.credentials.certificate.not_valid_after_utc
+        logger.info("certificate.reloaded", ends=f"{ends:%Y-%m-%d}", revoked=len(self.credentials.revoked))
+        self._warn_if_key_is_exposed()
+        self.warn_of_expiry()
+        return True
+
+    def warn_of_expiry(self) -> None:
+        """Log, at most every 12 hours, that the certificate expires soon or has expired."""
+        now, ends = self._now(), self.credentials.certificate.not_valid_after_utc
+        event = "certificate.expired" if now > ends else "certificate.ends_soon"
+        if ends - now >= dt.timedelta(days=WARN_DAYS):
+            return
+        if self._warned_event == event and now - self._warned_at < _WARN_AGAIN:
+            return
+        self._warned_event, self._warned_at = event, now
+        log = logger.error if now > ends else logger.warning
+        hint = f"qdns cert renew {self._own.node}, on the machine that has the CA key"
+        if self._files.is_renewed:
+            hint = "the node renews it by itself; qdns status shows why if it cannot"
+        log(event, ends=f"{ends:%Y-%m-%d %H:%M}", hint=hint)
+
+    def _described(self, problem: str = "") -> CertificateStatus:
+        certificate = self.credentials.certificate
+        return CertificateStatus(
+            begins_at_s=certificate.not_valid_before_utc.timestamp(),
+            ends_at_s=certificate.not_valid_after_utc.timestamp(),
+            problem=problem,
+        )
+
+    def _warn_if_key_is_exposed(self) -> None:
+        if is_world_readable(self._files.key):
+            logger.warning(
+                "certificate.key_exposed", key=str(self._files.key), hint=f"chmod 600 {self._files.key}"
+            )
+
+
+def check_files(files: TlsFiles, own: NodeIdentity) -> dt.datetime:
+    """Return when the certificate expires. Raises ``RaftError`` unless the files are valid for ``own`` now."""
+    return FileCredentials(files, own).certificate.not_valid_after_utc
+
+
+def is_world_readable(path: Path) -> bool:
+    """Return whether every user of this machine can read the file; False if it is missing."""
+    try:
+        return bool(path.stat().st_mode & stat.S_IROTH)
+    except OSError:
+        return False
+
+
+def _stamps(files: TlsFiles) -> _Stamps:
+    paths = (files.authority, files.certificate, files.key, files.revoked)
+    return tuple(_stamp(path) if path is not None else None for path in paths)
+
+
+def _stamp(path: Path) -> tuple[int, int, int] | None:
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status.st_mtime_ns, status.st_size, status.st_ino

@@ -1,0 +1,66 @@
+"""TLS on one connection, without a socket.
+
+The TLS transports of asyncio and uvloop are not used. They close a failed handshake without sending its alert, so the
+refused node could not say why. They also take 256 KiB for every stranger who connects.
+"""
+
+import ssl
+from collections.abc import Iterator
+from typing import Final
+
+from raft.network.tls import Credentials
+
+_RECORD_BYTES: Final = 16 * 1024
+"""Maximum bytes of plaintext in one record (RFC 8446 section 5.1)."""
+
+
+class TlsSession:
+    """Encrypts and decrypts. After ``feed`` and after an error, send ``take_output()`` to the peer."""
+
+    def __init__(self, credentials: Credentials, *, is_dialling: bool) -> None:
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        context = credentials.dialling if is_dialling else credentials.accepting
+        # No server name: it would be sent in the clear.
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not is_dialling)
+        self.peer_certificate: bytes | None = None
+        """The peer's verified certificate in DER; None until the handshake is complete."""
+        self.is_ended = False
+        """Whether ``read`` has met the peer's close_notify. Later bytes are never read (RFC 8446 section 6.1)."""
+
+    def feed(self, data: bytes) -> None:
+        """Take bytes from the peer, and continue the handshake. Raises ``ssl.SSLError``."""
+        self._incoming.write(data)
+        if self.peer_certificate is None:
+            try:
+                self._tls.do_handshake()
+            except ssl.SSLWantReadError:
+                return
+            self.peer_certificate = self._tls.getpeercert(binary_form=True)
+
+    def read(self) -> Iterator[bytes]:
+        """Yield the plaintext of all complete records. Raises ``ssl.SSLError``."""
+        while self._incoming.pending:
+            try:
+                plaintext = self._tls.read(_RECORD_BYTES)
+            except ssl.SSLWantReadError:
+                return
+            except ssl.SSLZeroReturnError:
+                plaintext = b""
+            if not plaintext:
+                self.is_ended = True
+                return
+            yield plaintext
+
+    def encrypt(self, plaintext: bytes) -> bytes:
+        """Return the records to send. Raises ``ssl.SSLError``."""
+        records = []
+        rest = memoryview(plaintext)
+        while rest:  # record by record, because a MemoryBIO never shrinks
+            rest = rest[self._tls.write(rest[:_RECORD_BYTES]) :]
+            records.append(self._outgoing.read())
+        return b"".join(records)
+
+    def take_output(self) -> bytes:
+        """Return the handshake messages and alerts that wait to be sent."""
+        return self._outgoing.read()

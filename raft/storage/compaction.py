@@ -1,0 +1,355 @@
+"""Log compaction and snapshot transfer (Raft §7).
+
+A worker thread does everything that takes long, one task at a time. It sleeps as long as it works, because
+it holds the interpreter lock, for which the Raft thread would wait.
+
+The log keeps the last two entries of the snapshot, as PySyncObj expects, and some more, so that a follower
+that is slightly behind needs no snapshot.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import structlog
+
+from raft.consensus.core import Core
+from raft.consensus.membership import decode_membership, encode_membership
+from raft.consensus.pysyncobj_adapter import LEADER, NO_OPERATION, now_s
+from raft.errors import EXIT_DISK_FAULT, RaftError, recovery_advice
+from raft.state_machine import BadSnapshot, StateMachine
+from raft.storage.journal_records import Entry
+from raft.storage.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
+
+logger = structlog.get_logger()
+
+TRAILING_ENTRIES = 2_000
+"""Maximum number of entries before the snapshot's end that stay in the log for slow followers."""
+TRAILING_BYTES = 16 * 1024 * 1024
+"""Maximum size of the entries before the snapshot's end that stay in the log for slow followers."""
+SENDING_BYTES = 64 * 1024 * 1024
+"""Maximum size of the entries that stay in the log for a follower that catches up, or receives the snapshot before them."""
+APPLIED_BYTES = 16 * 1024 * 1024
+"""Take a snapshot after entries of this total size, however few: a restart applies them again."""
+QUIET_BYTES = 1024 * 1024
+"""An idle node takes a snapshot after entries of this total size."""
+QUIET_S = 10.0
+"""Seconds without an applied entry after which a node counts as idle."""
+REST_S_MIN, REST_S_MAX = 0.002, 0.02
+
+
+class _Ended(Exception):
+    """The node stops, so the worker's result is not needed."""
+
+
+class Compaction:
+    """Compacts the log of one core. Used in the Raft thread only."""
+
+    def __init__(
+        self,
+        core: Core,
+        machine: StateMachine,
+        store: SnapshotStore | None,
+        entries: int,
+        on_replaced: Callable[[], None],
+    ) -> None:
+        self._engine = core.engine
+        self._members = core.members
+        self._halts = core.halts
+        self._snapshot_sender = core.sender.snapshot_sender
+        self._machine = machine
+        self._store = store
+        self._entries = entries
+        self._on_replaced = on_replaced
+        self._worker: asyncio.Future[Any] | None = None
+        self._then: Callable[[Any], None]
+        """Handles the worker's result in the Raft thread."""
+        self._is_received = False
+        """Whether a complete snapshot was received and not read yet."""
+        self._is_ending = False
+        self._counted_index = 0
+        self._busy_s = 0.0
+        """When the last entry was applied, or a part of a snapshot received."""
+        self._applied_bytes = 0
+        """Size of the entries after ``index`` up to ``_counted_index``."""
+        self._obsolete_index = 0
+        """The entries up to this one are to leave the log; see ``compact_through``."""
+        self.index = 0
+        """Last index in the newest snapshot."""
+        self.is_paused = False
+        """Set while a repair uses the store: no snapshot is written, and none is taken from the leader."""
+
+    # --- start ---------------------------------------------------------------------------------
+
+    def load(self) -> None:
+        """Restore the newest snapshot, and check that no entry is missing between it and the log. Raises ``RaftError``."""
+        snapshot = self._store.read() if self._store is not None else None
+        if snapshot is None:
+            self._check_joins(1)
+            return
+        meta, pieces = snapshot
+        self._restore(meta, pieces)
+        self._check_joins(meta.last_index)
+        self._restore_log(meta, self._engine.log.reset_at_start)  # the snapshot may have filled the disk
+        self._engine.applied_index = meta.last_index
+        self._engine.advance_commit(meta.last_index)
+
+    def _check_joins(self, index: int) -> None:
+        base = self._engine.base_index
+        if base > index:
+            raise RaftError(
+                f"The journal begins with entry {base}, but the snapshot ends with entry {index}: the entries between "
+                f"them are missing. {recovery_advice(self._engine.own.id)}",
+                exit_code=EXIT_DISK_FAULT,
+            )
+
+    def _restore(self, meta: SnapshotMeta, pieces: Iterator[bytes]) -> None:
+        try:
+            self._machine.install(self._machine.prepare(pieces))
+        except BadSnapshot as error:
+            raise _unusable(f"The snapshot at entry {meta.last_index}", error) from None
+        self._note_state(meta.last_index)
+
+    def _note_state(self, index: int) -> None:
+        """The state machine has the state of this snapshot."""
+        self.index = self._counted_index = index
+        self._applied_bytes = 0
+
+    def _restore_log(self, meta: SnapshotMeta, reset: Callable[[list[Entry]], None]) -> None:
+        """Restore log and members from the snapshot. Later log entries stay if the log matches the snapshot."""
+        # With a snapshot up to entry 90 of term 4, a log whose entry 90 has term 4 keeps the entries after it:
+        # this node may have acknowledged them. With another term there, they come from a former leader (Raft
+        # §7).
+        agrees = self._engine.term_at(meta.last_index) == meta.last_term
+        if not agrees:
+            reset(_log_after(meta))
+        membership = decode_membership(meta.membership) if meta.membership else None
+        self._members.log.reset(meta.last_index, membership, keep_later=agrees)
+
+    # --- while running --------------------------------------------------------------------------------
+
+    def run(self) -> None:
+        """Start a snapshot if one is due, and handle the worker's result. Raises ``RaftError``."""
+        self._count_applied_bytes()
+        worker = self._worker
+        if worker is None:
+            if self._is_received:
+                self._is_received = False
+                self._start(self._read_received, self._install)
+            elif self._is_due() and not self.is_paused:
+                self._begin()
+        elif worker.done():
+            self._worker = None
+            self._then(worker.result())
+
+    def _start(self, work: Callable[[], Any], then: Callable[[Any], None]) -> None:
+        self._then = then
+        self._worker = asyncio.get_running_loop().run_in_executor(None, work)
+
+    def _count_applied_bytes(self) -> None:
+        """Add the size of the entries applied since the last turn."""
+        engine = self._engine
+        if self._counted_index == engine.applied_index:
+            return
+        self._busy_s = now_s()
+        first = max(self._counted_index + 1, engine.base_index)
+        for position in range(first - engine.base_index, engine.applied_index + 1 - engine.base_index):
+            self._applied_bytes += len(engine.log[position][0])
+        self._counted_index = engine.applied_index
+
+    def compact_through(self, index: int) -> None:
+        """Make a snapshot due that includes this applied entry, and keep no trailing entries before it."""
+        self._obsolete_index = index
+
+    def _is_due(self) -> bool:
+        if self.index < self._obsolete_index:
+            return True
+        count = self._engine.applied_index - max(self.index, 1)
+        is_quiet = now_s() - self._busy_s >= QUIET_S
+        bytes_max = QUIET_BYTES if is_quiet else APPLIED_BYTES
+        return count >= self._entries or (count > 1 and self._applied_bytes >= bytes_max)
+
+    def _begin(self) -> None:
+        engine = self._engine
+        last = engine.applied_index
+        previous_term, last_term = engine.term_at(last - 1), engine.term_at(last)
+        assert previous_term is not None
+        assert last_term is not None
+        # Not the current membership: that may come from a later entry, which a new leader can still truncate.
+        membership = self._members.log.at(last)
+        names = tuple(member.name for member in self._members.log.current.members)
+        encoded = encode_membership(membership) if membership is not None else b""
+        meta = SnapshotMeta(last, last_term, last - 1, previous_term, names, encoded)
+        self._applied_bytes = 0
+        store = self._store
+        if store is None:
+            self.index = last  # an in-memory log needs no snapshot
+            self._engine.log.deleteEntriesTo(self._cut_position(last))
+            return
+        pieces = self._throttled(self._machine.snapshot())
+        self._start(lambda: store.write(meta, pieces), lambda _: self._written(last))
+
+    def _written(self, last: int) -> None:
+        logger.info("snapshot.written", index=last)
+        self.index = last
+        self._members.log.compact(last)
+        # The log is cut only now that the snapshot is on disk. In the other order, a crash would lose entries.
+        position = self._cut_position(last)
+        if position > 0:
+            # The worker copies the rest of the journal. The Raft thread then adds only what was appended meanwhile.
+            index = self._engine.base_index + position
+            self._start(self._engine.log.prepare_cut(position), lambda _: self._cut_before(index))
+
+    def _cut_position(self, last: int) -> int:
+        """Return the first log position to keep."""
+        end = max(0, last - 1 - self._engine.base_index)  # the snapshot's last two entries always stay
+        position, size = end, 0
+        first = max(0, self._obsolete_index - self._engine.base_index)
+        while position > first and end - position < TRAILING_ENTRIES and size < TRAILING_BYTES:
+            position -= 1
+            size += len(self._engine.log[position][0])
+        return min([position, *self._positions_of_followers(position)])
+
+    def _positions_of_followers(self, end: int) -> Iterator[int]:
+        """Yield where connected followers go on in the log, now or after their snapshot, if that is not too far before ``end``."""
+        engine = self._engine
+        followers = self._halts.working_peers
+        indexes = []
+        if engine.role == LEADER:
+            indexes = [engine.match_index.get(node, 0) for node in followers]
+        if self._snapshot_sender is not None:
+            indexes += self._snapshot_sender.last_indexes
+        for index in indexes:
+            position = index - engine.base_index
+            if 0 <= position < end and engine.log.size_between(position, end) <= SENDING_BYTES:
+                yield position
+
+    def _cut_before(self, index: int) -> None:
+        self._engine.log.deleteEntriesTo(index - self._engine.base_index)
+        assert self._snapshot_sender is not None  # there is a store
+        self._snapshot_sender.stop_before(index)
+
+    def _throttled(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        """Yield the pieces in the worker; sleep as long as it computes, and end it with the node."""
+        rested_s = time.thread_time()
+        for piece in pieces:
+            if self._is_ending:
+                raise _Ended
+            yield piece
+            worked_s = time.thread_time() - rested_s
+            if worked_s >= REST_S_MIN:
+                time.sleep(min(REST_S_MAX, worked_s))
+                rested_s = time.thread_time()
+
+    def abandon(self) -> bool:
+        """Drop the work in progress after a disk error; False while the worker still runs."""
+        if self._worker is not None:
+            if not self._worker.done():
+                return False
+            self._worker.exception()  # mark its error as seen
+            self._worker = None
+        self._is_received = False
+        if self._store is not None:
+            self._store.remove_incomplete_files()
+        return True
+
+    async def close(self) -> None:
+        """End the worker. The next start removes its incomplete files."""
+        self._is_ending = True
+        if self._worker is not None:
+            await asyncio.wait([self._worker])
+            self._worker.exception()  # mark its error as seen
+
+    # --- receiving ------------------------------------------------------------------------------------
+
+    def receive_chunk(self, identity: str, offset: int, total: int, data: bytes) -> None:
+        """Store a part of the leader's snapshot; the worker reads the complete snapshot.
+
+        Raises ``SnapshotDamaged`` for unusable data, ``RaftError`` for disk errors.
+        """
+        self._busy_s = now_s()  # the worker could not store the next parts while it writes a snapshot
+        store = self._store
+        if store is not None and not self.is_busy and not self.is_paused:
+            self._is_received = store.accept(identity, offset, total, data)
+
+    def _read_received(self) -> "tuple[SnapshotMeta, Any] | SnapshotDamaged":
+        """Verify and decode the received snapshot. Runs in the worker."""
+        store = self._store
+        assert store is not None
+        try:
+            meta, pieces = store.received()
+            return meta, self._machine.prepare(self._throttled(pieces))
+        except SnapshotDamaged as damage:
+            return damage
+        except BadSnapshot as error:
+            raise _unusable("The snapshot that the leader sent", error) from None
+
+    def _install(self, read: "tuple[SnapshotMeta, Any] | SnapshotDamaged") -> None:
+        """Install the received state, unless the log has passed it meanwhile."""
+        store, engine = self._store, self._engine
+        assert store is not None
+        if isinstance(read, SnapshotDamaged):
+            logger.warning("snapshot.refused", detail=str(read))
+            store.abort()
+            return
+        meta, prepared = read
+        # Entries are applied while the worker decodes. A snapshot up to 90 would undo the applied entries 91 to
+        # 95.
+        if meta.last_index <= engine.applied_index:
+            store.abort()
+            return
+        self.replace_state(meta, prepared)
+
+    def replace_state(self, meta: SnapshotMeta, prepared: Any) -> None:
+        """Replace the snapshot file and the state by the received ones. Raises ``RaftError``."""
+        store, engine = self._store, self._engine
+        assert store is not None
+        # The file comes before the log. After a crash between the two, ``load`` finds the new snapshot and
+        # resets the log. A log that was reset first would begin after the end of the old snapshot.
+        store.promote()
+        self._restore_log(meta, engine.log.reset)  # the disk may fail up to here, and the state stays as it is
+        self._machine.install(prepared)
+        self._note_state(meta.last_index)
+        engine.applied_index = meta.last_index
+        engine.advance_commit(meta.last_index)
+        self._members.reconfigure()
+        logger.info("snapshot.received", index=meta.last_index)
+        self._on_replaced()
+
+    # --- for repairs ----------------------------------------------------------------------------------
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a snapshot is being written or read."""
+        return self._worker is not None or self._is_received
+
+    def take_snapshot(self) -> bool:
+        """Start a snapshot although none is due; False if that is not possible now."""
+        if self.is_busy or self.is_paused or self._engine.applied_index <= max(self.index, 1):
+            return False
+        self._begin()
+        return True
+
+    def prepare_received(self, then: "Callable[[tuple[SnapshotMeta, Any] | Exception], None]") -> None:
+        """Decode the received snapshot in the worker. ``then`` also gets errors: a failed repair must not end the node."""
+
+        def read() -> "tuple[SnapshotMeta, Any] | Exception":
+            try:
+                return self._read_received()
+            except RaftError as error:
+                return error
+
+        self._start(read, then)
+
+
+def _log_after(meta: SnapshotMeta) -> list[Entry]:
+    """Return a log that starts with the end of the snapshot."""
+    return [(NO_OPERATION, meta.prev_index, meta.prev_term), (NO_OPERATION, meta.last_index, meta.last_term)]
+
+
+def _unusable(what: str, error: BadSnapshot) -> RaftError:
+    return RaftError(
+        f"{what} cannot be used: {error}. {recovery_advice()}",
+        exit_code=EXIT_DISK_FAULT,
+    )

@@ -1,0 +1,56 @@
+"""A node whose disk fails or is full: it halts, and goes on once it can write again.
+
+After a failed write, the contents of the journal's file are unknown. But memory has all entries, the term and the
+vote, and the node has promised nothing that was not on disk. So it writes a new journal from memory.
+"""
+
+from typing import Final
+
+import structlog
+
+from raft.consensus.core import Core
+from raft.consensus.pysyncobj_adapter import now_s
+from raft.errors import DiskFault
+from raft.storage.compaction import Compaction
+
+logger = structlog.get_logger()
+
+RETRY_MIN_S: Final = 1.0
+RETRY_MAX_S: Final = 30.0
+"""The time between two tries doubles up to this if the disk fails again soon, such as at each snapshot."""
+STABLE_S: Final = 60.0
+"""Seconds that a disk must work until the time between two tries is ``RETRY_MIN_S`` again."""
+
+
+class DiskRecovery:
+    """Halts a core after a ``DiskFault``, and lets it go on. Used in the Raft thread only."""
+
+    def __init__(self, core: Core, compaction: Compaction) -> None:
+        self._core = core
+        self._compaction = compaction
+        self._retry_s = RETRY_MIN_S
+        self._due_s = 0.0
+        self._stable_s = 0.0
+
+    def halt(self, fault: DiskFault) -> None:
+        if not self._core.halts.disk_fault:
+            logger.error("disk.failed", detail=str(fault))
+            has_failed_recently = now_s() < self._stable_s
+            self._retry_s = min(2 * self._retry_s, RETRY_MAX_S) if has_failed_recently else RETRY_MIN_S
+            self._due_s = now_s() + self._retry_s
+        self._core.halt_for_disk(str(fault))
+
+    def run(self) -> None:
+        """Try the disk if that is due."""
+        core, begin_s = self._core, now_s()
+        if not core.halts.disk_fault or begin_s < self._due_s or not self._compaction.abandon():
+            return
+        try:
+            core.engine.log.recover()
+        except DiskFault as fault:
+            core.halts.disk_fault = str(fault)
+            self._due_s = now_s() + max(self._retry_s, 10 * (now_s() - begin_s))  # a large journal takes long
+            return
+        logger.info("disk.recovered")
+        self._stable_s = now_s() + STABLE_S
+        core.resume()

@@ -1,0 +1,111 @@
+"""New cluster from one node's data after the majority is lost.
+
+Entries that only the lost nodes had are gone. The new membership is an entry of a later term, with this
+node as its only voter and a new cluster ID, so that a lost node cannot join by mistake. The node must be
+stopped; its journal gets one more entry.
+"""
+
+import secrets
+from dataclasses import dataclass
+
+from raft.consensus.member_tracker import initial_membership
+from raft.consensus.membership import MEMBERSHIP, Membership, RaftMember, decode_membership, encode_membership
+from raft.consensus.pysyncobj_adapter import NO_OPERATION
+from raft.errors import EXIT_WRONG_SETUP, RaftError
+from raft.settings import RaftSettings
+from raft.storage.journal import WalJournal
+from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveredLog:
+    """Contents of this node's data directory."""
+
+    last_index: int
+    commit_index: int
+    """Last index that this node knows to be committed; later entries may be committed or not."""
+    term: int
+    lost: tuple[str, ...]
+    """The other voters, which will be removed."""
+    snapshot_index: int
+
+
+def inspect(settings: RaftSettings) -> RecoveredLog:
+    """Return the log that a new cluster would start with. Raises ``RaftError`` if the directory cannot be used."""
+    journal, membership, snapshot_index = _open(settings)
+    try:
+        return _recover(settings, journal, membership, snapshot_index)
+    finally:
+        journal.close()
+
+
+def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
+    """Make this node the only voter of a new cluster; return the recovered log. Raises ``RaftError``."""
+    journal, membership, snapshot_index = _open(settings)
+    try:
+        recovered = _recover(settings, journal, membership, snapshot_index)
+        member = RaftMember(settings.node, settings.members[settings.node], "voter", journal.data_dir_id)
+        term = recovered.term + 1
+        cluster_id = secrets.token_hex(8)  # random: another node may be forced, too
+        journal.setCurrentTerm(term, None)
+        journal.add(encode_membership(Membership(cluster_id, (member,))), recovered.last_index + 1, term)
+        journal.sync()
+        return recovered
+    finally:
+        journal.close()
+
+
+def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
+    if settings.data_dir is None or not (settings.data_dir / "journal").exists():
+        raise RaftError(
+            f"There is no journal in {settings.data_dir}: nothing to recover. Start the node as usual, or "
+            "with `qdns restore FILE`.",
+            exit_code=EXIT_WRONG_SETUP,
+        )
+    journal = WalJournal(settings.data_dir / "journal", settings.cluster, settings.node)
+    try:
+        snapshot = SnapshotStore(settings.data_dir / "snapshot", settings.cluster).read()
+        membership, snapshot_index = initial_membership(settings), 0
+        if snapshot is not None:
+            meta = snapshot[0]
+            _reset_log(journal, meta)
+            snapshot_index = meta.last_index
+            if meta.membership:
+                membership = decode_membership(meta.membership)
+        for command, _, _ in journal[:]:  # the newest membership counts, committed or not
+            if command[:1] == MEMBERSHIP:
+                membership = decode_membership(command)
+        return journal, membership, snapshot_index
+    except BaseException:
+        journal.close()
+        raise
+
+
+def _reset_log(journal: WalJournal, meta: SnapshotMeta) -> None:
+    """Let a log that does not match the snapshot start with the snapshot's end, as the next start would."""
+    position = meta.last_index - journal[0][1] if len(journal) else 0
+    if position >= len(journal) or (position >= 0 and journal[position][2] != meta.last_term):
+        journal.reset(
+            [
+                (NO_OPERATION, meta.prev_index, meta.prev_term),
+                (NO_OPERATION, meta.last_index, meta.last_term),
+            ]
+        )
+
+
+def _recover(
+    settings: RaftSettings, journal: WalJournal, membership: Membership, snapshot_index: int
+) -> RecoveredLog:
+    if not len(journal) or (journal[-1][1] <= 1 and not snapshot_index):
+        raise RaftError(
+            f"The journal in {settings.data_dir} is empty: nothing to recover.",
+            exit_code=EXIT_WRONG_SETUP,
+        )
+    lost = tuple(name for name in membership.voters if name != settings.node)
+    return RecoveredLog(
+        journal[-1][1],
+        max(journal.getRaftCommitIndex(), snapshot_index),
+        max(journal.getCurrentTerm(), journal[-1][2]),
+        lost,
+        snapshot_index,
+    )

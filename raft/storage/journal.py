@@ -1,0 +1,425 @@
+"""The persistent log: entries, term and vote in one file.
+
+``add`` buffers an entry; ``sync`` writes all of them and returns when they are on disk, so a hundred
+entries cost one wait. Term and vote are synced at once. After any disk error, all writes fail until
+``recover`` has written a new file: after a failed ``fdatasync`` the file's contents are unknown.
+
+Each batch proves that the previous one was completely on disk, so a bad record before the last batch is
+damage. A quiet journal gets an empty batch within a second (a seal), and a closed or rewritten one at once.
+Only the last moment before a crash can then be mistaken for an incomplete write.
+"""
+
+import errno
+import os
+from array import array
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, overload
+
+from pysyncobj.journal import Journal
+
+from raft.consensus.pysyncobj_adapter import now_s
+from raft.consensus.timeouts import SLOW_SYNC_S
+from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError
+from raft.storage.disk import AppendFile, Disk, RealDisk
+from raft.storage.journal_records import (
+    MARK_BYTES,
+    SALT_BYTES,
+    Entry,
+    Header,
+    RecordType,
+    Replayed,
+    encode_entry,
+    encode_header,
+    encode_mark,
+    encode_meta,
+    encode_number,
+    read_header,
+    replay,
+)
+
+_BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024
+_COPY_BYTES: Final = 4 * 1024 * 1024
+_MEASURED_SYNCS: Final = 5
+_MEASURE_AGAIN_S: Final = 2.0
+"""Seconds without a write after which a slow disk gets an empty batch. Otherwise an idle node would call it slow forever."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Copy:
+    """A new file with the records of the journal from ``begin`` to ``end``."""
+
+    begin: int
+    end: int
+    file: AppendFile
+    head_bytes: int
+
+
+class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
+    """The journal of a node at ``path``; the directory is locked against other processes.
+
+    Positions in ``journal[i]``, ``deleteEntriesFrom`` and ``deleteEntriesTo`` count the entries in the log,
+    as in PySyncObj. The constructor and all methods that write raise ``RaftError``.
+    """
+
+    def __init__(self, path: Path, cluster: str, node: str, disk: Disk | None = None) -> None:
+        self.recent_syncs_s: deque[float] = deque(maxlen=_MEASURED_SYNCS)
+        """Duration of the latest writes to disk."""
+        self._synced_s = 0.0
+        self._path = path
+        self._disk = disk if disk is not None else RealDisk()
+        self._broken: RaftError | None = None
+        self._closed = False
+        self._buffered = bytearray()
+        self._file: AppendFile | None = None
+        self._copy: _Copy | None = None
+        self._size = 0
+        self._is_sealed = False
+        """Whether the last batch on disk is a seal."""
+        self._entries: list[Entry] = []
+        self._offsets: array[int] = array("Q")
+        self._term, self._commit, self._commit_written = 0, 0, 0
+        self._vote: str | None = None
+        with self._faults("opened"):
+            self._disk.make_directory(path.parent)
+            self._unlock = self._lock()
+            try:
+                self._open(cluster, node)
+            except BaseException:
+                self._unlock()
+                raise
+
+    # Called by PySyncObj
+
+    def add(self, command: bytes, idx: int, term: int) -> None:
+        """Buffer an entry. Raises ``ValueError`` if it does not follow the last one."""
+        if self._entries and idx != self._entries[-1][1] + 1:
+            raise ValueError(f"entry {idx} does not follow entry {self._entries[-1][1]}")
+        offset = self._buffer(encode_entry(idx, term, command))
+        self._entries.append((bytes(command), idx, term))
+        self._offsets.append(offset)
+
+    def clear(self) -> None:
+        self._buffer(encode_number(RecordType.TRUNCATE, 0))
+        self._entries.clear()
+        del self._offsets[:]
+
+    def deleteEntriesFrom(self, entryFrom: int) -> None:  # noqa: N802, N803
+        """Remove the entries from this position on."""
+        if entryFrom < len(self._entries):
+            self._buffer(encode_number(RecordType.TRUNCATE, self._entries[entryFrom][1]))
+            del self._entries[entryFrom:]
+            del self._offsets[entryFrom:]
+
+    def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: N802, N803
+        """Remove the entries before this position: write the rest to a new file."""
+        if entryTo > 0:
+            kept = self._entries[entryTo:]
+            begin = self._offset(entryTo)
+            offset = self._switch(begin)
+            self._offsets = array("Q", (old - begin + offset for old in self._offsets[entryTo:]))
+            self._entries = kept
+
+    def prepare_cut(self, position: int) -> Callable[[], None]:
+        """Return a function that prepares ``deleteEntriesTo`` by copying the entries that are on disk now.
+
+        Call it once, in any thread. The journal may be used meanwhile, except ``reset``.
+        """
+        begin, end, head = self._offset(position), self._size, self._head()
+        return lambda: self._copy_from(begin, end, head)
+
+    def size_between(self, begin: int, end: int) -> int:
+        """Return the size in bytes of the entries between these positions."""
+        return self._offset(end) - self._offset(begin)
+
+    def _offset(self, position: int) -> int:
+        return self._offsets[position] if position < len(self._entries) else self.bytes_on_disk
+
+    @overload
+    def __getitem__(self, item: int) -> Entry: ...
+    @overload
+    def __getitem__(self, item: slice) -> list[Entry]: ...
+    def __getitem__(self, item: int | slice) -> Entry | list[Entry]:
+        return self._entries[item]
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def close(self) -> None:
+        """Sync and close the file, and unlock the directory."""
+        if self._closed:
+            return
+        self._closed = True
+        try:
+            if self._broken is None:
+                self.sync()
+                with suppress(RaftError):  # everything is synced
+                    self.seal()
+        finally:
+            self._drop_copy()
+            if self._file is not None:
+                self._file.close()
+            self._unlock()
+            self._broken = self._broken or RaftError(
+                f"The journal {self._path} is closed.", exit_code=EXIT_DISK_FAULT
+            )
+
+    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803
+        """Note the commit index; it is written with the next sync."""
+        self._commit = raftCommitIndex
+
+    def getRaftCommitIndex(self) -> int:  # noqa: N802
+        """Return the last noted commit index; at the start at most the last entry."""
+        return self._commit
+
+    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803
+        """Write term and vote; return when they are on disk."""
+        self._term, self._vote = term, votedForNodeId
+        self._buffer(encode_meta(term, votedForNodeId))
+        self.sync()
+
+    def getCurrentTerm(self) -> int:  # noqa: N802
+        return self._term
+
+    def getVotedForNodeId(self) -> str | None:  # noqa: N802
+        return self._vote
+
+    def onOneSecondTimer(self) -> None:  # noqa: N802
+        """Seal the last batch, and write the commit index."""
+        is_slow = max(self.recent_syncs_s, default=0.0) > SLOW_SYNC_S
+        if is_slow and now_s() - self._synced_s > _MEASURE_AGAIN_S:
+            self._is_sealed = False
+        self.seal()
+
+    # Our additions
+
+    @property
+    def bytes_on_disk(self) -> int:
+        """Size of the journal in bytes, including the buffer."""
+        return self._size + len(self._buffered)
+
+    @property
+    def data_dir_id(self) -> str:
+        """Identity of this data directory: a new one at the same path has another."""
+        return self._header.salt.hex()
+
+    @property
+    def needs_sync(self) -> bool:
+        """Whether the buffer contains anything."""
+        return bool(self._buffered)
+
+    def sync(self) -> None:
+        """Write the buffer; return when it is on disk."""
+        if self._broken is not None:
+            raise self._broken
+        if not self._buffered:
+            return
+        if self._commit != self._commit_written:
+            self._buffered += encode_number(RecordType.COMMIT, self._commit)
+            self._commit_written = self._commit
+        # ``_buffer`` began the batch with a mark without a size, which is known only now.
+        self._buffered[:MARK_BYTES] = encode_mark(self._header.salt, len(self._buffered))
+        file = self._file
+        assert file is not None
+        begin_s = now_s()
+        with self._faults("written"):
+            file.write(bytes(self._buffered))
+            file.fdatasync()
+        self._synced_s = now_s()
+        self.recent_syncs_s.append(self._synced_s - begin_s)
+        self._size += len(self._buffered)
+        self._buffered.clear()
+        self._is_sealed = False
+
+    def seal(self) -> None:
+        """Write an empty batch, unless there is one already or the buffer will be written anyway."""
+        if not self._buffered and not (self._is_sealed and self._commit == self._commit_written):
+            self._buffer(b"")
+            self.sync()
+            self._is_sealed = True
+
+    def reset(self, entries: Sequence[Entry]) -> None:
+        """Replace all entries at once and durably, after a received snapshot."""
+        # A snapshot has only committed entries.
+        commit = max(self._commit, entries[-1][1]) if entries else self._commit
+        self._replace_entries(entries, commit)
+
+    def reset_at_start(self, entries: Sequence[Entry]) -> None:
+        """Like ``reset``, but if the disk fails, only memory changes. The next write raises the error."""
+        try:
+            self.reset(entries)
+        except DiskFault:
+            self._entries = list(entries)
+            self._offsets = array("Q", [self._size] * len(entries))  # until ``recover`` writes them
+
+    def recover(self) -> None:
+        """Write a new file from memory after a disk error. Raises ``DiskFault`` if the disk still fails."""
+        self._broken = None
+        self._replace_entries(self._entries, self._commit)
+
+    def _replace_entries(self, entries: Sequence[Entry], commit: int) -> None:
+        """Write a new file with these entries. Memory changes only if that succeeds."""
+        records = [encode_entry(index, term, command) for command, index, term in entries]
+        former_commit, self._commit = self._commit, commit
+        try:
+            begin = self._rewrite(b"".join(records))
+        except DiskFault:
+            self._commit = former_commit
+            raise
+        self._entries = list(entries)
+        self._offsets = array("Q")
+        for record in records:
+            self._offsets.append(begin)
+            begin += len(record)
+
+    def _buffer(self, record: bytes) -> int:
+        """Buffer a record and return its offset."""
+        if self._broken is not None:
+            raise self._broken
+        if len(self._buffered) > _BUFFERED_BYTES_MAX:
+            self.sync()
+        if not self._buffered:
+            self._buffered += encode_mark(self._header.salt)
+        offset = self._size + len(self._buffered)
+        self._buffered += record
+        return offset
+
+    # The file
+
+    def _open(self, cluster: str, node: str) -> None:
+        size = self._disk.size(self._path)
+        if size is None:
+            self._take(Header(cluster, node, os.urandom(SALT_BYTES)), Replayed())
+            self._rewrite(b"")
+            return
+        data = self._disk.read(self._path, 0, size)
+        header, begin = read_header(self._path, data, cluster, node)
+        replayed = replay(self._path, data, begin, header.salt)
+        self._take(header, replayed)
+        self._size = replayed.end
+        # A node that can read its data answers from it. Its first write raises the error again.
+        with suppress(DiskFault), self._faults("opened for writing"):
+            self._disk.remove(self._new_path)
+            if replayed.end < size:
+                self._disk.truncate(self._path, replayed.end)
+            self._file = self._disk.open_append(self._path)
+            # A killed process may have synced neither its writes nor the name of a new file.
+            self._file.fdatasync()
+            self._disk.sync_directory(self._path.parent)
+
+    def _take(self, header: Header, replayed: Replayed) -> None:
+        self._header = header
+        self._entries, self._offsets = replayed.entries, replayed.offsets
+        self._term, self._vote = replayed.term, replayed.vote
+        self._commit = self._commit_written = replayed.commit
+
+    def _read(self, begin: int, end: int) -> Iterator[bytes]:
+        """Yield the bytes of the file between these offsets."""
+        offset = begin
+        while offset < end:
+            piece = self._disk.read(self._path, offset, min(_COPY_BYTES, end - offset))
+            if not piece:
+                raise OSError(errno.EIO, "the file is too short")
+            offset += len(piece)
+            yield piece
+
+    def _head(self) -> bytes:
+        head = encode_header(self._header) + encode_mark(self._header.salt)
+        return head + encode_meta(self._term, self._vote) + encode_number(RecordType.COMMIT, self._commit)
+
+    def _rewrite(self, records: bytes) -> int:
+        """Replace the file by a new one with these records; return the offset of the first."""
+        self._drop_copy()
+        head = self._head()
+        with self._faults("rewritten"):
+            self._copy = copy = _Copy(0, 0, self._disk.create(self._new_path), len(head))
+            try:
+                copy.file.write(head + records)
+                self._install(copy.file, len(head) + len(records))
+            except OSError:
+                self._drop_copy()
+                self._disk.remove(self._new_path)  # it may have taken the last free space
+                raise
+        return len(head)
+
+    def _copy_from(self, begin: int, end: int, head: bytes) -> None:
+        """Copy the records between these offsets to a new file with its own header."""
+        self._drop_copy()
+        with self._faults("rewritten"):
+            file = self._disk.create(self._new_path)
+            self._copy = _Copy(begin, max(begin, end), file, len(head))
+            file.write(head)
+            for piece in self._read(begin, end):
+                file.write(piece)
+                file.fdatasync()  # often, because the journal in use waits for earlier writes
+            file.fdatasync()
+
+    def _switch(self, begin: int) -> int:
+        """Continue in a copy that starts at this offset, with the records added since; return the offset of the first record."""
+        if self._copy is None or self._copy.begin != begin:
+            self._copy_from(begin, self._size, self._head())
+        copy = self._copy
+        assert copy is not None
+        with self._faults("rewritten"):
+            size = copy.head_bytes + copy.end - copy.begin
+            for piece in (*self._read(copy.end, self._size), self._buffered_from(copy.end)):
+                copy.file.write(piece)
+                size += len(piece)
+            self._install(copy.file, size)
+        return copy.head_bytes
+
+    def _buffered_from(self, begin: int) -> bytes:
+        """Return the buffer from this offset on, and the commit index if it is not written yet."""
+        is_written = self._commit == self._commit_written
+        commit = b"" if is_written else encode_number(RecordType.COMMIT, self._commit)
+        return bytes(self._buffered[max(0, begin - self._size) :]) + commit
+
+    def _install(self, file: AppendFile, size: int) -> None:
+        """Seal the new file, rename it to the journal's name, and continue in it."""
+        seal = encode_mark(self._header.salt)
+        file.write(seal)
+        file.fdatasync()
+        # The contents are on disk before the name is. So a crash leaves the old file or the complete new one.
+        self._disk.replace(self._new_path, self._path)
+        self._disk.sync_directory(self._path.parent)
+        former, self._file, self._copy = self._file, file, None
+        if former is not None:
+            with suppress(OSError):  # its contents no longer matter
+                former.close()
+        self._size = size + len(seal)
+        self._buffered.clear()
+        self._commit_written, self._is_sealed = self._commit, True
+
+    def _drop_copy(self) -> None:
+        copy, self._copy = self._copy, None
+        if copy is not None:
+            with suppress(OSError):  # its contents no longer matter
+                copy.file.close()
+
+    def _lock(self) -> Callable[[], None]:
+        try:
+            return self._disk.lock(self._path.with_suffix(".lock"))
+        except BlockingIOError:
+            raise RaftError(
+                f"Another process uses {self._path.parent}: two nodes cannot share a data directory. Stop the other "
+                "one, or give this node its own.",
+                exit_code=EXIT_WRONG_SETUP,
+            ) from None
+
+    @property
+    def _new_path(self) -> Path:
+        return self._path.with_suffix(".new")
+
+    @contextmanager
+    def _faults(self, what: str) -> Iterator[None]:
+        """Turn a disk error into a ``DiskFault`` that every later call raises, too."""
+        if self._broken is not None:
+            raise self._broken
+        try:
+            yield
+        except OSError as error:
+            self._broken = DiskFault(f"The journal {self._path} could not be {what}", error)
+            raise self._broken from error

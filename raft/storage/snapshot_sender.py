@@ -1,0 +1,76 @@
+"""The leader's side of a snapshot transfer (Raft §7)."""
+
+from collections.abc import Callable
+
+from raft.consensus.pysyncobj_adapter import Chunk, Node, now_s
+from raft.storage.snapshot_file import Sending, SnapshotStore
+
+CHUNK_BYTES = 64 * 1024
+BACKLOG_BYTES_MAX = 1024 * 1024
+RESTORE_S = 2.0
+"""Seconds that a follower has to restore a small snapshot before it is sent again."""
+RESTORE_BYTES_S = 1024 * 1024
+"""Bytes per second at which a follower is expected to restore a snapshot. A large one gets that much more time."""
+
+
+class SnapshotSender:
+    """Sends snapshots to followers in chunks.
+
+    A follower gets the next chunk when little is waiting on its connection, so that heartbeats are not
+    delayed. After the last chunk it gets time to restore the snapshot.
+    """
+
+    def __init__(self, store: SnapshotStore, backlog_bytes: Callable[[Node], int]) -> None:
+        self.may_start: Callable[[], bool] = lambda: True
+        """Asked before a transfer starts, or starts again."""
+        self._store = store
+        self._backlog_bytes = backlog_bytes
+        self._sending: dict[Node, Sending] = {}
+        self._next_s: dict[Node, float] = {}
+        """Earliest time for sending it again from the start."""
+
+    @property
+    def last_indexes(self) -> list[int]:
+        """Last index of each snapshot that a follower receives or restores."""
+        return [sending.last_index for sending in self._sending.values()]
+
+    def can_send(self, node: Node) -> bool:
+        """Return whether the next chunk may be sent now."""
+        if self._store.is_empty or self._backlog_bytes(node) >= BACKLOG_BYTES_MAX:
+            return False
+        is_under_way = node in self._sending and node not in self._next_s
+        return now_s() >= self._next_s.get(node, 0.0) and (is_under_way or self.may_start())
+
+    def next_chunk(self, node: Node) -> Chunk | None:
+        """Return the next chunk; None if it has to wait."""
+        if not self.can_send(node):
+            return None
+        # The follower has not restored the complete snapshot in time: start again, with the newest one.
+        if node in self._next_s:
+            self.stop(node)
+        sending = self._sending.get(node)
+        if sending is None:
+            sending = self._sending[node] = self._store.start_sending()
+        chunk = self._store.next_chunk(sending, CHUNK_BYTES)
+        if sending.position >= sending.total:
+            self._next_s[node] = now_s() + RESTORE_S + sending.total / RESTORE_BYTES_S
+        return chunk
+
+    def note_match(self, node: Node, index: int) -> None:
+        """The follower has everything up to this index."""
+        sending = self._sending.get(node)
+        if sending is not None and sending.last_index <= index:
+            self.stop(node)
+
+    def stop(self, node: Node) -> None:
+        """Forget what was sent."""
+        self._next_s.pop(node, None)
+        sending = self._sending.pop(node, None)
+        if sending is not None:
+            sending.file.close()
+
+    def stop_before(self, index: int) -> None:
+        """Send the newest snapshot instead of those that end before this index: the log after them is gone."""
+        for node, sending in list(self._sending.items()):
+            if sending.last_index < index and sending.position < sending.total:
+                self.stop(node)

@@ -34,7 +34,8 @@ test:
 
 # What differs most between versions of Python: the state machine, parsers, annotations, asyncio and the start of a node.
 PYTHON_TESTS = tests/releases $(addprefix tests/node/,zone health config daemon metrics test_*.py state/test_same_on_all_nodes.py \
-    state/test_command.py state/test_snapshot.py api/test_kinds.py cli/test_kinds.py) tests/raft/test_journal.py tests/raft/test_secret.py
+    state/test_command.py state/test_snapshot.py api/test_kinds.py cli/test_kinds.py) tests/raft/storage/test_journal.py \
+    tests/raft/network/test_secret.py
 
 check-python:  ## a part of the fast tests, for a further interpreter: make check-python PYTHON=python3.15
 	$(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal $(PYTEST_ARGS) $(PYTHON_TESTS)

@@ -29,6 +29,7 @@ SINGLE_IMPORTERS = {
         "node/push/",
         "node/dns_client.py",
         "node/cli/",
+        "node/migrate/",
     ),
     "pickle": (),
 }

@@ -12,7 +12,7 @@ from tests.support.raft.failing_disk import FailingDisk
 
 META = SnapshotMeta(90, 4, 89, 3, ("ns1", "ns2"))
 PIECES = [b"one", b"two" * 1000, b"", b"three"]
-GOLDEN = Path(__file__).parent.parent / "golden" / "snapshot-v1.bin"
+GOLDEN = Path(__file__).parents[2] / "golden" / "snapshot-v1.bin"
 
 
 def store(folder: Path, cluster: str = "c") -> SnapshotStore:

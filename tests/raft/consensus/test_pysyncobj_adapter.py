@@ -131,5 +131,5 @@ def test_pysyncobj_elects_replicates_and_commits_in_a_real_cluster(tmp_path: Pat
 def test_only_the_adapter_uses_private_names_of_pysyncobj() -> None:
     private = {name for name in vars(SyncObj) if re.match(r"_[a-z]", name)}
     pattern = re.compile("|".join(["_SyncObj__", r"\._library\b", *(rf"\.{name}\(" for name in private)]))
-    sources = Path(pysyncobj_adapter.__file__).parent.glob("*.py")
+    sources = Path(pysyncobj_adapter.__file__).parents[1].rglob("*.py")
     assert ["pysyncobj_adapter.py"] == [path.name for path in sources if pattern.search(path.read_text())]

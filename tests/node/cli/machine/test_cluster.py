@@ -166,7 +166,7 @@ def test_signal_stops_all_nodes_in_foreground(
         "import sys; from node.cli import local_cluster, main;"
         f"local_cluster.NODE_COMMAND = {STUB!r}; sys.exit(main.main(['cluster', 'up']))"
     )
-    root = str(Path(__file__).parents[3])
+    root = str(Path(__file__).parents[4])
     with subprocess.Popen(
         [sys.executable, "-c", script],
         cwd=folder,

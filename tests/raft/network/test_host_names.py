@@ -199,7 +199,7 @@ asyncio.run(run())
 def test_hanging_resolver_blocks_neither_the_executor_nor_the_exit() -> None:
     command = [sys.executable, "-c", HANGING_RESOLVER]
     result = subprocess.run(
-        command, capture_output=True, text=True, timeout=60, check=True, cwd=Path(__file__).parents[2]
+        command, capture_output=True, text=True, timeout=60, check=True, cwd=Path(__file__).parents[3]
     )
     assert ("the executor is free\n", "") == (result.stdout, result.stderr)
 

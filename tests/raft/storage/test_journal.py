@@ -23,7 +23,7 @@ from raft.storage.journal_records import MARK_BYTES, encode_mark
 from tests.support.raft.failing_disk import FailingDisk
 
 IDENTITY = ("c1", "ns1")
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 GOLDEN = ROOT / "tests" / "golden" / "journal-v1.bin"
 
 

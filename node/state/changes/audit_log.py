@@ -202,11 +202,16 @@ def iter_newest(log: AuditLog, before: int | None = None) -> Iterator[tuple[int,
 
 
 def find_entry(log: AuditLog, index: int) -> AuditEntry | None:
-    """Return the entry for a log index of this cluster."""
+    """Return the entry for a log index of this cluster.
+
+    Each write asks for its own entry, so the cost depends only on how many entries are newer.
+    """
     # A restore brings entries with the log indexes of another cluster. They lie before ``first_own``.
-    newest = log.entries.get(log.next - 1)
-    if newest is not None and newest.index == index and log.next > log.first_own:
-        return newest
+    # Dropped entries leave gaps in the numbers, perhaps of millions, so the walk ends where reading all is cheaper.
+    for number in reversed(range(max(log.first_own, log.next - len(log.entries)), log.next)):
+        entry = log.entries.get(number)
+        if entry is not None and entry.index <= index:
+            return entry if entry.index == index else None
     own = (entry for number, entry in log.entries.items() if entry.index == index and number >= log.first_own)
     return next(own, None)
 

@@ -16,12 +16,12 @@ import structlog
 from node.api.context import ApiContext
 from node.api.peers import PeerAnswer, Peers
 from node.monitoring.cluster_status import find_own_problems
-from node.monitoring.problem_rows import StatusProblem
 from node.monitoring.replica_rows import read_replica_problems
 from node.notify import alarm_file
 from node.notify.alarms import Alarms, ClusterView, Send
 from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem
 from node.push.pusher import desired_index
+from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import ReportNode
 from node.util.tasks import start_task

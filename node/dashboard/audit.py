@@ -22,10 +22,11 @@ from node.api.v1.audit import (
     verify_hashes,
 )
 from node.api.v1.bulk import change_row, plan_row
-from node.api.v1.rows import Row, format_time
 from node.dashboard.layout import form, page, redirect_with_message, render_page
 from node.dashboard.login import OWN_PAGE
 from node.dashboard.sentences import CHANGES_BYTES_MAX, describe_entry
+from node.responses.field_types import Row
+from node.responses.times import format_time
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry, AuditLog, State

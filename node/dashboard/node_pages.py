@@ -13,9 +13,9 @@ from node.api.v1.nodes import REPLICATION_HISTORY_PATH, change_nodes, leader_row
 from node.dashboard.badges import Badge
 from node.dashboard.layout import form, page, redirect_with_message, render_page
 from node.monitoring.cluster_status import node_rows
-from node.monitoring.node_status import NodeStatus
 from node.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
 from node.monitoring.upgrade_status import upgrade_status
+from node.responses.node_status import NodeStatus
 
 LEADER_TERMS_SHOWN = 10
 IN_SYNC: Badge = ("In sync", "ok")

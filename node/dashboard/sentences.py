@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from itertools import groupby, islice
 from operator import attrgetter
 
-from node.api.v1.rows import format_time
+from node.responses.times import format_time
 from node.state.changes.audit import RecordPair, read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.state import AuditEntry, Event, State

@@ -19,9 +19,6 @@ from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer
 from node.api.record_index import natural_key
 from node.api.v1 import overrides
-from node.api.v1.push import TargetStatus
-from node.api.v1.rows import Row
-from node.api.v1.service_rows import ServiceSummary, service_row
 from node.api.v1.service_tests import ServiceTestRow, plan_trial, run_trial
 from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
 from node.dashboard.layout import form, format_duration, page, redirect_after, render_page, url_part
@@ -32,6 +29,10 @@ from node.health import combinations
 from node.health.service import Endpoint, Service
 from node.health.verdict import quorum
 from node.probe.history import LATENCY_SPANS, Bar
+from node.responses.builders.push import iter_target_statuses
+from node.responses.builders.services import service_row
+from node.responses.field_types import Row
+from node.responses.services import ServiceSummary
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, ServiceState, listed_services, published_addresses
 from node.util.fields import Field, options, to_data
@@ -181,7 +182,8 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
     stored, histories = await _find_with_histories(context, request, span)
     state, service = context.state(), stored.service
     targets = sorted(name for name, target in state.targets.items() if target.spec.covers(service.zone))
-    pushes = dict(zip(targets, TargetStatus.of(context, state, targets), strict=True)) if targets else {}
+    statuses = iter_target_statuses(state, targets, context.pushes()) if targets else ()
+    pushes = {status.name: status for status in statuses}
 
     def show() -> Response:
         row = service_row(stored)

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from math import floor
 from typing import NamedTuple
 
-from node.api.v1.service_rows import EndpointRow
 from node.health.check import describe_check, write_check
 from node.health.service import Service
 from node.probe.history import Bar, uptime_percent
+from node.responses.services import EndpointRow
 from node.util.text import pluralize
 
 _BADGES = {

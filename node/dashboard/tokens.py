@@ -12,13 +12,20 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.responses import write_response
-from node.api.v1.rows import DAY_MS
-from node.api.v1.tokens import EXPIRES_S_MAX, TOKENS, TokenStatus, delete_token, has_no_other_way, put_token
+from node.api.v1.tokens import (
+    EXPIRES_S_MAX,
+    TOKENS,
+    delete_token,
+    has_no_other_way,
+    iter_token_statuses,
+    put_token,
+)
 from node.dashboard.layout import form, page, render_page
 from node.dashboard.login import count_attempt
 from node.dashboard.paging import read_page
 from node.dashboard.preview import call_api, propose_or_preview, read_numbers, show_after
 from node.dashboard.roles import read_scopes, role_of, role_picker
+from node.responses.times import DAY_MS
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken
 from node.state.state import TokenState
@@ -73,7 +80,7 @@ def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") ->
         names = {key: name for key, name in names.items() if name.startswith(f"{identity.user}/")}
     keys = [key for key, name in names.items() if text.lower() in name.lower()]
     paging = read_page(request.query, len(keys))
-    tokens = TokenStatus.of(context, state, keys[paging.start : paging.end])
+    tokens = iter_token_statuses(context, state, keys[paging.start : paging.end])
     return render_page(
         "tokens.html.j2", context, request, part="settings", tab="tokens", command=TOKEN.list_command,
         rows=[(token, role_of(token.scopes)) for token in tokens], total=len(names), text=text, paging=paging,

@@ -11,7 +11,7 @@ from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.responses import write_response
 from node.api.v1.tokens import has_no_other_way, require_not_file_token
-from node.api.v1.users import UserStatus
+from node.api.v1.users import iter_user_statuses
 from node.dashboard.account import read_password
 from node.dashboard.layout import form, page, redirect_after, render_page
 from node.dashboard.paging import read_page
@@ -39,7 +39,7 @@ def get_users(context: ApiContext, request: Request) -> Response:
         text = request.query.get("q", "").strip()
         names = sorted(name for name in state.users if text.lower() in name.lower())
         paging = read_page(request.query, len(names))
-        users = UserStatus.of(context, state, names[paging.start : paging.end])
+        users = iter_user_statuses(context, state, names[paging.start : paging.end])
         return render(
             "users.html.j2", command=USER.list_command, text=text, paging=paging, total=len(state.users),
             rows=[(user, role_of(user.scopes), bool(state.users[user.name].subject)) for user in users],

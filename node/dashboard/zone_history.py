@@ -11,10 +11,11 @@ from node.api.http.http_types import Compute, Request
 from node.api.http.names import named_zone
 from node.api.http.query_params import read_count
 from node.api.record_index import record_text, records_of
-from node.api.v1.rows import Row, format_time
 from node.dashboard.layout import page
 from node.dashboard.record_fields import write_seconds
 from node.dashboard.zones import AUDIT_ENTRIES_READ, may_read_entry, render_zone_page, zones_of_entry
+from node.responses.field_types import Row
+from node.responses.times import format_time
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.undo import find_differences

@@ -22,7 +22,6 @@ from node.api.record_index import Record, record_text
 from node.api.v1.classes import rrset_rows
 from node.api.v1.models import COMMENT_CHARACTERS_MAX
 from node.api.v1.responses import write_response
-from node.api.v1.rows import Row
 from node.api.v1.rrsets import alias_addresses
 from node.dashboard import record_fields
 from node.dashboard.badges import Badge, health_badge
@@ -40,6 +39,7 @@ from node.dashboard.record_fields import (
 )
 from node.dashboard.zones import render_zone_page, zone_path
 from node.monitoring.last_queried import refresh_last_queried
+from node.responses.field_types import Row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import State, is_read_only, why_read_only

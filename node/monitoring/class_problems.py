@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 
 from node.api.http.cancellation import until_cancelled
-from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.problem_rows import problem_row
+from node.responses.problems import StatusProblem
 from node.state.state import State
 
 NAMES_SHOWN_MAX = 3

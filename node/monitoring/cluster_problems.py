@@ -9,13 +9,10 @@ a problem in log lines and notifications: they must stay the same while it lasts
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from typing import Literal
 
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
-from node.api.v1.rows import Row, format_time
-from node.api.v1.service_rows import ServiceSummary, service_row
 from node.monitoring.class_problems import find_class_problems
 from node.monitoring.delivery_problems import (
     find_push_problems,
@@ -29,8 +26,7 @@ from node.monitoring.node_problems import (
     find_fault_problems,
     find_node_problems,
 )
-from node.monitoring.node_status import NodeStatus
-from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.problem_rows import problem_row
 from node.monitoring.replication_problems import (
     find_consistency_problems,
     find_digest_problems,
@@ -43,12 +39,17 @@ from node.monitoring.signing_problems import find_signing_problems
 from node.monitoring.trust_problems import find_token_problems, find_trust_problems
 from node.monitoring.upgrade_status import find_upgrade_problems
 from node.monitoring.zone_problems import find_record_faults
+from node.responses.builders.services import service_row
+from node.responses.field_types import Row
+from node.responses.node_status import NodeStatus
+from node.responses.problems import StatusProblem
+from node.responses.services import ServiceSummary
+from node.responses.status import Health
+from node.responses.times import format_time
 from node.state.state import State, ZoneView
 from node.util.text import DIVERGED_TEXT
 from node.zone.name import Name
 from raft.status import RaftStatus
-
-Health = Literal["healthy", "degraded", "critical"]
 
 REPLICA_PROBLEMS_MAX = 3
 """If more replicas have the same problem, it is reported once."""

@@ -8,35 +8,36 @@ import asyncio
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Annotated
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
-from msgspec import UNSET, Struct
+from msgspec import UNSET
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import until_cancelled
-from node.api.http.field_types import Index, reference
 from node.api.http.http_types import Compute, Request, compute_if_large
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer, announced_url
-from node.api.v1.push import TARGETS
-from node.api.v1.rows import DAY_MS, Row, format_time
-from node.api.v1.service_rows import ServiceSummary, service_row
-from node.api.v1.zone_rows import ZoneSummary
 from node.metrics.counters import ProbeSummary
-from node.monitoring.cluster_problems import Health, find_problems, health_of
-from node.monitoring.node_status import (
+from node.monitoring.cluster_problems import find_problems, health_of
+from node.monitoring.replica_rows import best_reports, report_replicas
+from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
+from node.responses.builders.push import target_rows
+from node.responses.builders.services import service_row
+from node.responses.field_types import Row
+from node.responses.node_status import (
     CertificateRow,
     Consistency,
     NodeState,
     NodeStatus,
     ProberStatus,
+    ReplicaReport,
 )
-from node.monitoring.problem_rows import StatusProblem
-from node.monitoring.replica_rows import ReplicaReport, best_reports, report_replicas
-from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
+from node.responses.problems import StatusProblem
+from node.responses.status import ClusterStatus, LogFormats
+from node.responses.times import DAY_MS, format_time
+from node.responses.zones import ZoneSummary
 from node.state.model.command import Member
 from node.state.node_tags import decode
 from node.state.state import State, ZoneView, count_rrsets, is_served, listed_services
@@ -119,7 +120,7 @@ def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) ->
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row.name == context.node]
     return find_problems(
-        context, state, replica, nodes, TARGETS.show_all(context, state), {}, is_for_people=False
+        context, state, replica, nodes, target_rows(state, context.pushes()), {}, is_for_people=False
     )
 
 
@@ -196,34 +197,6 @@ async def compute_with_status(
     return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))
 
 
-class LogFormats(Struct):
-    """Format of the cluster, newest format that a node reads, and nodes that block the upgrade."""
-
-    present: int
-    newest: int
-    blocked_by: list[str]
-
-
-class ClusterStatus(Struct):
-    """Status of the cluster as one node sees it."""
-
-    cluster: str
-    health: Health
-    node: str
-    leader: str | None
-    term: int
-    quorum: bool
-    commit_index: Index
-    applied_index: Index
-    state_digest: str
-    format: LogFormats
-    nodes: list[NodeStatus]
-    services: list[ServiceSummary]
-    pushes: list[Annotated[Row, reference("PushTarget")]]
-    zones: list[ZoneSummary]
-    problems: list[StatusProblem]
-
-
 def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> ClusterStatus:
     """Return the status document from this node's view and the status of the others."""
     state, replica, nodes = context.state(), context.cluster.status(), node_rows(context, answers)
@@ -231,7 +204,7 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Clus
     newest = max(state.format, newest_read(nodes))
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     zones = (state.zones[name] for name in sort_names(state.zones))
-    pushes = TARGETS.show_all(context, state)
+    pushes = target_rows(state, context.pushes())
     services = {
         fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(listed_services(state)))
     }

@@ -3,9 +3,11 @@
 from collections.abc import Iterator
 
 from node.api.context import ApiContext
-from node.api.v1.rows import Row, format_time
-from node.monitoring.node_status import NodeStatus
-from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.problem_rows import problem_row
+from node.responses.field_types import Row
+from node.responses.node_status import NodeStatus
+from node.responses.problems import StatusProblem
+from node.responses.times import format_time
 from node.state.state import State, entry_time_ms
 from node.util.text import pluralize
 from node.util.times import is_in_future

@@ -3,10 +3,11 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from node.api.v1.rows import format_time
 from node.health.hosts import HostState
 from node.health.service import alias_target
-from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.problem_rows import problem_row
+from node.responses.problems import StatusProblem
+from node.responses.times import format_time
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.state import ServiceState, State, entry_time_ms, published_addresses
 from node.util.times import is_in_future

@@ -14,8 +14,9 @@ from itertools import chain, islice
 
 from node.api.context import ApiContext
 from node.dns.tree_walk import NAME_STARTS, NameStatus, locate, targets_of
-from node.monitoring.last_query_cache import LastQueried, References
+from node.monitoring.last_query_cache import References
 from node.monitoring.traffic import Traffic, ask_nodes
+from node.responses.stats import LastQueried
 from node.state.state import State
 from node.stats.database import NAME_DAYS
 from node.stats.reader import Question

@@ -3,25 +3,9 @@
 import asyncio
 import time
 from dataclasses import dataclass, field
-from typing import Annotated
 
-from msgspec import Struct
-
-from node.api.http.field_types import doc
+from node.responses.stats import LastQueried
 from node.zone.name import Name
-
-
-class LastQueried(Struct):
-    """When a name was last queried. Days begin at midnight UTC."""
-
-    name: str
-    days_ago: Annotated[int | None, doc("day of the last known query: 0 is today; null if none is known")]
-    unused_s: Annotated[int, doc("time for which it was certainly not queried")]
-    text: Annotated[str, doc("such as: today, 3 days ago, not in 30 days, unknown")]
-    reason: Annotated[
-        str, doc("why nothing is known about the time before unused_s; empty if it was queried then")
-    ]
-    sentence: Annotated[str, doc("the same as a sentence")]
 
 
 @dataclass(slots=True)

@@ -12,12 +12,14 @@ from heapq import nsmallest
 from typing import TYPE_CHECKING, Any, get_args
 
 from node.api.context import ApiContext
-from node.api.v1.push import TARGETS
-from node.api.v1.rows import Row
-from node.api.v1.service_rows import ServiceSummary, service_row
+from node.health.terms import HostStatus
 from node.metrics.counters import Histogram
 from node.monitoring.host_problems import iter_hosts
-from node.state.host_explanation import HostStatus, host_status, is_outvoted
+from node.responses.builders.push import target_rows
+from node.responses.builders.services import service_row
+from node.responses.field_types import Row
+from node.responses.services import ServiceSummary
+from node.state.host_explanation import host_status, is_outvoted
 from node.state.state import ServiceState, State, listed_services
 from node.zone.name import Name, plain, sort_key
 
@@ -259,7 +261,7 @@ def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     """Yield what this node has applied."""
     state = context.state()
     listed = listed_services(state)
-    services, pushes = _first_services(listed), TARGETS.show_all(context, state)
+    services, pushes = _first_services(listed), target_rows(state, context.pushes())
     shown = sum(len(service.endpoints) for service in services)
     count = sum(len(stored.endpoints) for stored in listed.values())
     yield _gauge("zones", "Zones.", len(state.zones))

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
-from node.monitoring.node_status import NodeStatus, ProberStatus
-from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.problem_rows import problem_row
+from node.responses.node_status import NodeStatus, ProberStatus
+from node.responses.problems import StatusProblem
 from node.state.state import State
 from node.util.addresses import host_of, is_host_name, port_of
 from node.util.text import describe_halt, pluralize

@@ -1,22 +1,7 @@
 """The form of a problem in the status."""
 
-from typing import Annotated
-
-from msgspec import Struct
-
-from node.api.http.field_types import Timestamp, doc
+from node.responses.problems import StatusProblem
 from node.util.faults import FaultSeverity
-
-
-class StatusProblem(Struct):
-    """Something that needs attention, or a note on overrides and maintenance."""
-
-    code: Annotated[str, doc("machine-readable code")]
-    subject: Annotated[str, doc("the node, zone, service, push target or receiver, if any")]
-    severity: FaultSeverity
-    text: str
-    since_at: Timestamp
-    next: Annotated[list[str], doc("the command to run next")]
 
 
 def problem_row(

@@ -5,31 +5,15 @@ best: only the leader knows how much of the log each replica has.
 """
 
 from collections.abc import Mapping
-from typing import Annotated
 
 import msgspec
-from msgspec import Struct
 
-from node.api.http.field_types import doc
 from node.api.peers import PeerAnswer, announced_url
-from node.monitoring.problem_rows import StatusProblem
+from node.responses.node_status import ReplicaReport
+from node.responses.problems import StatusProblem
 from node.state.node_tags import decode
 from node.util.text import one_line
 from raft.status import PeerStatus, RaftStatus
-
-
-class ReplicaReport(Struct):
-    """What a voter knows of a replica from their Raft connection."""
-
-    api: Annotated[str, doc("the API URL that it announced; empty if unknown")]
-    connected: bool
-    last_contact_s: float | None
-    index: Annotated[int | None, doc("the last log entry that it is known to have")]
-    lag_entries: int | None
-    version: str | None
-    reads_format: int | None
-    is_empty: Annotated[bool, doc("it has confirmed no data to this leader")]
-    halt_reason: Annotated[str | None, doc("why it has stopped applying the log")]
 
 
 def report_replicas(status: RaftStatus) -> dict[str, ReplicaReport]:

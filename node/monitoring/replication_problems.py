@@ -6,9 +6,10 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from node.monitoring.node_status import Consistency, NodeStatus
-from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.problem_rows import problem_row
 from node.monitoring.zone_problems import DAY_S
+from node.responses.node_status import Consistency, NodeStatus
+from node.responses.problems import StatusProblem
 from node.state.state import State
 from node.util.text import pluralize
 from raft.status import RaftStatus

@@ -3,12 +3,13 @@
 from collections.abc import Iterator
 
 from node.api.http.cancellation import until_cancelled
-from node.api.v1.rows import format_time
-from node.api.v1.service_rows import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.health.combinations import find_idle_settings
 from node.health.service import Endpoint, alias_target
 from node.health.verdict import evaluate_votes
-from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.problem_rows import problem_row
+from node.responses.problems import StatusProblem
+from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
+from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.util.times import is_in_future

@@ -4,15 +4,13 @@ import asyncio
 from collections import Counter
 from dataclasses import dataclass
 from functools import partial
-from typing import Annotated
 from urllib.parse import quote
 
 import msgspec
-from msgspec import Struct
 
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
 from node.api.http.problem_details import Problem
+from node.responses.stats import MissingNode
 from node.state.state import State, ZoneView
 from node.stats.reader import Question, Report, read_report
 from node.stats.samples import DAY_S
@@ -20,13 +18,6 @@ from node.zone.name import Name, plain
 
 NODE_PATH = "/v1/stats/node"
 RANGES_S = {"1h": 3_600, "24h": DAY_S, "7d": 7 * DAY_S, "30d": 30 * DAY_S}
-
-
-class MissingNode(Struct):
-    """A node whose traffic is missing or out of date."""
-
-    node: str
-    reason: Annotated[str, doc("why, in words")]
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,9 +5,10 @@ from collections.abc import Iterator, Sequence
 from typing import Literal
 
 from node.api.context import Token
-from node.api.v1.rows import DAY_MS, format_time
-from node.monitoring.node_status import CertificateRow, NodeStatus
-from node.monitoring.problem_rows import StatusProblem, problem_row
+from node.monitoring.problem_rows import problem_row
+from node.responses.node_status import CertificateRow, NodeStatus
+from node.responses.problems import StatusProblem
+from node.responses.times import DAY_MS, format_time
 from node.state.apply.tokens import has_administrator, is_administrator
 from node.state.model.token_scopes import Need, allows
 from node.state.state import State

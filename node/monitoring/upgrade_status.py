@@ -2,42 +2,12 @@
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Annotated, Literal
 
-from msgspec import Struct
-
-from node.api.http.field_types import doc
 from node.monitoring.node_problems import LAG_ENTRIES_MAX
-from node.monitoring.node_status import NodeStatus
-from node.monitoring.problem_rows import StatusProblem, problem_row
-
-UpgradeStep = Literal["none", "upgrade", "wait", "finish"]
-
-
-class UpgradeNode(Struct):
-    """The program of a node; null if the node does not answer."""
-
-    name: str
-    role: Literal["leader", "voter", "learner", "replica"]
-    version: str | None
-    reads_format: Annotated[int | None, doc("the newest format of its version")]
-
-
-class UpgradeStatus(Struct):
-    """The state of an upgrade, and its next step."""
-
-    step: Annotated[
-        UpgradeStep,
-        doc(
-            "none: no upgrade is in progress; upgrade: next_node may be restarted with the new version; "
-            "wait: another node is not ready; finish: all nodes are upgraded"
-        ),
-    ]
-    next_node: Annotated[str | None, doc("the node to upgrade next; with step none, the one to begin with")]
-    text: Annotated[str, doc("what to do, for people")]
-    format: Annotated[int, doc("the format of the cluster")]
-    newest_format: Annotated[int, doc("the newest format that a voter or learner reads")]
-    nodes: Annotated[list[UpgradeNode], doc("in the order in which to upgrade them")]
+from node.monitoring.problem_rows import problem_row
+from node.responses.node_status import NodeStatus
+from node.responses.problems import StatusProblem
+from node.responses.upgrade import UpgradeNode, UpgradeStatus, UpgradeStep
 
 
 def newest_read(nodes: Iterable[NodeStatus]) -> int:

@@ -1,10 +1,7 @@
 """Say in words where the addresses of a host name come from. All commands and pages show these texts."""
 
-from typing import Literal
-
 from node.health.hosts import KEEP_MS, HostReport, HostState
-
-HostStatus = Literal["resolved", "pending", "unresolved"]
+from node.health.terms import HostStatus
 
 _NO_ADDRESS = "NXDOMAIN or no address"
 

@@ -37,7 +37,7 @@ from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.http.http_types import LOCAL, Identity, Request
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.sockets import UNIX
-from node.api.v1.rows import DAY_MS
+from node.responses.times import DAY_MS
 from node.state.apply.tokens import DAYS_APART_MAX, find_token
 from node.state.apply.users import token_rights
 from node.state.model.command_types import ApiToken, RecordTokenUses

@@ -13,12 +13,12 @@ from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.field_types import Index, doc
 from node.api.http.json_encoding import JSON, encode
 from node.api.http.problem_details import Problem, render_problem
 from node.api.http.worker_pool import wait_forever
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.health.service import Service
+from node.responses.field_types import Index, doc
 from node.state.model.command import Command
 from node.state.model.token_scopes import covers, includes, includes_in_zone
 from node.state.state import Accepted, Event, Refused, State

@@ -11,12 +11,12 @@ from typing import Any, TypeVar, get_args, get_type_hints
 from msgspec import Struct
 
 from node.api.context import ApiContext
-from node.api.http.field_types import SPEC_IN_ROW
 from node.api.http.http_types import Request
 from node.api.http.json_encoding import as_dict
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.routes import LIMIT_MAX
+from node.api.http.spec_rows import SPEC_IN_ROW
 from node.util.fields import keys_of
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.zone.name import Name, plain, sort_key

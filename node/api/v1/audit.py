@@ -9,7 +9,6 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled
-from node.api.http.field_types import Index, Timestamp, doc
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
@@ -19,7 +18,8 @@ from node.api.http.routes import Route
 from node.api.v1.bulk import AppliedPlan, PlanChange, PlanRow, change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
-from node.api.v1.rows import format_time, parse_time
+from node.responses.field_types import Index, Timestamp, doc
+from node.responses.times import format_time, parse_time
 from node.state.changes.audit import is_about
 from node.state.changes.audit_log import chain_start, first_changed, iter_newest, recorded_hash
 from node.state.changes.plan import Plan, TooManyDifferences

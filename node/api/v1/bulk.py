@@ -22,7 +22,6 @@ from node.api.auth.confirmation import require_confirmation
 from node.api.auth.zone_access import identity_on
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled, until_cancelled
-from node.api.http.field_types import Index, doc
 from node.api.http.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import as_dict, encode
 from node.api.http.problem_details import Problem, refusal_problem
@@ -30,8 +29,8 @@ from node.api.http.request_body import read_model
 from node.api.http.routes import Route, find_route
 from node.api.v1.models import BatchBody, Operation
 from node.api.v1.responses import write_response
-from node.api.v1.rows import Row
-from node.api.v1.zone_rows import settings_row
+from node.responses.builders.zones import settings_row
+from node.responses.field_types import Index, Row, doc
 from node.state import backup, snapshot
 from node.state.all_kinds import KINDS
 from node.state.changes import plan as wire

@@ -1,9 +1,9 @@
 """/v1/catalogs, /v1/secondaries."""
 
 from collections.abc import Iterator, Sequence
-from typing import Self
 
 import msgspec
+from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -12,33 +12,33 @@ from node.api.http.names import named_zone
 from node.api.http.query_params import list_response, page_of_names, read_limit
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.api.v1.rows import Row
+from node.responses.field_types import Row
 from node.state.apply.catalogs import CATALOG, members_of
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import State
 from node.zone.name import Name, plain
 
 
-class CatalogStatus(Status):
+class CatalogStatus(Struct):
     """The present contents of a catalog zone."""
 
     members: list[str]
     serial: int
 
-    @classmethod
-    def of(cls, _context: ApiContext, state: State, keys: Sequence[Name]) -> Iterator[Self]:
-        """Yield the members and the serial of each catalog."""
-        for name in keys:
-            members = sorted(map(plain, members_of(state, name)))
-            yield cls(members, state.zones[name].serial)
 
-    @staticmethod
-    def work(state: State) -> int:
-        """Return the number of zones, as each may be a member."""
-        return len(state.zones)
+def _iter_statuses(_context: ApiContext, state: State, keys: Sequence[Name]) -> Iterator[CatalogStatus]:
+    """Yield the members and the serial of each catalog."""
+    for name in keys:
+        members = sorted(map(plain, members_of(state, name)))
+        yield CatalogStatus(members, state.zones[name].serial)
 
 
-CATALOGS = add_routes(CATALOG, status=CatalogStatus)
+def _count_possible_members(state: State) -> int:
+    """Return the number of zones, as each may be a member."""
+    return len(state.zones)
+
+
+CATALOGS = add_routes(CATALOG, status=Status(CatalogStatus, _iter_statuses, _count_possible_members))
 
 
 @Route(

@@ -8,7 +8,6 @@ from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
@@ -16,6 +15,7 @@ from node.api.http.routes import Route
 from node.certificates import replicas
 from node.certificates.authority import CertificateError, load_authority
 from node.certificates.rules import ClusterTime
+from node.responses.field_types import doc
 from raft.errors import RaftError
 from raft.identity import NodeIdentity
 from raft.network.tls import read_revoked

@@ -4,14 +4,13 @@ import base64
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import Annotated, Self
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta, Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.field_types import Index
 from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.http.names import default_ttl, named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
@@ -22,6 +21,7 @@ from node.api.v1.kinds import Status, add_routes
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import live_object_response, propose_write
 from node.api.v1.rrsets import RRsetWritten, read_patch, read_path, with_rdatas
+from node.responses.field_types import Index
 from node.state.apply import classes
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import (
@@ -94,22 +94,22 @@ class ClassRRsetRow(Struct):
     index: Index
 
 
-class ClassStatus(Status):
+class ClassStatus(Struct):
     """What uses a client class."""
 
     maps: list[str]
     rrsets: int
 
-    @classmethod
-    def of(cls, _context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
-        """Yield the maps and the number of RRsets of each class."""
-        counts = Counter(rrset.class_name for rrset in classes.iter_class_rrsets(state))
-        for name in keys:
-            maps = sorted(loaded.name for loaded in state.class_maps.values() if name in loaded.classes)
-            yield cls(maps, counts[name])
+
+def _iter_statuses(_context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[ClassStatus]:
+    """Yield the maps and the number of RRsets of each class."""
+    counts = Counter(rrset.class_name for rrset in classes.iter_class_rrsets(state))
+    for name in keys:
+        maps = sorted(loaded.name for loaded in state.class_maps.values() if name in loaded.classes)
+        yield ClassStatus(maps, counts[name])
 
 
-CLASSES = add_routes(CLASS, status=ClassStatus)
+CLASSES = add_routes(CLASS, status=Status(ClassStatus, _iter_statuses))
 
 
 def _map_row(name: str, state: State) -> ClassMapRow | None:

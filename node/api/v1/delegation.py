@@ -6,9 +6,9 @@ from typing import Annotated
 from msgspec import Struct
 
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.v1.signed_zones import ds_texts
+from node.responses.builders.dnssec import ds_texts
+from node.responses.field_types import doc
 from node.state.model.zone_settings import zone_settings
 from node.state.state import State
 from node.util.addresses import host_of, is_host_name

@@ -11,7 +11,6 @@ from starlette.responses import Response
 from node.api.auth.authentication import require_scope
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
 from node.api.http.http_types import Compute, Parameter, Proposal, Request, Written, json_response
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
@@ -26,7 +25,9 @@ from node.api.v1.imported_keys import (
     require_one_nsec3_chain,
 )
 from node.api.v1.responses import write_response
-from node.api.v1.signed_zones import SignedZone, replica_warnings, signing_row
+from node.responses.builders.dnssec import replica_warnings, signing_row
+from node.responses.dnssec import SignedZone
+from node.responses.field_types import doc
 from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning

@@ -6,8 +6,8 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from node.api.http.field_types import Index, Timestamp, doc
-from node.api.v1.rows import format_time
+from node.responses.field_types import Index, Timestamp, doc
+from node.responses.times import format_time
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State
 

@@ -11,7 +11,6 @@ from starlette.responses import Response
 from node.api.auth.authentication import may_still_read
 from node.api.context import ApiContext
 from node.api.http.cancellation import until_cancelled
-from node.api.http.field_types import Index, Timestamp, doc
 from node.api.http.http_types import (
     Compute,
     EventStream,
@@ -28,9 +27,10 @@ from node.api.http.query_params import read_count, read_limit
 from node.api.http.routes import LIMIT, Route
 from node.api.v1.classes import read_client
 from node.api.v1.event_rows import EventRow, event_row
-from node.api.v1.rows import format_time
 from node.dns.explain import explain, explain_at
 from node.health.service import canonical_address
+from node.responses.field_types import Index, Timestamp, doc
+from node.responses.times import format_time
 from node.state.apply.classes import iter_class_rrsets
 from node.state.changes.entry_details import RecordChange, ServiceChange, entry_details
 from node.state.changes.history import HistoryUnavailable, state_at

@@ -17,7 +17,6 @@ from starlette.responses import Response
 from node.api.auth.authentication import BadToken
 from node.api.auth.token_sessions import hash_secret
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem, outcome_problem, refusal_problem
 from node.api.http.request_body import Body, read_model
@@ -33,6 +32,7 @@ from node.certificates.authority import (
 from node.config.machine import shared_files
 from node.config.model import Config
 from node.config.nodes import DNS_PORT
+from node.responses.field_types import doc
 from node.state.apply.join_tokens import NEW_TOKEN_HINT, find_join_token, join_actor, token_refusal
 from node.state.model.command import Member
 from node.state.model.command_types import UseJoinToken

@@ -1,18 +1,18 @@
 """/v1/join-tokens."""
 
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Literal, Self
+from typing import Annotated, Literal
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from node.api.context import ApiContext
-from node.api.http.field_types import Timestamp, doc
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.api.v1.rows import format_time
+from node.responses.field_types import Timestamp, doc
+from node.responses.times import format_time
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command_types import JoinToken
 from node.state.state import State
@@ -39,7 +39,7 @@ class JoinTokenBody(Body):
     replaces: Annotated[str | None, doc("the lost node whose name and role the machine gets")] = None
 
 
-class JoinTokenStatus(Status):
+class JoinTokenStatus(Struct):
     """A join token without the hash of its secret."""
 
     name: str
@@ -51,26 +51,28 @@ class JoinTokenStatus(Status):
     created_by: str
     expires_at: Timestamp
 
-    @classmethod
-    def of(cls, context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
-        """Yield what administrators may see of each token."""
-        now_ms = context.cluster.now_ms()
-        for name in keys:
-            row = state.join_tokens[name]
-            is_expired = row.spec.expires_ms <= now_ms
-            yield cls(
-                name=name,
-                role=row.spec.role,
-                replaces=row.spec.replaces or None,
-                state="used" if row.node else "expired" if is_expired else "unused",
-                used_by=row.node or None,
-                created_at=format_time(row.at_ms),
-                created_by=row.actor,
-                expires_at=format_time(row.spec.expires_ms),
-            )
+
+def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[JoinTokenStatus]:
+    """Yield what administrators may see of each token."""
+    now_ms = context.cluster.now_ms()
+    for name in keys:
+        row = state.join_tokens[name]
+        is_expired = row.spec.expires_ms <= now_ms
+        yield JoinTokenStatus(
+            name=name,
+            role=row.spec.role,
+            replaces=row.spec.replaces or None,
+            state="used" if row.node else "expired" if is_expired else "unused",
+            used_by=row.node or None,
+            created_at=format_time(row.at_ms),
+            created_by=row.actor,
+            expires_at=format_time(row.spec.expires_ms),
+        )
 
 
-JOIN_TOKENS = add_routes(JOIN_TOKEN, status=JoinTokenStatus, verbs=("list", "get", "delete"))
+JOIN_TOKENS = add_routes(
+    JOIN_TOKEN, status=Status(JoinTokenStatus, _iter_statuses), verbs=("list", "get", "delete")
+)
 
 
 @Route("PUT", "/v1/join-tokens/{name}", JOIN_TOKEN.write_scope, JoinTokenBody)

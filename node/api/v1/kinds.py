@@ -1,6 +1,6 @@
 """The routes of a kind of plain object: list, get, put and delete.
 
-    LABELS = add_routes(LABEL, status=LabelStatus)
+    LABELS = add_routes(LABEL, status=Status(LabelStatus, iter_label_statuses))
 
 The ``Kind`` gives the path and the scopes. A request has the keys of the spec. A response has these keys with secrets
 hidden, the fields of the status, and ``index``.
@@ -9,17 +9,16 @@ A spec that is not a ``Spec``, such as a token, has no keys that say what is pub
 such a kind must have ``name``.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial, update_wrapper
-from typing import Any, Literal, Self
+from typing import Any, Literal
 
 import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.body_data import read_data
-from node.api.http.field_types import SPEC_IN_ROW, Index
 from node.api.http.http_types import (
     Handler,
     Parameter,
@@ -34,31 +33,37 @@ from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import list_page, read_flag
 from node.api.http.request_body import read_object
 from node.api.http.routes import FLAG, Route
+from node.api.http.spec_rows import SPEC_IN_ROW
 from node.api.v1.responses import live_object_response, propose_write
-from node.api.v1.rows import Row
+from node.responses.builders.kinds import object_row
+from node.responses.field_types import Index, Row
 from node.state.kinds import Kind, key_text
 from node.state.model.command import Command
 from node.state.state import TABLES, State
-from node.util.fields import Spec, hide_secrets, to_data
+from node.util.fields import Spec
 from node.zone.name import Name
 
 Verb = Literal["list", "get", "put", "delete"]
 Indexes = Callable[[ApiContext, State], Mapping[Any, int]]
 
 
-class Status(msgspec.Struct):
-    """The fields of a response besides the spec and ``index``. Subclasses add them."""
+@dataclass(frozen=True)
+class Status:
+    """The fields of a response besides the spec and ``index``."""
 
-    @classmethod
-    def of(cls, _context: ApiContext, _state: State, keys: Sequence[Any]) -> Iterator[Self]:
-        """Yield the status for each key. It gets all keys at once, so that it can share work between them."""
-        for _ in keys:
-            yield cls()
+    struct: type[msgspec.Struct]
+    """From ``node.responses``."""
+    build: Callable[[ApiContext, State, Sequence[Any]], Iterable[msgspec.Struct]]
+    """Yields the struct for each key. It gets all keys at once, so that it can share work between them."""
+    work: Callable[[State], int] = lambda _state: 0
+    """Returns how many rows of other tables ``build`` reads. If they are many, it runs in a thread."""
 
-    @staticmethod
-    def work(_state: State) -> int:
-        """Return how many rows of other tables ``of`` reads. If they are many, it runs in a thread."""
-        return 0
+
+class _NoFields(msgspec.Struct):
+    pass
+
+
+_NO_STATUS = Status(_NoFields, lambda _context, _state, keys: [_NoFields()] * len(keys))
 
 
 @dataclass(frozen=True)
@@ -66,7 +71,7 @@ class KindRoutes:
     """The handlers of a kind. The dashboard and the handlers that are written by hand call them, too."""
 
     kind: Kind[Any]
-    status: type[Status]
+    status: Status
     indexes: Indexes
 
     def show_all(self, context: ApiContext, state: State) -> list[Row]:
@@ -81,16 +86,9 @@ class KindRoutes:
         return self._show(context, state, {key: index})[0]
 
     def _show(self, context: ApiContext, state: State, indexes: Mapping[Any, int]) -> list[Row]:
-        keys, rows = list(indexes), []
-        for key, status in zip(keys, self.status.of(context, state, keys), strict=True):
-            row: Row = {}
-            spec = self.kind.find(state, key)
-            if isinstance(spec, Spec):
-                row |= hide_secrets(type(spec), to_data(spec))
-            row |= msgspec.to_builtins(status)
-            row["index"] = indexes[key]
-            rows.append(row)
-        return rows
+        keys = list(indexes)
+        statuses = zip(keys, self.status.build(context, state, keys), strict=True)
+        return [object_row(self.kind.find(state, key), status, indexes[key]) for key, status in statuses]
 
     def find_key(self, context: ApiContext, state: State, name: str) -> Any:
         """Return the key of the object with this name. Raises ``Problem`` if there is none."""
@@ -153,7 +151,7 @@ class KindRoutes:
 def add_routes(
     kind: Kind[Any],
     *,
-    status: type[Status] = Status,
+    status: Status = _NO_STATUS,
     verbs: Sequence[Verb] = ("list", "get", "put", "delete"),
     indexes: Indexes | None = None,
 ) -> KindRoutes:
@@ -186,11 +184,11 @@ def _indexes_in_table(kind: Kind[Any], _context: ApiContext, state: State) -> di
     return {key: rows[key].index for key in sorted(rows, key=key_text)}
 
 
-def _define_response(kind: Kind[Any], status: type[Status]) -> Any:
+def _define_response(kind: Kind[Any], status: Status) -> Any:
     """Return the type of a response, for OpenAPI and ``?fields=``. The noun "push target" gives ``PushTarget``."""
     name = kind.noun.title().replace(" ", "")
     response = msgspec.defstruct(
-        name, [("index", Index)], bases=(status,), namespace={"__doc__": f"A {kind.noun}."}
+        name, [("index", Index)], bases=(status.struct,), namespace={"__doc__": f"A {kind.noun}."}
     )
     if issubclass(kind.spec, Spec):
         SPEC_IN_ROW[response] = kind.spec

@@ -14,7 +14,6 @@ from node.api.auth.authentication import authenticate_again
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
 from node.api.dry_run import DryRun, ExpectedEvent
-from node.api.http.field_types import Index, Timestamp, doc
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.query_params import list_page
@@ -22,11 +21,12 @@ from node.api.http.request_body import read_model
 from node.api.http.routes import DRY_RUN, Route
 from node.api.peers import PeerAnswer
 from node.api.v1.models import LogBody, NodeBody, NodeChange, ReplaceBody
-from node.api.v1.rows import format_time, parse_time
 from node.monitoring import replication_history
 from node.monitoring.cluster_status import node_rows
-from node.monitoring.node_status import NodeStatus
 from node.monitoring.replication_history import Lags, LeaderTerm
+from node.responses.field_types import Index, Timestamp, doc
+from node.responses.node_status import NodeStatus
+from node.responses.times import format_time, parse_time
 from node.state.model.command import Member
 from node.state.state import State
 from node.util import logs

@@ -1,20 +1,21 @@
 """/v1/notify. ``node.api.v1.sealed_tables`` says why the writes have their own handlers."""
 
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Literal, Self
+from typing import Annotated, Literal
 
 import msgspec
+from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.field_types import Timestamp
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.api.v1.rows import format_time
 from node.api.v1.sealed_tables import Source, delete_table, list_tables, patch_table, put_table, source_of
 from node.config.schema import NotifyTable
+from node.responses.field_types import Timestamp
+from node.responses.times import format_time
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.notification import NotificationError
@@ -23,7 +24,7 @@ from node.state.state import Receiver, State
 _Condition = Literal["new", "unused", "ok", "failing", "unreadable"]
 
 
-class NotifyStatus(Status):
+class NotifyStatus(Struct):
     """A notification receiver without its secrets, and its progress."""
 
     name: str
@@ -43,27 +44,27 @@ class NotifyStatus(Status):
     node: str
     detail: str
 
-    @classmethod
-    def of(cls, context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
-        """Yield the status of each receiver. Of an unreadable one, only the name and the problem are known."""
-        usable = {receiver.name: receiver for receiver in context.receivers()}
-        for name in keys:
-            receiver = usable.get(name) or ReceiverStatus(name, "", "", None)
-            progress = receiver.progress or Receiver(0, 0)
-            problem = context.unreadable().get(("receiver", name), "")
-            yield cls(
-                name=name,
-                kind=receiver.kind,
-                destination=receiver.address,
-                source=source_of(context, state, "receiver", name),
-                state="unreadable" if problem else _describe_progress(receiver.progress),
-                failures=progress.failures,
-                delivered=progress.delivered,
-                abandoned=progress.abandoned,
-                last_at=format_time(progress.at_ms),
-                node=progress.node,
-                detail=problem or progress.detail,
-            )
+
+def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[NotifyStatus]:
+    """Yield the status of each receiver. Of an unreadable one, only the name and the problem are known."""
+    usable = {receiver.name: receiver for receiver in context.receivers()}
+    for name in keys:
+        receiver = usable.get(name) or ReceiverStatus(name, "", "", None)
+        progress = receiver.progress or Receiver(0, 0)
+        problem = context.unreadable().get(("receiver", name), "")
+        yield NotifyStatus(
+            name=name,
+            kind=receiver.kind,
+            destination=receiver.address,
+            source=source_of(context, state, "receiver", name),
+            state="unreadable" if problem else _describe_progress(receiver.progress),
+            failures=progress.failures,
+            delivered=progress.delivered,
+            abandoned=progress.abandoned,
+            last_at=format_time(progress.at_ms),
+            node=progress.node,
+            detail=problem or progress.detail,
+        )
 
 
 def _describe_progress(progress: Receiver | None) -> _Condition:
@@ -86,7 +87,9 @@ def _list_receivers(context: ApiContext, state: State) -> dict[str, int]:
     return list_tables(context, state, "receiver", (receiver.name for receiver in context.receivers()))
 
 
-RECEIVERS = add_routes(RECEIVER, status=NotifyStatus, verbs=("list", "get"), indexes=_list_receivers)
+RECEIVERS = add_routes(
+    RECEIVER, status=Status(NotifyStatus, _iter_statuses), verbs=("list", "get"), indexes=_list_receivers
+)
 
 
 @Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, NotifyTable, has_secrets=True, is_heavy=True)

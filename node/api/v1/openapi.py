@@ -9,11 +9,11 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.field_types import SPEC_IN_ROW
 from node.api.http.http_types import Compute, Request, json_response
 from node.api.http.json_encoding import PROBLEM
 from node.api.http.problem_details import render_problem
 from node.api.http.routes import KEY_CHARACTERS_MAX, ROUTES, Route
+from node.api.http.spec_rows import SPEC_IN_ROW
 from node.state.all_kinds import KINDS
 from node.util.fields import Spec, json_schemas, keys_of
 

@@ -16,10 +16,12 @@ from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import SHORT_BYTES_MAX, Route
 from node.api.v1.responses import write_response
-from node.api.v1.rows import Row
-from node.api.v1.service_rows import MaintenanceRow, OverrideRow, maintenance_row, override_row
 from node.api.v1.services import find_service, read_address
-from node.health.service import Endpoint, OverrideKind, Service, canonical_endpoint
+from node.health.service import Endpoint, Service, canonical_endpoint
+from node.health.terms import OverrideKind
+from node.responses.builders.services import maintenance_row, override_row
+from node.responses.field_types import Row
+from node.responses.services import MaintenanceRow, OverrideRow
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.history import HistoryUnavailable, state_at
 from node.state.model.command import Command

@@ -10,7 +10,6 @@ from msgspec.structs import asdict
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
@@ -18,6 +17,7 @@ from node.api.http.query_params import list_page
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.responses import write_response
+from node.responses.field_types import doc
 from node.state.apply.quotas import QUOTA, limits_of
 from node.state.model.quota_types import ALL, LIMIT_MAX, Quota, QuotaKind
 from node.state.shares import client_of

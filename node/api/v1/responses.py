@@ -10,7 +10,7 @@ from node.api.http.http_types import Proposal, Request, Written, etag, index_hea
 from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.request_body import is_unchanged, read_condition
-from node.api.v1.rows import Row
+from node.responses.field_types import Row
 from node.state.model.command import BatchCommand, Command
 from node.state.state import Accepted, Refused, State
 

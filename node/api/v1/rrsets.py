@@ -11,7 +11,6 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http import names
-from node.api.http.field_types import Index, doc
 from node.api.http.http_types import (
     Parameter,
     Proposal,
@@ -28,6 +27,7 @@ from node.api.http.routes import FLAG, Route, name_parameter
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
 from node.health.selection import SERVICE_TYPES
+from node.responses.field_types import Index, doc
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas

@@ -17,7 +17,7 @@ from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_named, read_object
 from node.api.v1.responses import propose_write, require_seen_version
-from node.api.v1.rows import Row
+from node.responses.field_types import Row
 from node.state.apply.sealed_tables import SEALED_KINDS
 from node.state.model.command_types import SealedKind
 from node.state.state import State

@@ -15,7 +15,6 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import until_cancelled
-from node.api.http.field_types import doc
 from node.api.http.http_types import Compute, Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
@@ -23,6 +22,7 @@ from node.api.http.routes import LIMIT, Route
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.api.record_index import RecordList, cut_zone_name, natural_key
 from node.health.selection import SERVICE_TYPES
+from node.responses.field_types import doc
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets

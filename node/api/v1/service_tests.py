@@ -20,7 +20,6 @@ from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks, with_author
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
 from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
@@ -31,6 +30,7 @@ from node.api.v1.services import find_service, put_service
 from node.health.service import Service
 from node.probe.result import ProbeResult
 from node.probe.trials import Trial
+from node.responses.field_types import doc
 from node.state.model.command import Command, PutService
 from node.zone.name import Name, plain
 

@@ -8,22 +8,15 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http import names
-from node.api.http.field_types import Timestamp, doc
 from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit, read_name_pattern
 from node.api.http.routes import LIMIT, LIMIT_MAX, Route, name_parameter
-from node.api.v1.rows import format_time
 from node.monitoring.last_queried import find_last_queried
-from node.monitoring.last_query_cache import LastQueried
-from node.monitoring.traffic import (
-    NODE_PATH,
-    MissingNode,
-    Traffic,
-    ask_nodes,
-    read_own_report,
-    visible_zones,
-)
+from node.monitoring.traffic import NODE_PATH, Traffic, ask_nodes, read_own_report, visible_zones
+from node.responses.field_types import Timestamp, doc
+from node.responses.stats import LastQueried, MissingNode
+from node.responses.times import format_time
 from node.stats.database import Topic
 from node.stats.reader import Question
 from node.stats.samples import DAY_S, RCODES

@@ -8,7 +8,6 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.routes import Route
 from node.monitoring.cluster_status import (
-    ClusterStatus,
     compute_with_status,
     cors_headers,
     local_row,
@@ -16,7 +15,8 @@ from node.monitoring.cluster_status import (
     readable_row,
 )
 from node.monitoring.metrics import CONTENT_TYPE, expose
-from node.monitoring.node_status import NodeStatus
+from node.responses.node_status import NodeStatus
+from node.responses.status import ClusterStatus
 from node.util.text import DIVERGED_TEXT, describe_halt
 
 

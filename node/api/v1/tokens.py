@@ -4,13 +4,13 @@ The list has the tokens of the cluster, those of users as ``USER/NAME``, and tho
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Annotated, Literal, Self
+from datetime import date, timedelta
+from typing import Annotated, Literal
 
-from msgspec import Meta, structs
+from msgspec import Meta, Struct, structs
 
 from node.api.context import ApiContext
 from node.api.context import Token as FileToken
-from node.api.http.field_types import Timestamp
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
@@ -18,8 +18,9 @@ from node.api.http.routes import Route
 from node.api.http.sockets import UNIX
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.responses import require_seen_version
-from node.api.v1.rows import format_day, format_time
-from node.state.apply.tokens import TOKEN, find_token
+from node.responses.field_types import Timestamp
+from node.responses.times import format_time
+from node.state.apply.tokens import DAY_MAX, TOKEN, find_token
 from node.state.model.command_types import ApiToken, RevokeUserTokens
 from node.state.model.token_scopes import SCOPES_MAX, Need, allows
 from node.state.state import State
@@ -59,7 +60,7 @@ class TokenChange(Body):
     ] = None
 
 
-class TokenStatus(Status):
+class TokenStatus(Struct):
     """A token without the hash of its secret."""
 
     name: str
@@ -74,35 +75,37 @@ class TokenStatus(Status):
     expired: bool
     last_used_on: Annotated[str | None, Meta(description="the last day of use, in UTC; null if unknown")]
 
-    @classmethod
-    def of(cls, context: ApiContext, state: State, keys: Sequence[str | FileToken]) -> Iterator[Self]:
-        """Yield what administrators may see of each token."""
-        now_ms = context.cluster.now_ms()
-        for key in keys:
-            if isinstance(key, FileToken):
-                yield cls(
-                    name=key.name,
-                    scopes=key.scopes,
-                    source="file",
-                    created_at=None,
-                    created_by="",
-                    expires_at=None,
-                    expired=False,
-                    last_used_on=None,
-                )
-                continue
-            row = find_token(state, key)
-            assert row is not None
-            yield cls(
-                name=key,
-                scopes=row.spec.scopes,
-                source="user" if "/" in key else "cluster",
-                created_at=format_time(row.at_ms),
-                created_by=row.actor,
-                expires_at=format_time(row.spec.expires_ms),
-                expired=0 < row.spec.expires_ms <= now_ms,
-                last_used_on=format_day(row.used_day),
+
+def iter_token_statuses(
+    context: ApiContext, state: State, keys: Sequence[str | FileToken]
+) -> Iterator[TokenStatus]:
+    """Yield what administrators may see of each token."""
+    now_ms = context.cluster.now_ms()
+    for key in keys:
+        if isinstance(key, FileToken):
+            yield TokenStatus(
+                name=key.name,
+                scopes=key.scopes,
+                source="file",
+                created_at=None,
+                created_by="",
+                expires_at=None,
+                expired=False,
+                last_used_on=None,
             )
+            continue
+        row = find_token(state, key)
+        assert row is not None
+        yield TokenStatus(
+            name=key,
+            scopes=row.spec.scopes,
+            source="user" if "/" in key else "cluster",
+            created_at=format_time(row.at_ms),
+            created_by=row.actor,
+            expires_at=format_time(row.spec.expires_ms),
+            expired=0 < row.spec.expires_ms <= now_ms,
+            last_used_on=format_day(row.used_day),
+        )
 
 
 def _list_tokens(context: ApiContext, state: State) -> dict[str | FileToken, int]:
@@ -118,7 +121,9 @@ def _list_tokens(context: ApiContext, state: State) -> dict[str | FileToken, int
     return indexes
 
 
-TOKENS = add_routes(TOKEN, status=TokenStatus, verbs=("list", "get"), indexes=_list_tokens)
+TOKENS = add_routes(
+    TOKEN, status=Status(TokenStatus, iter_token_statuses), verbs=("list", "get"), indexes=_list_tokens
+)
 
 
 @Route("PUT", "/v1/tokens/{name}", TOKEN.write_scope, TokenBody)
@@ -191,3 +196,8 @@ def has_no_other_way(context: ApiContext, request: Request) -> bool:
     """Return whether only the cluster's users and tokens can be administrators; then the last one stays."""
     in_file = any(allows(token.scopes, _ADMIN) for token in context.file.tokens)
     return not in_file and not request.client.startswith(UNIX)
+
+
+def format_day(number: int) -> str | None:
+    """Write a day, counted from 1970-01-01, as RFC 3339 does; 0 is no day."""
+    return None if number <= 0 else f"{date(1970, 1, 1) + timedelta(days=min(number, DAY_MAX))}"

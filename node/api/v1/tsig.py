@@ -1,10 +1,10 @@
 """/v1/tsig. ``node.api.v1.sealed_tables`` says why the writes have their own handlers."""
 
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Self
+from typing import Annotated
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, Struct
 from starlette.responses import Response
 
 from node.api.cluster_tables import TsigKey, TsigTestResult
@@ -18,7 +18,7 @@ from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.state import State
 
 
-class TsigKeyStatus(Status):
+class TsigKeyStatus(Struct):
     """A TSIG key without its secret."""
 
     name: str
@@ -28,20 +28,20 @@ class TsigKeyStatus(Status):
     source: Source
     problem: Annotated[str, Meta(description="why this node cannot use it; empty if it can")]
 
-    @classmethod
-    def of(cls, context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
-        """Yield the status of each key. Of an unreadable one, only the name and the problem are known."""
-        usable = {key.name: key for key in context.tsig_keys()}
-        for name in keys:
-            key = usable.get(name) or TsigKey(name, "", (), transfer=False)
-            yield cls(
-                name=name,
-                algorithm=key.algorithm,
-                grant=key.grant,
-                transfer=key.transfer,
-                source=source_of(context, state, "tsig", name),
-                problem=context.unreadable().get(("tsig", name), ""),
-            )
+
+def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[TsigKeyStatus]:
+    """Yield the status of each key. Of an unreadable one, only the name and the problem are known."""
+    usable = {key.name: key for key in context.tsig_keys()}
+    for name in keys:
+        key = usable.get(name) or TsigKey(name, "", (), transfer=False)
+        yield TsigKeyStatus(
+            name=name,
+            algorithm=key.algorithm,
+            grant=key.grant,
+            transfer=key.transfer,
+            source=source_of(context, state, "tsig", name),
+            problem=context.unreadable().get(("tsig", name), ""),
+        )
 
 
 class TsigTest(msgspec.Struct):
@@ -55,7 +55,9 @@ def _list_keys(context: ApiContext, state: State) -> dict[str, int]:
     return list_tables(context, state, "tsig", (key.name for key in context.tsig_keys()))
 
 
-TSIG_KEYS = add_routes(TSIG_KEY, status=TsigKeyStatus, verbs=("list", "get"), indexes=_list_keys)
+TSIG_KEYS = add_routes(
+    TSIG_KEY, status=Status(TsigKeyStatus, _iter_statuses), verbs=("list", "get"), indexes=_list_keys
+)
 
 
 @Route("PUT", "/v1/tsig/{name}", TSIG_KEY.write_scope, TsigTable, has_secrets=True)

@@ -6,18 +6,18 @@ from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.field_types import Index, doc
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.monitoring.cluster_status import node_rows
 from node.monitoring.upgrade_status import (
-    UpgradeStatus,
     find_data_conflict,
     newest_read,
     nodes_blocking_upgrade,
     upgrade_status,
 )
+from node.responses.field_types import Index, doc
+from node.responses.upgrade import UpgradeStatus
 from node.state.model.command import SetFormat
 from node.state.state import Accepted, State
 

@@ -1,18 +1,18 @@
 """/v1/users."""
 
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Self
+from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from node.api.context import ApiContext
-from node.api.http.field_types import Timestamp
 from node.api.http.http_types import Proposal, Request
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.api.v1.rows import format_time
 from node.api.v1.tokens import Scopes, has_no_other_way, normalize_scopes, require_not_file_token
+from node.responses.field_types import Timestamp
+from node.responses.times import format_time
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser, RevokeUserTokens
 from node.state.state import State
@@ -30,7 +30,7 @@ class UserBody(Body):
     reset_totp: Annotated[bool, Meta(description="remove the second factor, which ends all sessions")] = False
 
 
-class UserStatus(Status):
+class UserStatus(Struct):
     """A user without the hash of the password."""
 
     name: str
@@ -41,26 +41,26 @@ class UserStatus(Status):
     changed_at: Timestamp
     changed_by: str
 
-    @classmethod
-    def of(cls, context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
-        """Yield what administrators may see of each user."""
-        now_ms = context.cluster.now_ms()
-        for name in keys:
-            user = state.users[name]
-            # A session is a token without scopes of its own.
-            sessions = [token.spec for token in user.tokens if not token.spec.scopes]
-            yield cls(
-                name=user.name,
-                scopes=user.scopes,
-                password=bool(user.password),
-                totp=user.totp is not None,
-                sessions=sum(session.expires_ms > now_ms for session in sessions),
-                changed_at=format_time(user.at_ms),
-                changed_by=user.actor,
-            )
+
+def iter_user_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[UserStatus]:
+    """Yield what administrators may see of each user."""
+    now_ms = context.cluster.now_ms()
+    for name in keys:
+        user = state.users[name]
+        # A session is a token without scopes of its own.
+        sessions = [token.spec for token in user.tokens if not token.spec.scopes]
+        yield UserStatus(
+            name=user.name,
+            scopes=user.scopes,
+            password=bool(user.password),
+            totp=user.totp is not None,
+            sessions=sum(session.expires_ms > now_ms for session in sessions),
+            changed_at=format_time(user.at_ms),
+            changed_by=user.actor,
+        )
 
 
-USERS = add_routes(USER, status=UserStatus, verbs=("list", "get"))
+USERS = add_routes(USER, status=Status(UserStatus, iter_user_statuses), verbs=("list", "get"))
 
 
 @Route("PUT", "/v1/users/{name}", USER.write_scope, UserBody)

@@ -17,7 +17,6 @@ from starlette.responses import Response
 from node.api.auth.authorization import missing_scope
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled
-from node.api.http.field_types import Index
 from node.api.http.http_types import (
     Compute,
     Download,
@@ -34,6 +33,7 @@ from node.api.http.routes import FLAG, Route
 from node.api.v1.bulk import try_commands
 from node.api.v1.imported_keys import without_signatures
 from node.health.selection import SERVICE_TYPES
+from node.responses.field_types import Index
 from node.state.apply.quotas import find_excess, limits_of, zone_size, zone_usage
 from node.state.apply.signing import find_own_rrset, is_kept, own_rrsets
 from node.state.auto_hints import iter_hint_findings

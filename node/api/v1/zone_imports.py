@@ -17,7 +17,6 @@ from starlette.responses import Response
 from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks
 from node.api.context import ApiContext
-from node.api.http.field_types import Index
 from node.api.http.http_types import MissingAddresses, Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, refusal_problem
@@ -28,6 +27,7 @@ from node.api.v1.bulk import try_commands
 from node.api.v1.import_conflicts import ClassConflicts, iter_serial_conflicts, iter_service_conflicts
 from node.api.v1.imported_services import ServicePlan, ServicePlanner, iter_steps
 from node.api.v1.zone_files import ImportPlan, ImportReport
+from node.responses.field_types import Index
 from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.apply.zone_import import IMPORTS_MAX

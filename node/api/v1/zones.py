@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.field_types import doc
 from node.api.http.http_types import Proposal, Reply, Request, Written, compute_if_large, json_response
 from node.api.http.json_encoding import as_dict
 from node.api.http.names import default_settings, named_zone, read_contact, read_host, read_name
@@ -22,8 +21,10 @@ from node.api.v1.delegation import Delegation, delegation_of, node_name_servers
 from node.api.v1.dnssec import SignBody, sign
 from node.api.v1.models import ZoneBody
 from node.api.v1.responses import live_object_response, propose_write, write_response
-from node.api.v1.zone_rows import ZoneRow, zone_row
 from node.health.selection import SERVICE_TYPES
+from node.responses.builders.zones import zone_row
+from node.responses.field_types import doc
+from node.responses.zones import ZoneRow
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings

@@ -15,7 +15,8 @@ import msgspec
 from node.health import flap_damping
 from node.health.flap_damping import Hold
 from node.health.selection import would_be_empty
-from node.health.service import Maintenance, Override, OverrideKind
+from node.health.service import Maintenance, Override
+from node.health.terms import OverrideKind
 from node.state.apply.health_evaluation import endpoint_event, evaluate_service, store_service, without_holds
 from node.state.apply.hosts import began_in_future, iter_due_times, refresh_hosts
 from node.state.apply.services import update_voters

@@ -1,6 +1,6 @@
 """Apply changes of push targets and reports about pushes."""
 
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 
@@ -15,6 +15,7 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.state import Delivery, PushAttempt, Result
+from node.state.terms import DeliveryWord
 from node.util.times import is_in_future
 from node.zone.name import to_text
 from node.zone.rrset import type_to_text
@@ -37,9 +38,6 @@ class PushProgress(msgspec.Struct, frozen=True):
     """Log index of the State that the target should have; 0 if there is nothing to push."""
     behind_s: float = 0.0
     """Seconds without progress."""
-
-
-DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused", "held"]
 
 
 def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[DeliveryWord, str]:

@@ -41,7 +41,6 @@ from node.state.model.command_types import KeepSignatures, NoteDs, RollKey, Sign
 from node.state.state import (
     Refused,
     Result,
-    SigningStep,
     State,
     ZoneSigning,
     is_alias,
@@ -49,6 +48,7 @@ from node.state.state import (
     is_read_only,
     parent_zone,
 )
+from node.state.terms import SigningStep
 from node.zone.budget import charge, scan
 from node.zone.dnssec.key_algorithms import RSASHA1, BadKey
 from node.zone.dnssec.keys import KSK_FLAGS, ZoneKey, is_ds_of, key_problem, key_tag

@@ -9,7 +9,7 @@ from typing import Annotated, Any, ClassVar, Generic, Literal, Self, TypeVar
 
 import msgspec
 
-from node.health.service import OverrideKind
+from node.health.terms import OverrideKind
 from node.state.model.command_base import BaseCommand, ServiceCommand, ZoneCommand
 from node.state.model.target_types import TARGET_TITLES, TARGET_TYPES, TargetType
 from node.util.addresses import parse_server, parse_url

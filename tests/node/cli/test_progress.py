@@ -13,8 +13,8 @@ import msgspec
 import pytest
 
 from node.api.v1.dnssec import ZoneSigned
-from node.api.v1.signed_zones import SigningProgress
 from node.cli.client import Client
+from node.responses.dnssec import SigningProgress
 from node.util.progress import show_progress
 from tests.node.cli.conftest import Qdns, Serve
 

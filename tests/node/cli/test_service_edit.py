@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from node.api.http.json_encoding import encode
-from node.api.v1.service_rows import full_row
 from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service
+from node.responses.builders.services import full_row
 from node.state.state import EndpointState, ServiceState
 from node.util.validation import Faults, read
 from tests.docs.commands import ROOT, blocks

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from node.dashboard.node_pages import sync_badge
 from node.dashboard.sentences import activity_lines
-from node.monitoring.node_status import NodeStatus
+from node.responses.node_status import NodeStatus
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.state.state import Event

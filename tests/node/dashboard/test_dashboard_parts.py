@@ -1,6 +1,6 @@
 """Verdicts as the pages tell them."""
 
-from node.api.v1.service_rows import service_row
+from node.responses.builders.services import service_row
 from node.state.changes.simulation import simulate
 from node.state.service_explanation import explain_service
 from tests.node.api.conftest import WWW, FakeCluster

@@ -3,8 +3,8 @@
 import pytest
 
 from node.api.context import Token
-from node.api.v1.rows import DAY_MS
 from node.monitoring.trust_problems import EXPIRY_DAYS, find_token_problems
+from node.responses.times import DAY_MS
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import NOW_MS, FakeCluster

@@ -4,9 +4,8 @@ from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from node.api.http.field_types import Timestamp, doc
-from node.monitoring.problem_rows import StatusProblem
-from node.monitoring.replica_rows import ReplicaReport
+from node.responses.field_types import Timestamp, doc
+from node.responses.problems import StatusProblem
 from node.util.faults import Fault
 
 NodeState = Literal[
@@ -47,6 +46,20 @@ class Consistency(Struct):
     repaired_s: Annotated[int | None, doc("seconds since the latest repair")]
     skipped_index: Annotated[int | None, doc("a log entry that it could not apply in the last hour")]
     is_other_program: Annotated[bool, doc("it is not repaired, as the majority runs another version")] = False
+
+
+class ReplicaReport(Struct):
+    """What a voter knows of a replica from their Raft connection."""
+
+    api: Annotated[str, doc("the API URL that it announced; empty if unknown")]
+    connected: bool
+    last_contact_s: float | None
+    index: Annotated[int | None, doc("the last log entry that it is known to have")]
+    lag_entries: int | None
+    version: str | None
+    reads_format: int | None
+    is_empty: Annotated[bool, doc("it has confirmed no data to this leader")]
+    halt_reason: Annotated[str | None, doc("why it has stopped applying the log")]
 
 
 class NodeStatus(Struct):

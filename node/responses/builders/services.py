@@ -1,137 +1,31 @@
 """Services and their endpoints in responses and pages."""
 
 from collections.abc import Iterator
-from typing import Annotated, Any
 
 import msgspec
-from msgspec import Struct
 
-from node.api.http.field_types import SPEC_IN_ROW, Index, Timestamp, doc, reference
-from node.api.http.json_encoding import as_dict
-from node.api.v1.rows import format_time
 from node.health.check import describe_check, write_check
 from node.health.flap_damping import Hold
 from node.health.hosts import HostState
-from node.health.service import Endpoint, Maintenance, Mode, Override, OverrideKind, Service
-from node.health.verdict import HealthVerdict
+from node.health.service import Maintenance, Override, Service
+from node.responses.services import (
+    EndpointRow,
+    HoldRow,
+    HostRow,
+    LookupRow,
+    MaintenanceRow,
+    OverrideRow,
+    ServiceRow,
+    ServiceSummary,
+    VoteRow,
+    WithdrawnVoteRow,
+)
+from node.responses.times import format_time
 from node.state.apply.health_evaluation import current_selection
-from node.state.host_explanation import HostStatus, describe_host, describe_report, host_status, is_outvoted
+from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.state import ServiceState, addresses_of
 from node.util.fields import hide_secrets, to_data
 from node.zone.name import plain
-
-
-class VoteRow(Struct):
-    """Health vote of a node."""
-
-    node: str
-    up: bool
-    latency_ms: Annotated[int, doc("of the probe that changed the vote, not the latest")]
-    evidence: str
-    at: Timestamp
-
-
-class WithdrawnVoteRow(Struct):
-    """Why a node cannot check an endpoint, and so does not vote on it."""
-
-    node: str
-    evidence: str
-    at: Timestamp
-
-
-class OverrideRow(Struct):
-    """Drain or forced verdict of an endpoint."""
-
-    kind: OverrideKind
-    author: str
-    reason: str
-    since_at: Timestamp
-    until_at: Timestamp
-    automated: bool
-    index: Index
-
-
-class HoldRow(Struct):
-    """Why an endpoint that is up is not published yet."""
-
-    kind: str
-    since_at: Timestamp
-    until_at: Timestamp
-    index: Index
-
-
-class MaintenanceRow(Struct):
-    """An active or planned maintenance."""
-
-    active: bool
-    author: str
-    reason: str
-    from_at: Timestamp
-    until_at: Timestamp
-    index: Index
-
-
-class EndpointRow(Endpoint, frozen=True, kw_only=True, omit_defaults=False):
-    """An endpoint: the keys of its definition, and health votes, verdict and publication."""
-
-    verdict: HealthVerdict
-    published: bool
-    reason: Annotated[str, doc("one word for why it is published or not")]
-    since_at: Timestamp
-    votes: list[VoteRow]
-    withdrawn_votes: list[WithdrawnVoteRow]
-    override: OverrideRow | None
-    hold: HoldRow | None
-
-
-SPEC_IN_ROW[EndpointRow] = Endpoint
-
-
-class LookupRow(Struct):
-    """What one node found for a host name."""
-
-    node: str
-    addresses: list[str]
-    text: Annotated[str, doc("the addresses, or why there are none")]
-    outvoted: Annotated[bool, doc("whether a majority found something else")]
-    at: Annotated[Timestamp, doc("when the result last changed")]
-
-
-class HostRow(Struct):
-    """An endpoint or fallback that is a host name."""
-
-    name: str
-    state: HostStatus
-    addresses: Annotated[list[str], doc("those that count; an unresolved name keeps its last ones for an hour")]
-    text: Annotated[str, doc("where they come from, or why there are none")]
-    unresolved_at: Timestamp
-    lookups: list[LookupRow]
-
-
-class ServiceSummary(Struct):
-    """A service in the status."""
-
-    fqdn: str
-    zone: str
-    types: list[str]
-    ttl: int
-    ttl_now: int
-    mode: Mode
-    fail_open: bool
-    published: Annotated[list[str], doc("the endpoints or fallbacks that are in DNS: addresses and host names")]
-    changed_at: Timestamp
-    checked: Annotated[bool, doc("false with the health check `none`: the nodes do not vote")]
-    endpoints: list[EndpointRow]
-    hosts: list[HostRow]
-    maintenance: MaintenanceRow | None
-
-
-class ServiceRow(ServiceSummary):
-    """A service with its definition."""
-
-    definition: Annotated[dict[str, Any], reference("ServiceSpec")]
-    check_text: Annotated[str, doc("the health check in one line")]
-    index: Index
 
 
 def service_row(stored: ServiceState) -> ServiceSummary:
@@ -191,7 +85,10 @@ def full_row(stored: ServiceState, *, with_secrets: bool = True) -> ServiceRow:
     else:
         definition, check_text = hide_secrets(Service, definition), describe_check(stored.service.check)
     return ServiceRow(
-        **as_dict(service_row(stored)), definition=definition, check_text=check_text, index=stored.index
+        **msgspec.structs.asdict(service_row(stored)),
+        definition=definition,
+        check_text=check_text,
+        index=stored.index,
     )
 
 

@@ -1,12 +1,8 @@
-"""Times in JSON responses, and the type of a JSON object that is not a struct."""
+"""Times in JSON responses."""
 
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, datetime
 from functools import lru_cache
-from typing import Any
 
-from node.state.apply.tokens import DAY_MAX
-
-Row = dict[str, Any]
 DAY_MS = 86_400_000
 
 
@@ -21,11 +17,6 @@ def format_time(at_ms: int) -> str | None:
 def _format_second(at_s: int) -> str:
     """The status has thousands of times, and votes come in bursts."""
     return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H:%M:%S}"
-
-
-def format_day(number: int) -> str | None:
-    """Write a day, counted from 1970-01-01, as RFC 3339 does; 0 is no day."""
-    return None if number <= 0 else f"{date(1970, 1, 1) + timedelta(days=min(number, DAY_MAX))}"
 
 
 def parse_time(text: object) -> int | None:

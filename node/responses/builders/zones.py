@@ -1,12 +1,10 @@
 """Zones in responses and pages."""
 
-from typing import Annotated, Literal
-
 import msgspec
-from msgspec import Struct
 
-from node.api.http.field_types import Index, doc
-from node.api.v1.rows import Row, format_time
+from node.responses.field_types import Row
+from node.responses.times import format_time
+from node.responses.zones import ZoneKind, ZoneRow, ZoneSource
 from node.state.apply.catalogs import catalog_of
 from node.state.apply.secondary_zones import expiry_ms
 from node.state.model.command import ZoneSettings
@@ -14,52 +12,6 @@ from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import State, count_rrsets, is_catalog, is_served
 from node.zone.name import Name, plain, to_text
 from node.zone.zone import Zone
-
-ZoneKind = Literal["primary", "secondary", "catalog"]
-
-
-class ZoneSummary(Struct):
-    """A zone in the status."""
-
-    zone: str
-    serial: int
-    rrsets: Annotated[int, doc("how many there are")]
-    is_served: Annotated[bool, doc("false for catalogs, and secondary zones without data")]
-
-
-class ZoneSource(Struct):
-    """Where a secondary zone comes from, and its last refresh."""
-
-    primaries: list[str]
-    tsig: str
-    tls: str
-    is_catalog: bool
-    catalog: Annotated[str | None, doc("the catalog that added the zone")]
-    status: Literal["empty", "loaded", "expired"]
-    is_pending: Annotated[bool, doc("a refresh was requested and has not ended")]
-    refreshed_at: str | None
-    next_at: str | None
-    expires_at: str | None
-    failures: int
-    problem: str
-    index: Index
-
-
-class ZoneRow(ZoneSummary):
-    """A zone with its settings."""
-
-    index: Index
-    nameservers: list[str]
-    contact: str
-    default_ttl: int
-    negative_ttl: int
-    refresh_s: int
-    retry_s: int
-    expire_s: int
-    serial_policy: str
-    kind: ZoneKind
-    source: ZoneSource | None
-    catalog: Annotated[str | None, doc("the catalog of this cluster that lists it")]
 
 
 def zone_row(state: State, zone: Zone) -> ZoneRow:

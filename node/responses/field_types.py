@@ -1,10 +1,8 @@
 """Types for the fields of JSON responses, with their descriptions in OpenAPI."""
 
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta
-
-from node.util.fields import Spec
 
 
 def doc(text: str) -> Meta:
@@ -20,5 +18,6 @@ def reference(name: str) -> Meta:
 Index = Annotated[int, Meta(description="index of the log", ge=0)]
 Timestamp = Annotated[str | None, doc("RFC 3339 in UTC, null for none")]
 
-SPEC_IN_ROW: dict[type, type[Spec]] = {}
-"""Responses that have the keys of a ``Spec`` beside their own."""
+
+Row = dict[str, Any]
+"""A JSON object that is not a struct."""

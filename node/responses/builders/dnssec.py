@@ -1,60 +1,17 @@
 """Signed zones as JSON rows."""
 
 from collections.abc import Sequence
-from typing import Annotated, Literal
 
-import msgspec
-from msgspec import Struct
-
-from node.api.http.field_types import Index, Timestamp, doc
-from node.api.v1.rows import format_time
+from node.responses.dnssec import DnssecKey, SignedZone, SigningProgress
+from node.responses.times import format_time
 from node.state.apply.signing import find_own_rrset, format_minute, zone_for_ds
-from node.state.state import SigningStep, State, ZoneSigning
+from node.state.state import State, ZoneSigning
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey, key_tag
 from node.zone.name import Name, plain
 from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
 from node.zone.zone import Zone
 from raft.status import RaftStatus
-
-
-class DnssecKey(Struct):
-    """A key of a signed zone."""
-
-    tag: int
-    algorithm: Annotated[
-        str, msgspec.Meta(extra_json_schema={"enum": [algorithm.name for algorithm in BY_NUMBER.values()]})
-    ]
-    bits: int
-    role: Annotated[Literal["csk", "ksk", "zsk"], doc("csk signs everything; ksk and zsk are an imported pair")]
-    dnskey: str
-
-
-class SigningProgress(Struct):
-    """How many names of a zone are signed."""
-
-    signed_names: int
-    total_names: int
-
-
-class SignedZone(Struct):
-    """How the cluster signs a zone."""
-
-    zone: str
-    step: SigningStep
-    text: Annotated[str, doc("what happens now and what to do")]
-    progress: Annotated[SigningProgress | None, doc("null unless the zone is being signed for the first time")]
-    since_at: Timestamp
-    next_at: Annotated[Timestamp, doc("earliest time of the next step")]
-    nsec3: bool
-    keys: Annotated[list[DnssecKey], doc("during a roll-over the new one, too")]
-    other_keys: Annotated[list[int], doc("tags of the DNSKEY records of other servers")]
-    ds: Annotated[list[str], doc("DS records that the parent zone should have")]
-    ds_seen: Annotated[list[int], doc("key tags of the DS records that it has")]
-    ds_seen_at: Timestamp
-    signatures_end_at: Annotated[Timestamp, doc("no signature expires earlier")]
-    warnings: Annotated[list[str], doc("replicas whose answers the DS makes bogus")]
-    index: Index
 
 
 def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> SignedZone:

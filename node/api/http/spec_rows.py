@@ -1,0 +1,8 @@
+"""Which responses have the keys of a ``Spec``, for OpenAPI and ``?fields=``."""
+
+from node.health.service import Endpoint
+from node.responses.services import EndpointRow
+from node.util.fields import Spec
+
+SPEC_IN_ROW: dict[type, type[Spec]] = {EndpointRow: Endpoint}
+"""Responses that have the keys of a ``Spec`` beside their own."""

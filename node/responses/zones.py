@@ -1,0 +1,53 @@
+"""Zones and their settings."""
+
+from typing import Annotated, Literal
+
+from msgspec import Struct
+
+from node.responses.field_types import Index, doc
+
+ZoneKind = Literal["primary", "secondary", "catalog"]
+
+
+class ZoneSummary(Struct):
+    """A zone in the status."""
+
+    zone: str
+    serial: int
+    rrsets: Annotated[int, doc("how many there are")]
+    is_served: Annotated[bool, doc("false for catalogs, and secondary zones without data")]
+
+
+class ZoneSource(Struct):
+    """Where a secondary zone comes from, and its last refresh."""
+
+    primaries: list[str]
+    tsig: str
+    tls: str
+    is_catalog: bool
+    catalog: Annotated[str | None, doc("the catalog that added the zone")]
+    status: Literal["empty", "loaded", "expired"]
+    is_pending: Annotated[bool, doc("a refresh was requested and has not ended")]
+    refreshed_at: str | None
+    next_at: str | None
+    expires_at: str | None
+    failures: int
+    problem: str
+    index: Index
+
+
+class ZoneRow(ZoneSummary):
+    """A zone with its settings."""
+
+    index: Index
+    nameservers: list[str]
+    contact: str
+    default_ttl: int
+    negative_ttl: int
+    refresh_s: int
+    retry_s: int
+    expire_s: int
+    serial_policy: str
+    kind: ZoneKind
+    source: ZoneSource | None
+    catalog: Annotated[str | None, doc("the catalog of this cluster that lists it")]

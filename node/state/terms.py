@@ -1,0 +1,20 @@
+"""Terms that the API shows. ``qdns`` imports them at its start, so this module imports nothing."""
+
+from typing import Literal
+
+SigningStep = Literal[
+    "signing",
+    "signed",
+    "add-signatures",
+    "spread-signatures",
+    "publish",
+    "replace-ds",
+    "withdraw-key",
+    "resign",
+    "retire",
+    "withdraw-ds",
+    "unsign",
+]
+
+
+DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused", "held"]

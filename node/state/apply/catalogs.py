@@ -144,6 +144,8 @@ CATALOG = Kind(
 def update_members(draft: Draft) -> Refused | None:
     """Write the zones that an entry created or deleted into the catalogs; all zones if it changed a catalog."""
     state = draft.state
+    if not state.catalogs or not (draft.created or draft.deleted or draft.catalogs):
+        return None
     owners: Owners = {}
     for name in sorted({*draft.created, *draft.deleted, *(state.zones if draft.catalogs else ())}):
         charge(5 + sum(len(row.spec.zones) for row in state.catalogs.values()))

@@ -104,6 +104,14 @@ def networks_problem(classes: Mapping[str, ClassState]) -> str | None:
     return None
 
 
+def refuse_shared_networks(draft: Draft) -> Refused | None:
+    """Refuse an entry after which a network is in two classes."""
+    if draft.state.classes is draft.base.classes:
+        return None
+    problem = networks_problem(draft.state.classes)
+    return draft.refused("conflict", problem, "remove it from one of them") if problem else None
+
+
 def _apply(draft: Draft, edit: Edit[ClientClass]) -> Refused | None:
     """Give a new class the first free number. Only a class that nothing uses can be deleted."""
     name, classes = edit.key, draft.state.classes

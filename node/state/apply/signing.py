@@ -236,6 +236,8 @@ def _undelegated_zones(state: State, zone: Zone) -> list[Name]:
 
 def refuse_undelegated(draft: Draft) -> Refused | None:
     """Refuse an entry after which a signed zone would deny another zone of the cluster."""
+    if not draft.changed_delegations:
+        return None
     for name in sorted(draft.changed_delegations):
         before, zone = draft.base.zones.get(name), draft.state.zones.get(name)
         signing = draft.state.signing.get(name)

@@ -15,7 +15,6 @@ from node.state.model.class_types import ClientClass
 from node.state.model.command_types import Target
 from node.state.model.secondary_types import SecondaryZone
 from node.state.model.settings_types import ClusterSettings, Oidc, OidcRole
-from node.state.model.status_page_types import PublicService, StatusPage
 from node.util.fields import json_schemas, reference
 from node.util.validation import Model
 from node.zone.catalog import Catalog
@@ -129,8 +128,6 @@ TITLES: dict[type[Model], str] = {
     ClusterSettings: "[settings]",
     Oidc: "[oidc]",
     OidcRole: "[[oidc.roles]]",
-    StatusPage: "[status_page]",
-    PublicService: "Services of the status page",
     schema.TsigTable: "[[tsig]]",
     schema.ApiTable: "[api]",
     schema.ApiTlsTable: "[api] tls",
@@ -144,7 +141,7 @@ INTRODUCTIONS: dict[type[Model], str] = {
     HealthSettings: "Defaults of new services, also of those from `qdns`, the API and the dashboard. `qdns apply` changes them.",
     Service: "A key that is missing here and set in `[health]` has the value from there; `ttl` has that of `[dns] default_ttl`.",
     SecondaryZone: "A table of `[[zones]]` with the key `primary`.",
-    ClusterSettings: "This table, `[oidc]` and `[status_page]` fill an empty cluster. Afterwards use `qdns apply`, their commands or the dashboard.",
+    ClusterSettings: "This table and `[oidc]` fill an empty cluster. Afterwards use `qdns apply`, their commands or the dashboard.",
     Part: "All keys of a health check, and:",
 }
 

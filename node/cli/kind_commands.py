@@ -131,7 +131,7 @@ class _GroupBuilder:
         return self.group.command(verb, help=help_text, params=params, example=example)
 
     def _one(self) -> str:
-        """Return the noun with its article: ``a catalog``, ``an incident``, but ``a user``."""
+        """Return the noun with its article: ``a catalog``, ``an object``, but ``a user``."""
         return f"{'an' if self.kind.noun[0] in 'aeio' else 'a'} {self.kind.noun}"
 
     def _name_argument(self) -> click.Parameter:

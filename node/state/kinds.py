@@ -270,7 +270,7 @@ SINGLE_KEY = "cluster"
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class SingleKind(Kind[S]):
-    """A kind with at most one object, such as the status page. Its spec has no name, and its key is ``SINGLE_KEY``."""
+    """A kind with at most one object, such as the settings. Its spec has no name, and its key is ``SINGLE_KEY``."""
 
     key: Callable[[S], Any] = lambda _spec: SINGLE_KEY
     count_max: int | None = 1

@@ -475,10 +475,9 @@ def _hide(field: Field, value: Any) -> Any:
 # --- options, forms and documents -----------------------------------------------------------------
 
 
-def options(spec: type[Spec], mark: object = None) -> list[Field]:
-    """Return the keys that people type; with ``mark`` only those that have it in their annotation."""
-    typed = [field for field in keys_of(spec).values() if field.key.option is not None and not field.key.is_id]
-    return [field for field in typed if mark is None or mark in _split(field.annotation)[1]]
+def options(spec: type[Spec]) -> list[Field]:
+    """Return the keys that people type."""
+    return [field for field in keys_of(spec).values() if field.key.option is not None and not field.key.is_id]
 
 
 def form_fields(spec: type[Spec]) -> dict[str, list[Field]]:

@@ -74,8 +74,6 @@ def run(arguments: argparse.Namespace) -> int:
             file = Path(home, "zone").read_bytes()  # too large for the configuration
             client.put(f"/v1/zones/{ZONE}/file", content=file).raise_for_status()
             client.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]}).raise_for_status()
-            public = [f"Web {number}=web{number}.example.org" for number in range(min(20, arguments.services))]
-            client.put("/v1/status-page", json={"services": public}).raise_for_status()
             browser = Browser(client, server.process.pid)
             measure_first_view(browser)
             measure_pages(browser, arguments.rounds)

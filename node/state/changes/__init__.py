@@ -1,1 +1,1 @@
-"""Changes of the State: the audit log and history, and plans, simulations and undo for changes to come."""
+"""Changes of the State: the audit log and history, and plans and undo for changes to come."""

@@ -89,7 +89,7 @@ def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
         HoldPush("knot", "ns1", 1, ZONE, 7, 8),
         TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))),
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
-        *(KINDS[name].put(EXAMPLES[name].spec) for name in ("oidc", "status-page", "incident")),
+        KINDS["oidc"].put(EXAMPLES["oidc"].spec),
         PutUser("alice", ("read",)),
         JOIN_TOKEN.put(JoinToken("a1b2c3", b"\x03" * 32, NOW_MS + 60_000)),
     ):
@@ -201,7 +201,6 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("PUT", "/v1/services/{fqdn}/maintenance", {}),
     ("DELETE", "/v1/services/{fqdn}/maintenance", {}),
     ("POST", "/v1/services/{fqdn}/refresh", {}),
-    ("POST", "/v1/services/{fqdn}/simulate", {"json": {"settings": {"rise": 1}}}),
     ("POST", "/v1/services/{fqdn}/test", {}),
     ("POST", "/v1/push/{name}/pause", {}),
     ("POST", "/v1/push/{name}/resume", {}),
@@ -247,10 +246,6 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("PUT", "/v1/settings", {"json": {"also_notify": ["192.0.2.53"]}}),
     ("PUT", "/v1/oidc", {"json": {"issuer": "https://id.test", "client_id": "a", "client_secret": "b", "roles": [{"value": "*", "scopes": "read"}]}}),
     ("DELETE", "/v1/oidc", {}),
-    ("PUT", "/v1/status-page", {"json": {"title": "Acme"}}),
-    ("DELETE", "/v1/status-page", {}),
-    ("PUT", "/v1/incidents/{name}", {"json": {"title": "Slow", "message": "Looking"}}),
-    ("DELETE", "/v1/incidents/{name}", {}),
     ("PUT", "/v1/catalogs/{name}", {"json": {"zones": ["*"]}}),
     ("DELETE", "/v1/catalogs/{name}?force=true", {}),
     ("PUT", "/v1/tsig/{name}", {"json": {"secret": "c2VjcmV0"}}),
@@ -304,10 +299,6 @@ type = "rfc2136"
 server = "127.0.0.1:1"
 zones = ["example.org"]
 
-[status_page]
-title = "Example"
-services = [{ title = "Web", service = "www.example.org" }]
-
 [oidc]
 issuer = "https://127.0.0.1:1"
 client_id = "qdns"
@@ -344,8 +335,6 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
         session = requests.Session()
         session.headers["Authorization"] = "Bearer secret"
         assert session.put(f"{url}/v1/users/alice", json={"scopes": ["read"]}, timeout=10).ok
-        incident = {"title": "Slow", "message": "Looking"}
-        assert session.put(f"{url}/v1/incidents/slow", json=incident, timeout=10).ok
         described = Description(session.get(f"{url}/openapi.json", timeout=10).json())
         first = session.get(f"{url}/v1/events", timeout=10).json()["items"][0]["index"]
         for path in described.gets():

@@ -1,7 +1,6 @@
 """Verdicts as the pages tell them."""
 
 from node.api.v1.service_rows import service_row
-from node.state.changes.simulation import simulate
 from node.state.service_explanation import explain_service
 from tests.node.api.conftest import WWW, FakeCluster
 from tests.support.state.restore import restore
@@ -13,14 +12,10 @@ def test_verdict_after_restore(cluster: FakeCluster) -> None:
     """A restored verdict has lasted for an unknown time: no "since" is told of the past."""
     cluster.vote(ADDRESS, True)
     after = restore(cluster.state)
-    restored_ms = max(event.at_ms for event in after.state.events.values())
     known = dict(after.state.services[WWW].endpoints)[ADDRESS]
     assert ("up", 0) == (known.verdict, known.at_ms)
-    now_ms = restored_ms + 8 * 60_000
     assert service_row(after.state.services[WWW]).changed_at is None
     story = "\n".join(
         line.text for each in explain_service(after.state, after.state.services[WWW]) for line in each.lines
     )
     assert "verdict up: " in story
-    service = after.state.services[WWW]
-    assert restored_ms == simulate(after.state, service, service.service, 0, now_ms).begins_ms

@@ -229,7 +229,6 @@ ALONE = {
     ("put", "/v1/zone-files"),
     ("post", "/v1/services/{fqdn}/endpoints/{address}/heartbeat"),
     ("post", "/v1/services/{fqdn}/refresh"),
-    ("post", "/v1/services/{fqdn}/simulate"),
     ("post", "/v1/services/{fqdn}/test"),
 }
 """What happens on one node alone, or in more than one entry."""
@@ -249,7 +248,6 @@ def test_makes_entry_matches_handler() -> None:
     "path",
     [
         "/v1/services/no.example.org/endpoints/192.0.2.1/heartbeat",
-        "/v1/services/no.example.org/simulate",
         "/v1/services/no.example.org/refresh",
     ],
 )

@@ -145,8 +145,7 @@ def test_records_become_standbys(api: Api) -> None:
         ("PUT", "", BASE | {"rule": 9}, "rule needs 9 votes"),
         ("PUT", "", BASE | {"min_voters": 9}, "min_voters needs 9 votes"),
         ("PUT", "", BASE | second(probe_from=["ns1"]) | {"rule": 2}, "gets at most 1"),
-        ("POST", "/simulate", {"settings": {"rule": 9}}, "rule needs 9 votes"),
-        ("POST", "/simulate", {"settings": {"failback": "8d"}}, "must be auto, manual, or a time"),
+        ("PUT", "", BASE | {"failback": "8d"}, "must be auto, manual, or a time"),
     ],
 )
 def test_refused_changes(api: Api, method: str, path: str, body: dict[str, Any], message: str) -> None:

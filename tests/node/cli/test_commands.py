@@ -93,7 +93,7 @@ def test_completion_scripts(shell: str, qdns: Qdns) -> None:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("qdns st", {"stats", "status", "status-page"}),
+        ("qdns st", {"stats", "status"}),
         ("qdns end", {"endpoint"}),
         ("qdns record ", {"list", "show", "create", "set", "add", "delete", "replace", "ttl"}),
         ("qdns service show ", {"api.example.com", "www.example.com", "db.example.net"}),

@@ -18,7 +18,6 @@ ONLY_AT_CREATION = {
 }
 NOT_IN_THE_LOG = {
     "endpoint heartbeat": "reports health",
-    "service simulate": "only computes",
     "service refresh": "only wakes the push targets",
     "notify test": "only sends a message",
     "tsig test": "only sends queries",

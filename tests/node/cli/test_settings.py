@@ -1,4 +1,4 @@
-"""The commands for the settings of the cluster and the status page."""
+"""The commands for the settings of the cluster."""
 
 from pathlib import Path
 from typing import Any
@@ -10,16 +10,13 @@ def test_commands(run_commands: Any, cluster: Any, tmp_path: Path) -> None:
         "settings set --also-notify 192.0.2.1 --also-notify 192.0.2.2",
         f"oidc set --issuer https://id.test --client-id a --client-secret-file {tmp_path}/secret --role groups=x:read",
         "oidc set --user-claim email",
-        "status-page set --service Shop=www.example.org",
-        "status-page set --title Acme",
-        "incident create slow --title Slow --message Looking",
-        "incident set slow --status resolved --message Fixed",
-        *("settings show", "oidc show", "status-page show", "incident show slow", "incident list"),
+        "settings show",
+        "oidc show",
         "oidc delete --yes",
     )
     assert not [result.err for result in results if result.code]
-    shown = "".join(result.out for result in results[7:])
-    for text in ("192.0.2.2:53", "groups=x: read", "email", "Shop=www.example.org", "Acme", "Looking", "Fixed"):
+    shown = "".join(result.out for result in results[3:])
+    for text in ("192.0.2.2:53", "groups=x: read", "email"):
         assert text in shown
     assert not cluster.state.oidc
     assert not cluster.state.oidc_secret

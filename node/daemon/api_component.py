@@ -28,7 +28,7 @@ class ApiComponent:
         context: ApiContext,
         inherited: Mapping[str, socket.socket],
     ) -> None:
-        """``inherited`` are listening sockets from systemd or a previous process, by their configured address."""
+        """``inherited`` are listening sockets from systemd, by their configured address."""
         self._listen = [config.node.api_listen]
         if config.api.socket is not None:
             self._listen.append(f"unix:{config.api.socket}")

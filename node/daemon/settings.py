@@ -25,7 +25,6 @@ from node.config.schema import ClusterTlsTable, TokenTable
 from node.config.secret import SecretError
 from node.config.tsig import tsig_secret
 from node.daemon.demo import Demo
-from node.daemon.systemd import Sockets
 from node.dns.server.settings import dns_settings
 from node.notify.settings import (
     NotifierSettings,
@@ -90,8 +89,6 @@ class NodeSettings:
     """None unless the cluster has an online CA."""
     restore: BackupFile | None = None
     """Backup to start an empty cluster from, instead of the seed."""
-    inherited: Sockets = field(default_factory=dict)
-    """Listening sockets of the process that this one replaces."""
 
     @property
     def api_url(self) -> str:

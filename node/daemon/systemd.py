@@ -10,12 +10,14 @@ import contextlib
 import os
 import socket
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping, MutableMapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, MutableMapping
 from urllib.parse import quote, unquote
 
 import structlog
 
 from node.cluster.startup import waits_for
+from node.config.model import Node
+from node.dns.sockets import ListenFailed, read_address
 from node.state.node_tags import NodeTags
 from node.state.state import State, listed_services
 from node.util.text import describe_halt
@@ -137,6 +139,32 @@ def _kind_and_address(bound: socket.socket) -> tuple[str, str] | None:
     kind = "tcp" if is_stream else "udp"
     address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     return kind, address
+
+
+def assign_sockets(node: Node, inherited: Sockets) -> tuple[Sockets, dict[str, socket.socket]]:
+    """Divide the sockets from systemd between DNS and the API.
+
+    systemd only says that a socket is for TCP. Whether it is for DNS, DNS over TLS or the API follows from the
+    configured addresses.
+    """
+    api_addresses = dict(_canonical_addresses([node.api_listen]))
+    tls_addresses = dict(_canonical_addresses(node.dns_tls))
+    for_dns, for_api = {}, {}
+    for (kind, address), bound in inherited.items():
+        if kind == "tcp" and address in api_addresses:
+            for_api[api_addresses[address]] = bound
+        elif kind == "tcp" and address in tls_addresses:
+            for_dns["tls", address] = bound
+        else:
+            for_dns[kind, address] = bound
+    return for_dns, for_api
+
+
+def _canonical_addresses(texts: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield the canonical form of each configured ``ip:port``, and its text."""
+    for text in texts:
+        with contextlib.suppress(ListenFailed):
+            yield str(read_address(text)), text
 
 
 def status_line(state: State, replica: RaftStatus, own: NodeTags, *, has_data: bool = False) -> str:

@@ -18,7 +18,7 @@ class Program:
     """A child process in its own process group. Call ``kill`` or ``close`` at the end.
 
     uvloop's subprocesses are not used. They get sockets in place of pipes, so ``echo ok > /dev/stdout`` fails in a
-    script. They also inherit descriptors, such as the listening sockets from systemd or from a takeover. Nor are its
+    script. They also inherit descriptors, such as the listening sockets from systemd. Nor are its
     pipe transports used: they close their descriptor twice, and the number may belong to another file by then.
     """
 

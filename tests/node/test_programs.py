@@ -35,7 +35,7 @@ def test_script_may_ignore_its_input() -> None:
 
 
 def test_script_does_not_inherit_sockets() -> None:
-    """Sockets from systemd and from a takeover are inheritable."""
+    """Sockets from systemd are inheritable."""
     with socket.socket() as listener:
         listener.set_inheritable(True)
         _, output = run_script("ls -l /proc/self/fd/")

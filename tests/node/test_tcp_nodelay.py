@@ -36,7 +36,7 @@ class Accepted(asyncio.Protocol):
     ids=["http", "dns"],
 )
 def test_accepted_connections(listen: Callable[[], socket.socket], is_inherited: bool) -> None:
-    """A listening socket that was bound here, or came as a descriptor (systemd, ``--takeover``), accepts with it."""
+    """A listening socket that was bound here, or came as a descriptor from systemd, accepts with it."""
 
     async def run() -> bool:
         bound = listen()

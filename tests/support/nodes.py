@@ -152,21 +152,6 @@ class Nodes:
         for number in numbers or self.numbers:
             self._processes[number] = self._run(number, code, *program, "run")
 
-    def take_over(self, number: int, code: Path, timeout_s: float) -> None:
-        """Replace a running node by the program in a folder, and wait until the old process has ended."""
-        old = self._processes[number]
-        new = self._run(number, code, "-m", "node", "run", "--takeover")
-        try:
-            wait_until(
-                lambda: old.poll() is not None or new.poll() is not None, f"ns{number} is taken over", timeout_s
-            )
-        finally:
-            if old.poll() is None:
-                new.kill()
-            else:
-                self._processes[number] = new
-        assert (0, None) == (old.poll(), new.poll())
-
     def _run(self, number: int, code: Path, *arguments: str) -> subprocess.Popen[bytes]:
         words = [sys.executable, *arguments, "-c", str(self.folder / "cluster.toml"), "--node", f"ns{number}"]
         with (self.folder / f"ns{number}.log").open("ab") as log:

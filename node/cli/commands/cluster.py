@@ -181,12 +181,14 @@ def kill(session: Session, node: str) -> None:
 @click.argument("node", shell_complete=complete_nodes)
 @daemon_options
 def restart(session: Session, node: str) -> None:
-    """Restart a node and wait until it is ready."""
+    """Restart a node and wait until it is ready.
+
+    Its UDP workers keep answering meanwhile. After an upgrade, run qdns upgrade check first.
+    """
     nodes = _cluster(session)
     member = nodes.member(node)
     with nodes.locked():
-        nodes.stop([member])
-        nodes.start([member])
+        nodes.restart(member)
         ready = nodes.wait_ready([member])
     leader = f"      leader {ready.leader}" if ready.leader else ""
     session.out.line(f"{node} is ready after {ready.after_s:.1f} s{leader}")

@@ -54,31 +54,19 @@ def completion(ctx: click.Context, shell: str) -> None:
 
 @click.command(cls=Command, example="qdns run -c /etc/quorumdns/cluster.toml --node ns1")
 @_node_option
-@click.option(
-    "--takeover",
-    is_flag=True,
-    help="Replace the running process without losing queries.",
-)
 @daemon_options
-def run(session: Session, node: str | None, *, takeover: bool) -> int:
+def run(session: Session, node: str | None) -> int:
     """Run a node.
 
-    It runs until SIGTERM or Ctrl-C. SIGHUP reloads the configuration.
-
-    With --takeover this process replaces the one that runs this node, for example after an upgrade. It first checks
-    that it can read the data, as qdns upgrade check does. The old process then
-    transfers leadership, closes its log and ends. UDP workers keep answering. If no process runs, the node starts normally.
+    It runs until SIGTERM or Ctrl-C. SIGHUP reloads the configuration. SIGUSR1 ends it for a restart: the UDP
+    workers keep answering until the next process adopts them.
     """
     require_own_packages()
     _prepare_process()
     config = load_config(session.settings.config, os.environ, node)
     from node.daemon import run as daemon
 
-    if not takeover:
-        return daemon.run(config)
-    from node.cli.machine.local_cluster import record_takeover
-
-    return daemon.run(config, takeover=True, on_takeover=record_takeover)
+    return daemon.run(config)
 
 
 @click.command(cls=Command, example="qdns restore /var/backups/quorumdns/today.qdns")

@@ -1,7 +1,7 @@
 """Run all nodes of a configuration as local processes.
 
 A pid file counts only while ``/proc/<pid>/cmdline`` (without ``/proc``: ``ps``) has the command that was started, as the
-system can reuse the number. After ``qdns run --takeover`` the command is another one, and is in a file beside the pid file.
+system can reuse the number.
 """
 
 import contextlib
@@ -24,7 +24,7 @@ from node.cli.errors import ConfigFailure, ExitCode, Failure
 if TYPE_CHECKING:
     import requests
 
-    from node.config.model import Config, Node
+    from node.config.model import Node
 
 POLL_S = 0.05
 KILL_TIMEOUT_S = 5.0
@@ -47,23 +47,7 @@ class Program:
     def pid(self) -> int | None:
         """Return the process ID if the process runs."""
         pid = self.last_pid()
-        return pid if pid is not None and _is_running(pid, self._current_words()) else None
-
-    @property
-    def _successor_path(self) -> Path:
-        return self.pid_path.with_suffix(".command")
-
-    def _current_words(self) -> Sequence[str]:
-        try:
-            return os.fsdecode(self._successor_path.read_bytes()).split("\0")
-        except OSError:
-            return self.words
-
-    def record_takeover(self) -> None:
-        """Record that this process has replaced the one in the pid file, if there is such a file."""
-        if self.pid_path.exists():
-            self._successor_path.write_bytes(os.fsencode("\0".join(sys.orig_argv)))
-            self.pid_path.write_text(f"{os.getpid()}\n", "ascii")
+        return pid if pid is not None and _is_running(pid, self.words) else None
 
     def last_pid(self) -> int | None:
         """Return the process ID in the pid file."""
@@ -110,7 +94,6 @@ class Program:
     def forget(self) -> None:
         """Remove the pid file."""
         self.pid_path.unlink(missing_ok=True)
-        self._successor_path.unlink(missing_ok=True)
 
     def started_s(self) -> float | None:
         """Return the start time in seconds since 1970, from the pid file."""
@@ -176,10 +159,12 @@ def reap(pid: int = -1) -> int | None:
     return code
 
 
-def stop_all(programs: Sequence[Program], timeout_s: float) -> list[Program]:
-    """Stop programs with SIGTERM, after the timeout with SIGKILL. Return those that needed SIGKILL."""
+def stop_all(
+    programs: Sequence[Program], timeout_s: float, stop_signal: signal.Signals = signal.SIGTERM
+) -> list[Program]:
+    """Stop programs with ``stop_signal``, after the timeout with SIGKILL. Return those that needed SIGKILL."""
     for program in programs:
-        program.send(signal.SIGTERM)
+        program.send(stop_signal)
     remaining = _wait_ended(programs, timeout_s)
     for program in remaining:
         program.send(signal.SIGKILL)
@@ -293,6 +278,15 @@ class LocalCluster:
         for member in members:
             member.program.start(_code_directory(), self._environ)
 
+    def restart(self, member: Member) -> None:
+        """Start a node again; its UDP workers keep answering meanwhile. Raises ``Failure`` as ``start`` does."""
+        if member.program.pid() is None:
+            self.start([member])
+            return
+        stop_all([member.program], STOP_TIMEOUT_S, signal.SIGUSR1)
+        # Unlike ``start``, bind no trial socket: it would share the port with the workers, and swallow queries.
+        member.program.start(_code_directory(), self._environ)
+
     def wait_ready(
         self,
         members: Sequence[Member],
@@ -383,31 +377,18 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
         raise ConfigFailure(f"error: {NO_FILE}\nhint: qdns cluster up -c FILE   or a single node: qdns dev")
     config_file = config_file.absolute()
     config = load_config(config_file, environ, None, needs_node=False)
-    directory = _directory(config)
+    directory = config.data_dir.absolute().parent
     local_nodes = config.nodes if config.cluster.node is None else (config.node,)
     members = [_member(node, config_file, directory, command, environ) for node in local_nodes]
     tls = config.api.tls
     return LocalCluster(members, directory, environ, tls.ca if tls is not None else None)
 
 
-def record_takeover(config: "Config") -> None:
-    """Let ``qdns cluster`` find this process, which has taken over the node of ``config``. Raises ``OSError``."""
-    _program(config.node.name, (), _directory(config)).record_takeover()
-
-
-def _directory(config: "Config") -> Path:
-    return config.data_dir.absolute().parent
-
-
-def _program(name: str, words: tuple[str, ...], directory: Path) -> Program:
-    return Program(name, words, directory / f"{name}.pid", directory / f"{name}.log")
-
-
 def _member(
     node: "Node", path: Path, directory: Path, command: Sequence[str], environ: Mapping[str, str]
 ) -> Member:
     words = (*command, "run", "-c", str(path), "--node", node.name)
-    program = _program(node.name, words, directory)
+    program = Program(node.name, words, directory / f"{node.name}.pid", directory / f"{node.name}.log")
     listens = [("tcp", node.bind), ("tcp", node.api_listen)]
     for address in node.dns:
         listens += [("udp", address), ("tcp", address)]

@@ -73,7 +73,7 @@ class DnsComponent:
     ) -> None:
         """Without ``data_dir``, nothing is kept across restarts, and the workers end with the main process.
 
-        ``inherited`` are listening sockets from systemd or a previous process, by kind and address.
+        ``inherited`` are listening sockets from systemd, by kind and address.
         """
         self._data_dir = data_dir
         self._inherited = inherited or {}

@@ -95,19 +95,14 @@ def roles(status: dict[str, Any]) -> dict[str, str]:
     return {row["name"]: row["member_role"] for row in status["nodes"]}
 
 
-def test_cluster_commands_find_the_node_after_takeover(machines: Machines) -> None:
+def test_cluster_commands_find_the_node_after_a_restart(machines: Machines) -> None:
     create_cluster(machines)
     (node,) = local_cluster.load(machines.config(1), {}, local_cluster.NODE_COMMAND).members
-    with machines.spawn(1, "qdns run --takeover") as successor:
-        try:
-            wait_until(lambda: successor.pid == node.program.pid(), "the pid file names the new process", 120)
-            assert "running" in machines.run(1, "qdns cluster status")
-            assert "stopped ns1" in machines.run(1, "qdns cluster down")
-            successor.communicate(timeout=60)
-        finally:
-            successor.kill()
-    machines.run(1, "qdns cluster up --detach")
-    assert node.program.pid() not in (None, successor.pid)
+    old_pid = node.program.pid()
+    assert "reads the data in" in machines.run(1, "qdns upgrade check")
+    assert "ns1 is ready" in machines.run(1, "qdns cluster restart ns1")
+    assert node.program.pid() not in (None, old_pid)
+    assert "stopped ns1" in machines.run(1, "qdns cluster down")
 
 
 def test_machines_join_and_one_is_replaced(machines: Machines) -> None:

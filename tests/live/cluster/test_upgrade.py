@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import Literal
 
 import dns.dnssec
 import dns.exception
@@ -49,8 +48,6 @@ QUERY_TIMEOUT_S = 10.0
 REPLAY_S = 240.0
 """Limit for a start, which replays the journal up to three times."""
 EXIT_REFUSED = 3
-
-Way = Literal["restart", "takeover"]
 
 
 class SignedQueries:
@@ -112,14 +109,11 @@ class Cluster:
         wait_until(is_safe, f"the next step is {step}", every_s=0.2)
         return int(status["next_node"].removeprefix("ns"))
 
-    def replace(self, number: int, code: Path, way: Way) -> None:
+    def replace(self, number: int, code: Path) -> None:
         """Let a node run another version, and wait until all of its processes do and it takes writes."""
-        if way == "takeover":
-            self.nodes.take_over(number, code, REPLAY_S)
-        else:
-            self.nodes.signal(number, signal.SIGUSR1)  # as "systemctl restart" does
-            assert 0 == self.nodes.wait_ended(number)
-            self.nodes.start(number, code=code)
+        self.nodes.signal(number, signal.SIGUSR1)  # as "systemctl restart" does
+        assert 0 == self.nodes.wait_ended(number)
+        self.nodes.start(number, code=code)
         self.nodes.wait_ready(number, timeout_s=REPLAY_S)
         self.wait_for_code(number, code)
         self.writes.wait_acknowledged(1, *self.nodes.numbers)
@@ -144,24 +138,24 @@ class Cluster:
                 paths |= {path for path in mapped if path.endswith("/libnative.so")}
         return paths
 
-    def refuse(self, number: int, code: Path, *options: str) -> str:
-        """Start a version that must refuse the data of a node; return its message."""
+    def refuse(self, number: int, code: Path, *command: str) -> str:
+        """Run a command of a version that must refuse the data of a node; return its message."""
         config = str(self.nodes.folder / "cluster.toml")
-        output = self.qdns(code, "run", "-c", config, *options, number=number, exit_code=EXIT_REFUSED)
+        output = self.qdns(code, *command, "-c", config, number=number, exit_code=EXIT_REFUSED)
         assert "Traceback" not in output
         return output
 
     def refuse_both_ways(self, number: int, code: Path, message: str, *, running: Path) -> None:
-        """Check that neither --takeover nor a restart lets a version near the data. The node then runs as before."""
+        """Check that both the upgrade check and a start refuse a version. The node then runs as before."""
         pid = self.nodes.pid(number)
-        assert message in self.refuse(number, code, "--takeover")
+        assert message in self.refuse(number, code, "upgrade", "check")
         self.writes.wait_acknowledged(1, number)
         assert pid == self.nodes.pid(number)
 
         self.nodes.signal(number, signal.SIGUSR1)
         assert 0 == self.nodes.wait_ended(number)
         files = self._read_files(number)
-        assert message in self.refuse(number, code)
+        assert message in self.refuse(number, code, "run")
         assert files == self._read_files(number)
         self.nodes.start(number, code=running)
         self.nodes.wait_ready(number, timeout_s=REPLAY_S)
@@ -235,17 +229,17 @@ def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
         cluster.qdns(release, "backup", "create", "before-upgrade.qdns")
         config = str(cluster.nodes.folder / "cluster.toml")
         assert "reads the data in" in cluster.qdns(ROOT, "upgrade", "check", "-c", config, number=first)
-        cluster.replace(first, ROOT, "restart")
-        cluster.replace(second, ROOT, "takeover")
-        cluster.replace(leader, ROOT, "restart")
+        cluster.replace(first, ROOT)
+        cluster.replace(second, ROOT)
+        cluster.replace(leader, ROOT)
         cluster.qdns(ROOT, "backup", "verify", "before-upgrade.qdns")
 
         # This time the leader goes first.
         leader = cluster.nodes.leader()
-        cluster.replace(leader, release, "takeover")
+        cluster.replace(leader, release)
         for number in cluster.nodes.numbers:
             if number != leader:
-                cluster.replace(number, release, "restart")
+                cluster.replace(number, release)
 
 
 def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) -> None:
@@ -259,18 +253,18 @@ def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) ->
 
         cluster.write_short_ttl(1, "before")
         first = cluster.next_node("none")
-        cluster.replace(first, new, "takeover")
+        cluster.replace(first, new)
         assert NEXT_VERSION == nodes.api("GET", first, "/v1/status?scope=local").json()["version"]
         check_old_rules(first, "mixed")
         assert "cannot be finished" in cluster.qdns(new, "upgrade", "finish", "--yes", exit_code=7)
-        cluster.replace(cluster.next_node("upgrade"), new, "restart")
-        cluster.replace(cluster.next_node("upgrade"), new, "restart")
+        cluster.replace(cluster.next_node("upgrade"), new)
+        cluster.replace(cluster.next_node("upgrade"), new)
         check_old_rules(nodes.leader(), "upgraded")
 
         # The old version reads what a cluster of new nodes has written.
-        cluster.replace(first, ROOT, "restart")
+        cluster.replace(first, ROOT)
         assert first == cluster.next_node("upgrade")
-        cluster.replace(first, new, "restart")
+        cluster.replace(first, new)
 
         wait_until(lambda: nodes.api("GET", 1, "/v1/upgrade").json()["step"] == "finish", "all are upgraded")
         assert f"has format {NEXT_FORMAT}" in cluster.qdns(new, "upgrade", "finish", "--yes")

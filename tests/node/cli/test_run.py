@@ -54,11 +54,6 @@ def test_restore(qdns: Qdns, arguments: list[Any]) -> None:
     assert 2 == qdns(*words, "--cluster", "prod").code
 
 
-def test_run_with_takeover(qdns: Qdns, arguments: list[Any]) -> None:
-    qdns("run", "-c", str(DATA / "cluster.toml"), "--node", "ns2", "--takeover")
-    assert arguments[1]["takeover"]
-
-
 def test_dev(qdns: Qdns, arguments: list[Any]) -> None:
     result = qdns("dev")
     assert (70, "  one node\n  Ctrl-C stops everything.\n") == (result.code, result.out)

@@ -163,7 +163,7 @@ def test_signal_stops_all_nodes_in_foreground(
     which: signal.Signals, code: int, cluster: LocalCluster, folder: Path
 ) -> None:
     script = (
-        "import sys; from node.cli import local_cluster, main;"
+        "import sys; from node.cli import main; from node.cli.machine import local_cluster;"
         f"local_cluster.NODE_COMMAND = {STUB!r}; sys.exit(main.main(['cluster', 'up']))"
     )
     root = str(Path(__file__).parents[4])

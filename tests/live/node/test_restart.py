@@ -1,4 +1,4 @@
-"""UDP queries are answered while the main process is replaced, killed or stopped."""
+"""UDP queries are answered while the main process is restarted, killed or stopped."""
 
 import json
 import os
@@ -119,9 +119,9 @@ REFUSE_SEED = (
 """Makes a program refuse an entry that the running one has accepted."""
 
 
-def start_successor(node: Process, *words: str) -> "subprocess.Popen[bytes]":
+def start_successor(node: Process) -> "subprocess.Popen[bytes]":
     """Start another process of the same node and wait until it is ready."""
-    command = [sys.executable, "-m", "node", "run", "-c", str(node.folder / "cluster.toml"), *words]
+    command = [sys.executable, "-m", "node", "run", "-c", str(node.folder / "cluster.toml")]
     environ = {**os.environ, "PYTHONPATH": str(Path.cwd())}
     path = node.folder / "log2"
     with path.open("wb") as log:
@@ -135,24 +135,33 @@ def start_successor(node: Process, *words: str) -> "subprocess.Popen[bytes]":
     return process
 
 
-def test_takeover_loses_no_query(node: Process) -> None:
-    before = worker_pids(node)
-    stream = QueryStream(node.port)
+def test_cluster_restart_loses_no_query(node: Process) -> None:
+    def run_cluster_command(*words: str) -> None:
+        command = [sys.executable, "-m", "node", "cluster", *words, "-c", str(node.folder / "cluster.toml")]
+        subprocess.run(command, timeout=150, check=True)
+
+    assert node.process is not None
+    node.process.terminate()
+    assert 0 == node.process.wait(20)
     try:
-        wait_until(lambda: stream.asked > 10_000, "asking", timeout_s=60)
-        successor = start_successor(node, "--takeover")
-        node_process = node.process
-        assert node_process is not None
-        assert 0 == node_process.wait(20)
-        node.process = successor
-        asked = dns.message.make_query("ns1.example.org.", "A")
-        assert dns.query.tcp(asked, "127.0.0.1", port=node.port, timeout=30).answer
-        wait_until(lambda: stream.asked > 50_000, "50,000 questions", timeout_s=120)
+        run_cluster_command("up", "--detach")
+        wait_until(lambda: is_answered(node), "the table is shown", timeout_s=30)
+        before, old_pid = worker_pids(node), (node.folder / "ns1.pid").read_text()
+        stream = QueryStream(node.port)
+        try:
+            wait_until(lambda: stream.asked > 10_000, "asking", timeout_s=60)
+            run_cluster_command("restart", "ns1")
+            query = dns.message.make_query("ns1.example.org.", "A")
+            assert dns.query.tcp(query, "127.0.0.1", port=node.port, timeout=30).answer
+            asked = stream.asked
+            wait_until(lambda: stream.asked > asked + 10_000, "asking the new process", timeout_s=120)
+        finally:
+            stream.end()
+        assert [] == stream.wrong
+        assert before == worker_pids(node)
+        assert old_pid != (node.folder / "ns1.pid").read_text()
     finally:
-        stream.end()
-    assert [] == stream.wrong
-    assert before == worker_pids(node)
-    assert "node.taken_over" in (node.folder / "log").read_text()
+        run_cluster_command("down")
 
 
 def test_version_with_another_rule_leaves_the_node_running(node: Process) -> None:
@@ -173,23 +182,14 @@ def test_version_with_another_rule_leaves_the_node_running(node: Process) -> Non
     wait_until(lambda: is_answered(node), "the zone exists", timeout_s=30)
     wait_until(lambda: list(node.folder.rglob("checkpoint")), "a checkpoint", timeout_s=30)
     assert "it agrees with version" in run_next_version("upgrade", "check").stdout
-    for arguments in (("upgrade", "check"), ("run", "--takeover")):
-        refused = run_next_version(*arguments, rule=REFUSE_SEED)
-        assert (3, True) == (refused.returncode, "differently" in refused.stderr), refused.stderr
+    refused = run_next_version("upgrade", "check", rule=REFUSE_SEED)
+    assert (3, True) == (refused.returncode, "differently" in refused.stderr), refused.stderr
     assert node.process is not None
     assert node.process.poll() is None
     node.process.terminate()
     assert 0 == node.process.wait(20)
     assert "differently" in run_next_version("run", rule=REFUSE_SEED).stderr
     node.process = start_successor(node)
-
-
-def test_takeover_without_a_running_node_starts_normally(node: Process) -> None:
-    assert node.process is not None
-    node.process.terminate()
-    assert 0 == node.process.wait(20)
-    node.process = start_successor(node, "--takeover")
-    wait_until(lambda: is_answered(node), "the table is shown", timeout_s=30)
 
 
 def test_successor_of_a_killed_node_adopts_the_udp_workers(node: Process) -> None:

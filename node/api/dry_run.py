@@ -4,7 +4,6 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.v1.bulk import PlanChange, change_row, try_commands
 from node.state.changes.audit import is_undoable
@@ -12,6 +11,7 @@ from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import find_differences
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
+from node.util.cancellation import raise_if_cancelled
 
 
 class ExpectedEvent(msgspec.Struct):

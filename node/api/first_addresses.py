@@ -12,10 +12,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Identity, MissingAddresses
+from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
 from node.health.service import Service, host_names
 from node.probe.hosts.host_lookups import HostLookup, HostResult
+from node.responses.writes import MissingAddresses
 from node.state.apply.aliases import LIMITED_ALIASES_MAX, alias_service, iter_written_aliases
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand

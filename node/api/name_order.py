@@ -9,7 +9,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict
 from collections.abc import Iterator
 
-from node.api.http.cancellation import raise_if_cancelled, until_cancelled
+from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.zone.name import Name, sort_key
 from node.zone.zone import Delta, Zone, sort_names
 

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 
 from msgspec import Struct
 
-from node.api.http.cancellation import TimeLimitExceeded, start_work, until_cancelled
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import own_rrsets
 from node.state.state import State
+from node.util.cancellation import TimeLimitExceeded, start_work, until_cancelled
 from node.zone.name import Name, iter_labels, plain, relative_text, sort_key
 from node.zone.rrset import (
     ALIAS,

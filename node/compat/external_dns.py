@@ -13,10 +13,9 @@ import structlog
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Proposal, Reply, Request, compute_if_large
 from node.api.http.json_encoding import encode
-from node.api.http.names import closest_zone, default_ttl, read_name, read_rdatas, read_type
+from node.api.http.names import closest_zone, read_name, read_rdatas, read_type
 from node.api.http.problem_details import Problem, problem_response
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
@@ -29,6 +28,8 @@ from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
 from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
 from node.state.model.token_scopes import Need, allows
 from node.state.state import Refused, State, is_read_only, is_service
+from node.state.zone_defaults import default_ttl
+from node.util.cancellation import until_cancelled
 from node.zone.name import ROOT, Name, plain
 from node.zone.rrset import (
     AAAA,

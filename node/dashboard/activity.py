@@ -8,7 +8,6 @@ from shlex import quote
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Request
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
@@ -19,6 +18,7 @@ from node.dashboard.sentences import ActivityLine, describe_event, entry_lines
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State, event_matches
 from node.state.zone_view import find_readable_entry
+from node.util.cancellation import until_cancelled
 
 LINES_SHOWN = 50
 EVENTS_SHOWN = 100

@@ -7,7 +7,6 @@ from urllib.parse import unquote
 from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.http.json_encoding import encode
 from node.api.http.names import read_name
@@ -31,6 +30,7 @@ from node.state.changes.audit_log import iter_newest
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry, AuditLog, State
 from node.state.zone_view import find_readable_entry, readable_audit
+from node.util.cancellation import raise_if_cancelled
 
 ENTRIES_SHOWN = 25
 ENTRIES_READ_MAX = 2000

@@ -11,7 +11,6 @@ from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks
 from node.api.auth.confirmation import Unconfirmed, gives_access, missing_confirmation
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Handler, Proposal, Request
 from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import PlanChange, change_row, state_after
@@ -21,6 +20,7 @@ from node.state.changes.audit import read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import find_differences
 from node.state.state import iter_events_after
+from node.util.cancellation import raise_if_cancelled
 from node.util.fields import Spec, options
 
 

@@ -6,7 +6,6 @@ from shlex import quote
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Compute, Request
 from node.api.http.names import named_zone
 from node.api.http.query_params import read_count
@@ -20,6 +19,7 @@ from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry
+from node.util.cancellation import raise_if_cancelled
 from node.zone.name import Name, is_within, plain, relative_text, to_text
 from node.zone.rrset import RRset, type_to_text
 

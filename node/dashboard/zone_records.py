@@ -16,7 +16,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Proposal, Reply, Request
-from node.api.http.names import default_ttl, named_zone, read_type
+from node.api.http.names import named_zone, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import Record, record_text
 from node.api.v1.classes import rrset_rows
@@ -43,6 +43,7 @@ from node.responses.field_types import Row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import State, is_read_only, why_read_only
+from node.state.zone_defaults import default_ttl
 from node.util.text import pluralize
 from node.zone.lease import LeaseKey
 from node.zone.name import plain, relative_text

@@ -155,9 +155,7 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     """Preview or make the changes of a zone file in the form's field ``file``. Raises ``Problem``."""
     zone_files.require_any_scope(request.identity, apex)
     state = context.state()
-    plan = zone_files.plan_file(
-        state, apex, request.form.get("file", "").encode(), zone_files.GeneratedRecords(state, request.identity)
-    )
+    plan = zone_files.plan_import(state, request.identity, apex, request.form.get("file", "").encode())
     if request.form.get("step") != "commit":
         plan = zone_files.try_import(plan, request, context)
     row, name = plan.row(), plain(apex)

@@ -7,7 +7,6 @@ from typing import Any, TypeVar
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import count_records, natural_key
@@ -21,6 +20,7 @@ from node.state.changes.audit_log import iter_newest
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import AuditEntry, State, is_read_only
 from node.state.zone_view import find_readable_entry
+from node.util.cancellation import until_cancelled
 from node.zone.name import Name, plain, to_text
 from node.zone.zone import Zone, sort_names
 

@@ -105,7 +105,12 @@ def read_zones(zones: Iterable[SourceZone | Skipped], nameservers: tuple[str, ..
 
 def routing_of(zone: SourceZone) -> Json:
     services = [service.table for service in zone.services]
-    return {"services": services, "classes": zone.classes, "class_files": zone.class_files}
+    return {
+        "services": services,
+        "classes": zone.classes,
+        "class_prefix": zone.class_prefix,
+        "class_files": zone.class_files,
+    }
 
 
 def _without_invalid_services(zone: SourceZone) -> SourceZone:

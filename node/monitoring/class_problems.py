@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from node.api.http.cancellation import until_cancelled
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.state.state import State
+from node.util.cancellation import until_cancelled
 
 NAMES_SHOWN_MAX = 3
 

@@ -15,7 +15,6 @@ from msgspec import UNSET
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Request, compute_if_large
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer, announced_url
@@ -41,6 +40,7 @@ from node.responses.zones import ZoneSummary
 from node.state.model.command import Member
 from node.state.node_tags import decode
 from node.state.state import State, ZoneView, count_rrsets, is_served, listed_services
+from node.util.cancellation import until_cancelled
 from node.util.faults import faults
 from node.zone.name import plain
 from node.zone.zone import sort_names

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from node.api.http.cancellation import until_cancelled
 from node.health.combinations import find_idle_settings
 from node.health.service import Endpoint, alias_target
 from node.health.verdict import evaluate_votes
@@ -12,6 +11,7 @@ from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, Se
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms
+from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
 from node.zone.zone import sort_names
 

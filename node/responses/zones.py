@@ -51,3 +51,19 @@ class ZoneRow(ZoneSummary):
     kind: ZoneKind
     source: ZoneSource | None
     catalog: Annotated[str | None, doc("the catalog of this cluster that lists it")]
+
+
+class FindingRow(Struct):
+    """A problem of a zone."""
+
+    level: str
+    name: str
+    type: str | None
+    text: str
+
+
+class ZoneCheck(Struct):
+    """Problems of a zone."""
+
+    items: list[FindingRow]
+    serial: int

@@ -6,10 +6,8 @@ Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutin
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Annotated, Any, Literal
+from typing import Any, Literal
 
-import msgspec
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -18,7 +16,7 @@ from node.api.http.problem_details import Problem, render_problem
 from node.api.http.worker_pool import wait_forever
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.health.service import Service
-from node.responses.field_types import Index, doc
+from node.responses.writes import MissingAddresses, Written
 from node.state.model.command import Command
 from node.state.model.token_scopes import covers, includes, includes_in_zone
 from node.state.state import Accepted, Event, Refused, State
@@ -87,14 +85,6 @@ class Parameter:
     text: str
 
 
-class Written(Struct):
-    """Result of a write."""
-
-    index: Index
-    serial: Annotated[int | None, doc("the zone's serial")]
-    changed: Annotated[bool, doc("whether it made a difference")]
-
-
 @dataclass(slots=True)
 class Operation:
     """One method on one path, with its rules. ``node.api.http.routes.Route`` declares one."""
@@ -140,16 +130,6 @@ class Operation:
     def can_wait(self) -> bool:
         """Whether the route can change DNS answers, so that ``wait=all`` has a meaning."""
         return self.accepts_key or (self.method == "PUT" and self.pattern in _STAGED)
-
-
-class MissingAddresses(msgspec.Struct, frozen=True):
-    """A host name of a service or ALIAS that lacks addresses."""
-
-    fqdn: str
-    host: str
-    text: str
-    is_failure: bool
-    """False if the name is known to have no address; true if it may have some that the cluster lacks."""
 
 
 @dataclass(slots=True)

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from node.api.http.cancellation import raise_if_cancelled
+from node.util.cancellation import raise_if_cancelled
 
 JSON = "application/json"
 PROBLEM = "application/problem+json"

@@ -3,12 +3,10 @@
 from collections.abc import Iterable
 from heapq import nsmallest
 
-from msgspec.structs import replace
-
 from node.api.http.problem_details import Problem, invalid_body
 from node.state.model.command import ZoneSettings
-from node.state.model.zone_settings import nameservers_of, settings_of, zone_settings
 from node.state.state import State, ZoneView
+from node.state.zone_defaults import initial_settings
 from node.zone.name import (
     BadName,
     Name,
@@ -20,7 +18,7 @@ from node.zone.name import (
     sort_key,
     to_text,
 )
-from node.zone.rrset import DEFAULT_TTL, NS, SOA, BadRdata, RRset, rdata_from_input, type_from_text
+from node.zone.rrset import BadRdata, rdata_from_input, type_from_text
 from node.zone.zone import Zone
 
 _SHOWN_ZONES_MAX = 5
@@ -107,31 +105,12 @@ def named_zone(state: State, text: str, name: Name | None = None) -> Zone:
     return zone
 
 
-def default_ttl(state: State, zone: Name) -> int:
-    """Return the TTL of new records in a zone, which may not exist yet."""
-    present = state.zones.get(zone)
-    return DEFAULT_TTL if present is None else zone_settings(present).default_ttl
-
-
 def default_settings(apex: Name) -> ZoneSettings:
     """Return the settings of a zone without its own. Raises ``Problem``."""
-    return ZoneSettings(
-        nameservers=(_subdomain(b"ns1", apex),),
-        contact=_subdomain(b"hostmaster", apex),
-    )
-
-
-def new_zone_settings(rrsets: tuple[RRset, ...], apex: Name) -> ZoneSettings:
-    """Return a new zone's settings from its own SOA and NS. Raises ``Problem`` without name servers."""
-    by_type = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
-    soa, servers = by_type.get(SOA), by_type.get(NS)
-    if servers is None:
-        text = f"{plain(apex)} does not exist yet, and the file has no NS records for it"
-        raise Problem("invalid", text, f"qdns zone create {plain(apex)} --ns NAME, or add NS records")
-    names = nameservers_of(servers)
-    if soa is not None:
-        return settings_of(soa, names)
-    return replace(default_settings(apex), nameservers=names, default_ttl=servers.ttl)
+    try:
+        return initial_settings(apex)
+    except BadName as error:
+        raise Problem("invalid", str(error), "choose a shorter name") from None
 
 
 def no_zone_problem(state: State, name: Name) -> Problem:
@@ -152,11 +131,3 @@ def _zones_hint(state: State) -> str:
     more = len(state.zones) - len(names)
     shown = ", ".join(names) + (f" and {more} more" if more > 0 else "")
     return f"the zones are: {shown}"
-
-
-def _subdomain(label: bytes, apex: Name) -> Name:
-    try:
-        return from_labels([label, *iter_labels(apex)])
-    except BadName:
-        detail = f"the zone name is too long to put {label.decode()} in front of it"
-        raise Problem("invalid", detail, "choose a shorter name") from None

@@ -1,17 +1,17 @@
 """Errors as application/problem+json (RFC 9457)."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Any
 
 from starlette.responses import Response
 
 from node.api.http.json_encoding import PROBLEM, encode
+from node.imports.errors import ImportRefused
 from node.state.state import Refused, State
+from node.util.decoded_data import InvalidData
 from raft.proposal import NotCommitted, Unknown
-
-FAULTS_MAX = 50
-"""Maximum number of errors of a body that a response lists."""
 
 _STATUS = {
     "bad_request": 400,
@@ -109,18 +109,24 @@ def render_problem(problem: Problem, _state: State) -> Response:
     return problem_response(problem)
 
 
-def invalid_body(faults: list[tuple[str, str]], count: int = 0) -> Problem:
-    """Return the problem for pairs of JSON pointer and message; ``count`` is the total if ``faults`` has only some."""
-    first = " ".join(part for part in faults[0] if part)
-    others = max(count, len(faults)) - 1
-    more = f" (and {others} more)" if others else ""
-    return Problem(
-        "invalid",
-        f"{first}{more}",
-        errors=tuple({"pointer": where, "message": message} for where, message in faults[:FAULTS_MAX]),
-    )
+def invalid_body(errors: list[tuple[str, str]]) -> Problem:
+    """Return the problem for pairs of JSON pointer and message."""
+    return invalid_data_problem(InvalidData(errors))
 
 
-def pointer(location: tuple[int | str, ...]) -> str:
-    """Write a location in the body as a JSON pointer (RFC 6901)."""
-    return "".join("/" + str(part).replace("~", "~0").replace("/", "~1") for part in location)
+def invalid_data_problem(invalid: InvalidData) -> Problem:
+    """Return the problem that lists each error."""
+    return Problem("invalid", str(invalid), errors=_error_members(invalid.errors))
+
+
+@contextmanager
+def translate_import_refusal() -> Iterator[None]:
+    """Raise ``Problem`` instead of ``ImportRefused``."""
+    try:
+        yield
+    except ImportRefused as refusal:
+        raise Problem(refusal.code, refusal.detail, refusal.hint, _error_members(refusal.errors)) from None
+
+
+def _error_members(errors: list[tuple[str, str]]) -> tuple[Mapping[str, str], ...]:
+    return tuple({"pointer": where, "message": message} for where, message in errors)

@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 import msgspec
 
 from node.api.http.body_data import read_data
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Request, etag
 from node.api.http.problem_details import Problem, invalid_body
 from node.util import validation
+from node.util.cancellation import raise_if_cancelled
 
 
 class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):

@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from node.api.http.cancellation import WORK_S_MAX, RequestCancelled, TimeLimitExceeded, start_work
 from node.api.http.problem_details import Problem
+from node.util.cancellation import WORK_S_MAX, RequestCancelled, TimeLimitExceeded, start_work
 
 # These limits count running and waiting requests; further ones get status 503.
 ROW_JOBS_MAX = 64

@@ -8,7 +8,6 @@ from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
@@ -26,6 +25,7 @@ from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.undo import find_differences, plan_undo
 from node.state.state import AuditEntry, AuditLog, AuditSummary, State
 from node.state.zone_view import find_readable_entry, readable_audit
+from node.util.cancellation import raise_if_cancelled
 
 PAGE_CHANGES_MAX = 2_000
 """A page ends after this number of changes, whatever its limit is."""

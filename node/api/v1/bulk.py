@@ -21,7 +21,6 @@ from node.api.auth.check_permissions import require_permitted_checks
 from node.api.auth.confirmation import require_confirmation
 from node.api.auth.zone_access import identity_on
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled, until_cancelled
 from node.api.http.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import as_dict, encode
 from node.api.http.problem_details import Problem, refusal_problem
@@ -45,6 +44,7 @@ from node.state.model.command_types import (
 )
 from node.state.model.token_scopes import whole_zones
 from node.state.state import Accepted, Applied, Refused, State
+from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.fields import Spec, hide_secrets, to_data
 from node.zone.budget import describe_excess, steps_max
 from node.zone.rrset import RRset, rdata_to_text

@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
-from node.api.http.names import default_ttl, named_zone, read_rdatas, read_type
+from node.api.http.names import named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import list_page, read_name_pattern
 from node.api.http.request_body import Body, read_model
@@ -34,6 +34,7 @@ from node.state.model.class_types import (
 )
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
+from node.state.zone_defaults import default_ttl
 from node.util.addresses import read_plain
 from node.util.text import Glob
 from node.zone import class_map

@@ -11,23 +11,19 @@ from starlette.responses import Response
 from node.api.auth.authentication import require_scope
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Parameter, Proposal, Request, Written, json_response
+from node.api.http.http_types import Compute, Parameter, Proposal, Request, json_response
 from node.api.http.names import named_zone
-from node.api.http.problem_details import Problem
+from node.api.http.problem_details import Problem, translate_import_refusal
 from node.api.http.query_params import list_page, read_flag
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route
-from node.api.v1.imported_keys import (
-    KEY_FILES_MAX,
-    KeyFile,
-    choose_keys,
-    opt_out_flags,
-    require_one_nsec3_chain,
-)
+from node.api.v1.models import KeyFile
 from node.api.v1.responses import write_response
+from node.imports.keys import GivenKey, choose_keys, opt_out_flags, require_one_nsec3_chain
 from node.responses.builders.dnssec import replica_warnings, signing_row
 from node.responses.dnssec import SignedZone
 from node.responses.field_types import doc
+from node.responses.writes import Written
 from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
@@ -37,6 +33,8 @@ from node.zone.dnssec.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import NSEC3PARAM
 from node.zone.zone import sort_names
+
+KEY_FILES_MAX = 12
 
 DS_SEEN_TTL_S = 86_400
 """The TTL in seconds that is assumed for a DS that a person has confirmed."""
@@ -139,9 +137,11 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     if zone in state.signing:
         raise Problem("conflict", f"{plain(zone)} is already signed", f"qdns dnssec status {plain(zone)}")
     present = named_zone(state, plain(zone))
-    with _usable_keyring(context) as keyring:
-        ksk, zsk, warnings = choose_keys(keyring, present, body.keys)
-    require_one_nsec3_chain(present)
+    given = [GivenKey(file.name, file.private_key, file.public_key) for file in body.keys]
+    with translate_import_refusal():
+        with _usable_keyring(context) as keyring:
+            ksk, zsk, warnings = choose_keys(keyring, present, given)
+        require_one_nsec3_chain(present)
     nsec3 = body.nsec3 or (present.is_signed and present.get(zone, NSEC3PARAM) is not None)
     flags = opt_out_flags(present)
     if len(flags) > 1:

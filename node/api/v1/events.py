@@ -10,7 +10,6 @@ from starlette.responses import Response
 
 from node.api.auth.authentication import may_still_read
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import (
     Compute,
     EventStream,
@@ -37,6 +36,7 @@ from node.state.changes.history import HistoryUnavailable, state_at
 from node.state.changes.older_events import iter_kept_events
 from node.state.service_explanation import Explanation, explain_address
 from node.state.state import Event, State, event_matches, has_gap, iter_events_after
+from node.util.cancellation import until_cancelled
 from node.util.text import Glob
 from node.zone.name import Name, to_text
 from node.zone.rrset import RRset

@@ -14,6 +14,7 @@ from node.util.validation import Parse
 from node.zone.rrset import RDATAS_MAX, TTL_MAX
 
 COMMENT_CHARACTERS_MAX = 255
+KEY_CHARACTERS_MAX = 10_000
 OPERATIONS_MAX = 1_000
 _LeaseSeconds = Annotated[int, Meta(ge=1, le=LEASE_S_MAX)]
 
@@ -160,3 +161,15 @@ class RRsetPatch(Body):
         _LeaseSeconds | None,
         Meta(description="each added record is removed after this many seconds unless added again"),
     ] = None
+
+
+class KeyFile(Body):
+    """A key to import."""
+
+    private_key: Annotated[
+        str, Meta(max_length=KEY_CHARACTERS_MAX, description="BIND's K*.private, a key of PowerDNS, or PEM")
+    ]
+    public_key: Annotated[
+        str, Meta(max_length=KEY_CHARACTERS_MAX, description="BIND's K*.key, to check the private key")
+    ] = ""
+    name: Annotated[str, Meta(max_length=1_000, description="of the file, for messages")] = "the key"

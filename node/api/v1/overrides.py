@@ -10,8 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
-from node.api.http.http_types import Proposal, Reply, Request, Written, json_response
+from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import SHORT_BYTES_MAX, Route
@@ -22,11 +21,13 @@ from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
 from node.responses.field_types import Row
 from node.responses.services import MaintenanceRow, OverrideRow
+from node.responses.writes import Written
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.history import HistoryUnavailable, state_at
 from node.state.model.command import Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, State, listed_services
+from node.util.cancellation import until_cancelled
 from node.util.validation import Require
 from node.zone.name import Name, plain
 from node.zone.zone import sort_names

@@ -3,7 +3,6 @@
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Reply, Request, json_response
 from node.api.http.names import named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
@@ -15,6 +14,7 @@ from node.health.service import canonical_address
 from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.record_changes import Selection, plan_change
 from node.state.state import State
+from node.util.cancellation import raise_if_cancelled
 from node.zone.rrset import AAAA, A
 
 

@@ -6,11 +6,12 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Proposal, Request, Written, etag, index_headers, json_response
+from node.api.http.http_types import Proposal, Request, etag, index_headers, json_response
 from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.request_body import is_unchanged, read_condition
 from node.responses.field_types import Row
+from node.responses.writes import Written
 from node.state.model.command import BatchCommand, Command
 from node.state.state import Accepted, Refused, State
 

@@ -11,15 +11,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http import names
-from node.api.http.http_types import (
-    Parameter,
-    Proposal,
-    Reply,
-    Request,
-    Written,
-    compute_if_large,
-    json_response,
-)
+from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_response, read_flag, read_limit, read_name_pattern
 from node.api.http.request_body import Body, read_model
@@ -28,10 +20,12 @@ from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
 from node.health.selection import SERVICE_TYPES
 from node.responses.field_types import Index, doc
+from node.responses.writes import Written
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
 from node.state.state import State, is_alias, is_service
+from node.state.zone_defaults import default_ttl
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
 from node.zone.name import BadName, Name, from_text, plain, to_text
@@ -83,7 +77,7 @@ def _challenge_record(context: ApiContext, request: Request) -> tuple[Name, RRse
     if len(value) > 255:
         raise Problem("invalid", f"the value has {len(value)} bytes; the limit is 255")
     present = zone.get(name, TXT)
-    ttl = present.ttl if present is not None else names.default_ttl(state, zone.name)
+    ttl = present.ttl if present is not None else default_ttl(state, zone.name)
     return zone.name, make_rrset(name, TXT, ttl, [bytes((len(value),)) + value])
 
 
@@ -254,7 +248,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset. Its ``disabled_rdatas`` stay, unless they are among the new records."""
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetBody, request)
-    ttl = names.default_ttl(context.state(), zone) if body.ttl is None else body.ttl
+    ttl = default_ttl(context.state(), zone) if body.ttl is None else body.ttl
     rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
     rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
     present = _find_rrset(context.state(), zone, name, type_)
@@ -298,7 +292,7 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     present = _find_rrset(context.state(), zone, name, type_)
     ttl = body.ttl
     if ttl is None:
-        ttl = present.ttl if present is not None else names.default_ttl(context.state(), zone)
+        ttl = present.ttl if present is not None else default_ttl(context.state(), zone)
     changes = read_patch(body, zone, name, type_, ttl)
     # ``read_patch`` puts the addition last.
     added = changes[-1].rrset.rdatas if body.add and body.lease_s is not None else ()

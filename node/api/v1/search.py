@@ -14,7 +14,6 @@ from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
@@ -28,6 +27,7 @@ from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
 from node.state.state import ServiceState, State, addresses_of, listed_services
 from node.util.addresses import Network
+from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX
 from node.zone.name import BadName, Name, from_text, iter_labels, plain, sort_key, to_text
 from node.zone.name_tree import NO_NODE, NameNode

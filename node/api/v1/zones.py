@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Proposal, Reply, Request, Written, compute_if_large, json_response
+from node.api.http.http_types import Proposal, Reply, Request, compute_if_large, json_response
 from node.api.http.json_encoding import as_dict
 from node.api.http.names import default_settings, named_zone, read_contact, read_host, read_name
 from node.api.http.problem_details import Problem, invalid_body
@@ -24,6 +24,7 @@ from node.api.v1.responses import live_object_response, propose_write, write_res
 from node.health.selection import SERVICE_TYPES
 from node.responses.builders.zones import zone_row
 from node.responses.field_types import doc
+from node.responses.writes import Written
 from node.responses.zones import ZoneRow
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings

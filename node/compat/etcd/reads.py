@@ -19,7 +19,6 @@ from starlette.responses import PlainTextResponse, Response
 
 from node.api.auth.authentication import require_same_zones
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Reply, Request, compute_if_large, json_response
 from node.api.http.json_encoding import JSON
 from node.api.http.names import closest_zone
@@ -28,6 +27,7 @@ from node.compat.etcd import keys
 from node.compat.etcd.keys import EtcdProblem, Form, Key
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.state import State
+from node.util.cancellation import until_cancelled
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, parent, sort_key
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from node.api.auth.authentication import require_scope
 from node.api.http.http_types import Identity
-from node.api.http.names import default_ttl, read_name, read_rdatas, read_type
+from node.api.http.names import read_name, read_rdatas, read_type
 from node.api.http.problem_details import Problem
 from node.compat.etcd.keys import plain_comment
 from node.compat.powerdns.bodies import RRsetChange
@@ -21,6 +21,7 @@ from node.state.apply.signing import find_own_rrset
 from node.state.model.command import ChangeZone, Command, PutService
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
 from node.state.state import ServiceState, State
+from node.state.zone_defaults import default_ttl
 from node.zone.name import Name, is_within, plain, to_text
 from node.zone.rrset import (
     AAAA,

@@ -13,7 +13,7 @@ from node.api.http.http_types import Compute, Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.v1.dnssec import SignBody, export_key, sign, sign_with_keys, unsign
-from node.api.v1.imported_keys import KEY_CHARACTERS_MAX, KeyFile
+from node.api.v1.models import KEY_CHARACTERS_MAX, KeyFile
 from node.compat.powerdns.bodies import PowerDnsBody
 from node.compat.powerdns.handlers import find_zone, no_content, powerdns_route
 from node.compat.powerdns.rows import Row

@@ -5,7 +5,6 @@ from collections.abc import Collection
 from starlette.responses import PlainTextResponse, Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.http.json_encoding import JSON, encode
 from node.api.http.names import read_name, read_type
@@ -29,6 +28,7 @@ from node.state.model.command import (
 )
 from node.state.model.secondary_types import RequestRefresh
 from node.state.state import Accepted, Refused, State
+from node.util.cancellation import until_cancelled
 from node.zone.files.zone_file import format_zone_file
 from node.zone.name import Name, to_text
 from node.zone.rrset import NS, SOA, type_to_text

@@ -1,7 +1,6 @@
 """The commands that create a zone."""
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.names import default_settings
 from node.api.http.problem_details import Problem
 from node.compat.powerdns.bodies import ZoneCreation
@@ -10,6 +9,7 @@ from node.compat.powerdns.zone_settings import DEFAULTS, changed_settings, setti
 from node.state.model.command import PutZone, Step, ZoneSettings
 from node.state.model.zone_settings import apex_rrsets, nameservers_of
 from node.state.state import State
+from node.util.cancellation import raise_if_cancelled
 from node.zone.files import zone_file
 from node.zone.name import Name, to_text
 from node.zone.rrset import DEFAULT_TTL, NS, RRSIG, SOA, RRset

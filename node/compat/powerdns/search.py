@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from itertools import islice
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Reply, Request, compute_if_large, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
@@ -12,6 +11,7 @@ from node.compat.powerdns.handlers import powerdns_route
 from node.compat.powerdns.rows import Row, iter_rrset_rows, row_count
 from node.compat.powerdns.zone_settings import zone_id
 from node.state.state import State
+from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.zone.name import to_text
 from node.zone.zone import sort_names

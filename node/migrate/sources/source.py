@@ -88,6 +88,8 @@ class SourceZone:
     services: tuple[SourceService, ...] = ()
     classes: tuple[dict[str, Any], ...] = ()
     """The client classes that the zone needs, with the keys of ``[[classes]]``. All zones must agree on a class."""
+    class_prefix: str = ""
+    """If ``classes`` has a name with this prefix, it has all such classes. Others are from an earlier import."""
     class_files: dict[str, str] = field(default_factory=dict)
     """The records of each client class, in the format of a zone file."""
     needed_maps: tuple[NeededMap, ...] = ()
@@ -104,6 +106,7 @@ class SourceZoneBuilder:
     services: list[SourceService] = field(default_factory=list)
     classes: dict[str, dict[str, Any]] = field(default_factory=dict)
     """The tables of ``SourceZone.classes``, by name."""
+    class_prefix: str = ""
     needed_maps: list[NeededMap] = field(default_factory=list)
     _class_lines: dict[str, list[str]] = field(default_factory=dict)
     _lines: list[str] = field(default_factory=list)
@@ -135,6 +138,7 @@ class SourceZoneBuilder:
             line_places=tuple(self._places),
             services=tuple(self.services),
             classes=tuple(self.classes.values()),
+            class_prefix=self.class_prefix,
             class_files={name: "".join(lines) for name, lines in self._class_lines.items()},
             needed_maps=tuple(self.needed_maps),
         )

@@ -16,6 +16,7 @@ from node.zone import name as names
 from node.zone.name import Name
 from node.zone.rrset import CNAME, NS, A
 
+_CLASS_PREFIX = "tinydns-"
 _REST = "others-of-tinydns"
 """The class of the clients outside all prefixes. It exists only if they have records that the zone cannot have."""
 _CNAME = "a name cannot have a CNAME for some clients and other records for others"
@@ -83,6 +84,7 @@ def add_class_records(
     if _REST in zone.classes:
         zone.classes[_REST]["networks"] = ["0.0.0.0/0", "::/0"]
     if zone.classes:
+        zone.class_prefix = _CLASS_PREFIX
         # Also a class without records counts: its networks may lie within those of another one.
         for class_name, location in classes.items():
             zone.classes[class_name] = {"name": class_name, "networks": locations.networks[location]}
@@ -91,8 +93,8 @@ def add_class_records(
 
 def _class_name(location: str) -> str:
     if re.fullmatch("[a-z0-9]*", location):
-        return f"tinydns-{location or 'none'}"
-    return f"tinydns-x{location.encode('latin-1').hex()}"
+        return f"{_CLASS_PREFIX}{location or 'none'}"
+    return f"{_CLASS_PREFIX}x{location.encode('latin-1').hex()}"
 
 
 def _group(records: Iterable[StoredRecord]) -> RRsets:

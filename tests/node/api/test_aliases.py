@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.api.v1.zone_files import SINGLE_ENTRY_CHANGES_MAX
+from node.imports.zone_file import SINGLE_ENTRY_CHANGES_MAX
 from node.probe.hosts.host_lookups import HostLookups
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset

@@ -11,7 +11,6 @@ import pytest
 from starlette.responses import Response
 
 from node.api import app
-from node.api.http import cancellation
 from node.api.http.body_budget import READER_BYTES_MAX
 from node.api.http.http_types import SAFE_METHODS, Request
 from node.api.http.problem_details import Problem
@@ -22,6 +21,7 @@ from node.api.v1 import events
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.state.state import Event
+from node.util import cancellation
 from node.util.text import Glob
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset

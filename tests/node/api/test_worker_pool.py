@@ -9,13 +9,13 @@ import pytest
 from starlette.responses import Response
 
 from node.api import dispatch
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.problem_details import Problem
 from node.api.http.worker_pool import WorkerPool, wait_forever
 from node.compat.etcd import reads
 from node.dns.explain import explain_at
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
+from node.util.cancellation import raise_if_cancelled
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import ZONE, Api

@@ -5,8 +5,8 @@ import asyncio
 import httpx
 import pytest
 
-from node.api.v1 import zone_files
 from node.api.v1.zone_files import SMALL_FILE_BYTES
+from node.imports import zone_file
 from node.state.changes import staging
 from node.state.model.command import ChangeZone, PutZone, StageImport
 from node.state.model.command_types import LeaseRequest, PutRRset
@@ -147,7 +147,7 @@ def test_leased_records_stay(api: Api) -> None:
 @pytest.mark.parametrize("is_new", [False, True])
 def test_large_import(api: Api, is_new: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """An import that is no single entry is staged, and all of it shows at one index."""
-    monkeypatch.setattr(zone_files, "SINGLE_ENTRY_CHANGES_MAX", 20)
+    monkeypatch.setattr(zone_file, "SINGLE_ENTRY_CHANGES_MAX", 20)
     monkeypatch.setattr(staging, "PART_CHANGES", 10)
     path = "/v1/zones/example.net/file" if is_new else FILE
     text = TEXT + "".join(f"h{number} A 192.0.2.{number}\n" for number in range(40))

@@ -30,6 +30,7 @@ Datacenters = tuple[str, ...]
 """Names of datacenters, the nearest first."""
 Area = tuple[str, ...]
 """The codes of a continent, one of its countries and one of its regions, or the first of these: NA, US, CA."""
+CLASS_PREFIX = "gdnsd-"
 _LEVELS = ("continent", "country", "region")
 _UNNESTED_REGIONS = ("AU", "BR", "CA", "US")
 """Countries in which no region is known to lie inside another one, as GB-LND does in GB-ENG."""
@@ -278,4 +279,4 @@ def without_first(datacenters: Datacenters) -> Datacenters:
 
 def _class_name(sites: tuple[str, ...]) -> str:
     """Return a name that stays the same in the next import, also if other lists change."""
-    return f"gdnsd-{hashlib.sha256(repr(sites).encode()).hexdigest()[:8]}"
+    return f"{CLASS_PREFIX}{hashlib.sha256(repr(sites).encode()).hexdigest()[:8]}"

@@ -6,6 +6,7 @@ from typing import Any
 
 from node.health.hosts import FAMILY_ADDRESSES_MAX
 from node.health.service import canonical_endpoint, is_host_name
+from node.migrate.sources.gdnsd.maps import CLASS_PREFIX
 from node.migrate.sources.gdnsd.resources import Plugins, Pool, UnknownPlugin, family_of
 from node.migrate.sources.gdnsd.syntax import BadConfiguration
 from node.migrate.sources.gdnsd.zone_file import DynamicRecord
@@ -50,6 +51,7 @@ def add_dynamic_records(zone: SourceZoneBuilder, records: list[DynamicRecord], p
                     zone.losses.append(Loss(_BAD_RESOURCE, record.place, f"{reference}: a CNAME needs DYNC"))
         if any(pool.site for pool in pools) and not zone.classes:
             zone.classes = dict(plugins.client_classes.tables)
+            zone.class_prefix = CLASS_PREFIX
             zone.needed_maps = plugins.client_classes.needed_maps
             zone.notes += [_ECS, *plugins.client_classes.notes()]
         _add_resource(zone, users, _without_unused(pools))

@@ -1,12 +1,9 @@
 """The keys of a zone that moves here: choose its KSK and ZSK, and keep the old server's keys published."""
 
 from collections.abc import Sequence
-from typing import Annotated, NamedTuple
+from typing import NamedTuple
 
-from msgspec import Meta
-
-from node.api.http.problem_details import Problem
-from node.api.http.request_body import Body
+from node.imports.errors import ImportRefused
 from node.state.apply.signing import find_own_rrset
 from node.state.draft import KEY_TTL
 from node.state.state import State
@@ -17,20 +14,13 @@ from node.zone.name import Name, plain
 from node.zone.rrset import DNSKEY, NSEC3, RRSIG, SIGNING_STATE, SOA, RRset, make_rrset
 from node.zone.zone import Zone
 
-KEY_CHARACTERS_MAX = 10_000
-KEY_FILES_MAX = 12
 
+class GivenKey(NamedTuple):
+    """The texts of a key to import. ``name`` is for messages, and ``public_key`` may be empty."""
 
-class KeyFile(Body):
-    """A key to import."""
-
-    private_key: Annotated[
-        str, Meta(max_length=KEY_CHARACTERS_MAX, description="BIND's K*.private, a key of PowerDNS, or PEM")
-    ]
-    public_key: Annotated[
-        str, Meta(max_length=KEY_CHARACTERS_MAX, description="BIND's K*.key, to check the private key")
-    ] = ""
-    name: Annotated[str, Meta(max_length=1_000, description="of the file, for messages")] = "the key"
+    name: str
+    private_key: str
+    public_key: str
 
 
 class ChosenKeys(NamedTuple):
@@ -41,8 +31,8 @@ class ChosenKeys(NamedTuple):
     warnings: list[str]
 
 
-def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[KeyFile]) -> ChosenKeys:
-    """Read the files, and choose the keys that sign the zone now. Raises ``Problem`` and ``CannotSign``.
+def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> ChosenKeys:
+    """Read the files, and choose the keys that sign the zone now. Raises ``ImportRefused`` and ``CannotSign``.
 
     The directory of a server often has former and future keys, too. Checking RSA keys can take seconds.
     """
@@ -53,7 +43,7 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[KeyFile]) -> Chose
         try:
             key = keyring.import_key(zone.name, file.private_key, file.public_key, dnskeys)
         except BadKey as error:
-            raise Problem("invalid", f"{file.name} cannot sign {plain(zone.name)}: {error}") from None
+            raise ImportRefused("invalid", f"{file.name} cannot sign {plain(zone.name)}: {error}") from None
         names[key] = file.name
     ksks = [key for key in names if key.flags == KSK_FLAGS and _is_signing(zone, key, DNSKEY)]
     zsks = [key for key in names if key.flags != KSK_FLAGS and _is_signing(zone, key, SOA)]
@@ -61,7 +51,9 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[KeyFile]) -> Chose
         hint = "give only the KSK that the DS of the parent zone names"
         if not zone.is_signed:
             hint += ", or first import the signed zone, which shows the role of each key"
-        raise Problem("invalid", f"{' and '.join(names[key] for key in ksks)} could each be the KSK", hint)
+        raise ImportRefused(
+            "invalid", f"{' and '.join(names[key] for key in ksks)} could each be the KSK", hint
+        )
     if not ksks:
         # Some zones have only a key without the flag of a KSK. In any other zone, applying refuses this key and
         # names the right one.
@@ -81,7 +73,7 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[KeyFile]) -> Chose
 
 
 def require_one_nsec3_chain(zone: Zone) -> None:
-    """Raise ``Problem`` if the NSEC3 records differ in their settings. Too slow for applying: it reads them all.
+    """Raise ``ImportRefused`` if the NSEC3 records differ in their settings. Too slow for applying: it reads them all.
 
     BIND builds a new chain before it publishes its NSEC3PARAM, and removes the old one afterwards. The signer would
     link the records of both.
@@ -95,7 +87,7 @@ def require_one_nsec3_chain(zone: Zone) -> None:
         if len(first_owners) > 1:
             first, second, *_ = map(plain, first_owners.values())
             detail = f"the NSEC3 record {first} has other settings than {second}, as while a chain is replaced"
-            raise Problem(
+            raise ImportRefused(
                 "conflict", detail, "let the old server finish that change, then import the zone again"
             )
 

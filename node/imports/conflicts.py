@@ -7,11 +7,11 @@ other way round. Example: the class 10.1.0.0/16 of an import hides the records t
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 
-from node.api.http.cancellation import until_cancelled
 from node.health.service import Service
 from node.state.apply.classes import CLASS, iter_class_rrsets, match_client
 from node.state.model.class_types import ClientClass
 from node.state.state import ServiceState, State
+from node.util.cancellation import until_cancelled
 from node.zone.name import Name, plain
 from node.zone.serial import MODULUS
 

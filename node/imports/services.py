@@ -11,27 +11,25 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from node.api.http.body_data import read_data
-from node.api.http.cancellation import raise_if_cancelled, until_cancelled
-from node.api.http.problem_details import Problem
-from node.api.v1.import_conflicts import MARK, iter_service_conflicts
-from node.api.v1.services import read_service, refuse_conflicts
 from node.health.check import describe_check
 from node.health.service import Service, host_names, is_host_name
+from node.imports.conflicts import MARK, iter_service_conflicts
+from node.imports.errors import ImportRefused
 from node.state import kinds
 from node.state.apply.classes import CLASS, describe_key, iter_class_rrsets
 from node.state.changes.plan import PlanBuilder, TooManyDifferences
 from node.state.changes.service_kinds import SERVICE
 from node.state.model.class_types import ClassRRsetKey, ClientClass
 from node.state.model.command import PutService, Step
+from node.state.service_input import read_service_table, require_effective_settings
 from node.state.state import ServiceState, State, is_service
+from node.util.cancellation import raise_if_cancelled, until_cancelled
+from node.util.decoded_data import InvalidData, read_decoded
 from node.zone.diff import RRsetDifference
 from node.zone.files.zone_file import BadZoneFile, parse
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, from_text, plain, to_text
 from node.zone.rrset import ALIAS, RRset, is_same
 
-_CLASS_PREFIXES = ("gdnsd-", "tinydns-")
-"""The readers of these servers send all classes with such a name, or none."""
 _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
 
 
@@ -60,7 +58,7 @@ class ServicePlan:
 
 
 class ServicePlanner:
-    """Compares the services and classes of one request with the State. Its methods raise ``Problem``."""
+    """Compares the services and classes of one request with the State. Its methods raise ``ImportRefused``."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -80,12 +78,12 @@ class ServicePlanner:
         services: dict[Name, Service] = {}
         for table in until_cancelled(tables):
             try:
-                service = read_service(self._state, table | {"zone": plain(apex)})
-                refuse_conflicts(self._state, service, None)
-            except Problem as problem:
-                raise Problem("invalid", f"the service {table.get('fqdn')}: {problem.detail}") from None
+                service = read_service_table(self._state, table | {"zone": to_text(apex)})
+                require_effective_settings(self._state, service, None)
+            except InvalidData as invalid:
+                raise ImportRefused("invalid", f"the service {table.get('fqdn')}: {invalid}") from None
             if service.fqdn in services:
-                raise Problem("invalid", f"the service {plain(service.fqdn)} is listed twice")
+                raise ImportRefused("invalid", f"the service {plain(service.fqdn)} is listed twice")
             endpoints = tuple(
                 replace(endpoint, tags=tuple(dict.fromkeys((*endpoint.tags, MARK))))
                 for endpoint in service.endpoints
@@ -119,6 +117,7 @@ class ServicePlanner:
         services: Mapping[Name, Service],
         records: Sequence[RRsetDifference],
         classes: Sequence[dict[str, Any]],
+        class_prefix: str,
         class_files: Mapping[str, str],
     ) -> ServicePlan:
         """Plan one zone. ``records`` are the changes that must wait for those of the services."""
@@ -131,7 +130,7 @@ class ServicePlanner:
         try:
             for table in classes:
                 self._plan_class(self._read_class(table), plan)
-            self._refuse_stale_networks([table["name"] for table in classes])
+            self._refuse_stale_networks([table["name"] for table in classes], class_prefix)
             plan.conflicts += iter_service_conflicts(self._services.get(apex, ()), services, plan.obsolete)
             for fqdn in sorted(plan.obsolete):
                 builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
@@ -145,7 +144,9 @@ class ServicePlanner:
             builder.change_records(apex, [(change.before, change.after) for change in aliases])
             self._plan_class_rrsets(apex, class_files, plan)
         except TooManyDifferences as error:
-            raise Problem("invalid", f"{error} in services and classes: import fewer zones at once") from None
+            raise ImportRefused(
+                "invalid", f"{error} in services and classes: import fewer zones at once"
+            ) from None
         plan.last_steps = self._take_steps()
         for difference in builder.differences[first_difference:]:
             line = f"{_SIGNS[difference.change]} {difference.kind} {difference.name}"
@@ -163,13 +164,16 @@ class ServicePlanner:
         """Read each table once: hundreds of zones may repeat a class with hundreds of networks."""
         key = repr(table)
         if key not in self._read_classes:
-            self._read_classes[key] = read_data(ClientClass, table)
+            try:
+                self._read_classes[key] = read_decoded(ClientClass, table)
+            except InvalidData as invalid:
+                raise ImportRefused.from_invalid(invalid) from None
         return self._read_classes[key]
 
     def _plan_class(self, wanted: ClientClass, plan: ServicePlan) -> None:
         is_first_use = wanted.name not in self._classes
         if self._classes.setdefault(wanted.name, wanted) != wanted:
-            raise Problem("invalid", f"another zone defines the class {wanted.name} differently")
+            raise ImportRefused("invalid", f"another zone defines the class {wanted.name} differently")
         present = CLASS.find(self._state, wanted.name)
         if present is not None:  # what the source does not say stays
             wanted = replace(
@@ -182,22 +186,23 @@ class ServicePlanner:
             for difference in CLASS.differences(kinds.Change(CLASS, wanted.name, present, wanted)):
                 self._builder.append(difference)
 
-    def _refuse_stale_networks(self, names: Sequence[str]) -> None:
+    def _refuse_stale_networks(self, names: Sequence[str], prefix: str) -> None:
         """Refuse a zone if a class of an earlier import would keep clients from the zone's classes.
 
         The class is not changed, because the zones of another server may need it.
         """
-        prefixes = tuple(prefix for prefix in _CLASS_PREFIXES if any(name.startswith(prefix) for name in names))
+        if not prefix or not any(name.startswith(prefix) for name in names):
+            return
         stale = [
             name
             for name, row in self._state.classes.items()
-            if name.startswith(prefixes)
+            if name.startswith(prefix)
             and row.spec.networks
             and not (name in names and self._classes[name].networks)
         ]
         if stale:
             commands = "; ".join(f"qdns class set {name} --no-networks" for name in sorted(stale))
-            raise Problem(
+            raise ImportRefused(
                 "invalid", f"classes of an earlier import have networks that the source lacks; run: {commands}"
             )
 
@@ -235,7 +240,7 @@ class ServicePlanner:
 
 
 def iter_steps(plans: Sequence[ServicePlan]) -> Iterator[Step]:
-    """Yield the steps of several zones. Raises ``Problem`` if their services form a loop.
+    """Yield the steps of several zones. Raises ``ImportRefused`` if their services form a loop.
 
     Each name is written after its targets. Otherwise it would start as unresolved, and one entry updates only some
     hundreds of such names.
@@ -254,7 +259,7 @@ def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:
     try:
         return [services[name] for name in TopologicalSorter(targets).static_order() if name in services]
     except CycleError as error:
-        raise Problem(
+        raise ImportRefused(
             "invalid", f"the services {', '.join(map(plain, error.args[1][1:]))} form a loop"
         ) from None
 
@@ -264,12 +269,14 @@ def _iter_class_rrsets(apex: Name, class_files: Mapping[str, str]) -> Iterator[t
         try:
             contents = parse(text, apex, 5, pause=raise_if_cancelled, before_generate=_refuse_generate)
         except BadZoneFile as bad:
-            raise Problem("invalid", f"records for the class {class_name}: {bad.problems[0].text}") from None
+            raise ImportRefused(
+                "invalid", f"records for the class {class_name}: {bad.problems[0].text}"
+            ) from None
         if contents.dropped:
-            raise Problem("invalid", f"records for the class {class_name}: {contents.dropped[0].text}")
+            raise ImportRefused("invalid", f"records for the class {class_name}: {contents.dropped[0].text}")
         for rrset in contents.rrsets:
             yield (apex, rrset.name, rrset.type, class_name), replace(rrset, comment=MARK)
 
 
 def _refuse_generate(_records: int) -> None:
-    raise Problem("invalid", "records for a class cannot have $GENERATE")
+    raise ImportRefused("invalid", "records for a class cannot have $GENERATE")

@@ -1,0 +1,42 @@
+"""The results of imports and of their dry runs."""
+
+from msgspec import UNSET, Struct, UnsetType
+
+from node.responses.field_types import Index
+from node.responses.writes import MissingAddresses
+
+
+class ImportReport(Struct):
+    """The changes of a zone file, or of a dry run."""
+
+    zone: str
+    is_new: bool
+    base_serial: int | None
+    records: int
+    rrsets_added: int
+    rrsets_changed: int
+    rrsets_removed: int
+    diff: list[str]
+    diff_is_cut: bool
+    findings: list[str]
+    service_diff: list[str] | UnsetType = UNSET
+    """Of several zone files: the changes of services, client classes and their records."""
+    shadowed: list[str] | UnsetType = UNSET
+    """Of several zone files: name and type of each RRset that is left out, because a service has its name."""
+    conflicts: list[str] | UnsetType = UNSET
+    """Of several zone files: the serial, services, overrides and client classes in the cluster that do not go with the zone."""
+    index: Index | UnsetType = UNSET
+    serial: int | UnsetType | None = UNSET
+    changed: bool | UnsetType = UNSET
+
+
+class ImportReports(Struct):
+    """The changes of several zone files, or of a dry run."""
+
+    zones: list[ImportReport]
+    refused: dict[str, str]
+    """Of a dry run: zones that cannot be imported, and why."""
+    index: Index | UnsetType = UNSET
+    changed: bool = False
+    missing_addresses: list[MissingAddresses] = []
+    """The host names in these zones that lack addresses afterwards. A dry run has none."""

@@ -1,0 +1,25 @@
+"""The settings that a zone has until someone changes them."""
+
+from node.state.model.command import ZoneSettings
+from node.state.model.zone_settings import zone_settings
+from node.state.state import State
+from node.zone.name import BadName, Name, from_labels, iter_labels
+from node.zone.rrset import DEFAULT_TTL
+
+
+def default_ttl(state: State, zone: Name) -> int:
+    """Return the TTL of new records in a zone, which may not exist yet."""
+    present = state.zones.get(zone)
+    return DEFAULT_TTL if present is None else zone_settings(present).default_ttl
+
+
+def initial_settings(apex: Name) -> ZoneSettings:
+    """Return the settings of a zone without its own. Raises ``BadName`` if its name is too long for them."""
+    return ZoneSettings(nameservers=(_subdomain(b"ns1", apex),), contact=_subdomain(b"hostmaster", apex))
+
+
+def _subdomain(label: bytes, apex: Name) -> Name:
+    try:
+        return from_labels([label, *iter_labels(apex)])
+    except BadName:
+        raise BadName(f"the zone name is too long to put {label.decode()} in front of it") from None

@@ -158,8 +158,8 @@ def settings(service: Json) -> list[str]:
 
 
 def _head(service: Json) -> tuple[str, ...]:
-    percent = int(service["definition"]["fail_open"].removesuffix("%"))
-    fail_open = f"fail-open below {percent} % up" if percent else "no fail-open"
+    minimum = str(service["definition"]["fail_open"]).replace("%", " %")
+    fail_open = "no fail-open" if minimum == "0 %" else f"fail-open below {minimum} up"
     if service["fail_open"]:
         fail_open += ": active"
     types = " ".join(service["types"])

@@ -88,6 +88,9 @@ def find_idle_settings(service: Service, voters: int) -> Iterator[Conflict]:
     """
     yield from _vote_conflicts(service, voters)
     yield from _standby_conflicts(service)
+    if 0 < len(service.endpoints) < service.fail_open.count:  # such as 50 for "50%"
+        message = f"fail_open needs {service.fail_open.count} endpoints up, but there are only {len(service.endpoints)}"
+        yield Conflict("fail_open", f"{message}, so all stay in DNS; lower the number, or write a share with %")
     if service.prefer == "none" or not service.endpoints:
         return
     if not any(endpoint.site for endpoint in service.endpoints):

@@ -61,7 +61,7 @@ def select(
 
     - An undecided endpoint counts as good: nothing is withdrawn before the nodes have voted it down.
     - Endpoints that are drained or forced down are in no count.
-    - If less than ``fail_open_percent`` of the others are up, or fewer than ``min_up``, all of them are kept.
+    - If fewer of the others are up than ``fail_open`` requires, all of them are kept.
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
     - The host names in ``empty`` have no address, so they are never published. They count only if they are down.
@@ -177,7 +177,7 @@ def _remove_unready(
     """Remove endpoints that are down, and those on hold unless they are needed."""
     up = tuple(endpoint for endpoint in eligible if endpoint.address not in down)
     rested = tuple(endpoint for endpoint in up if endpoint.address not in waiting)
-    return rested if len(rested) >= max(1, service.min_up) else up
+    return rested if len(rested) >= max(1, service.fail_open.count) else up
 
 
 def _apply_zero_weights(
@@ -197,7 +197,7 @@ def _is_fail_open(service: Service, eligible: int, down: int) -> bool:
     up = eligible - down
     if not down or (not up and service.when_down != "auto"):
         return False
-    return up * 100 < service.fail_open_percent * eligible or up < service.min_up
+    return service.fail_open.is_too_few(up, eligible)
 
 
 def _limit_answers(

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from node.health.fail_open import write_fail_open
 from node.health.selection import Reason, Selection, family_service, split_families
 from node.health.service import Endpoint, Maintenance, Override, Service, alias_target
 from node.health.verdict import evaluate_votes
@@ -343,8 +344,7 @@ def _selection_lines(
         is_open = selection.fail_open
         yield Line(1, "A and AAAA are evaluated separately")
     up = selection.counted - selection.down
-    min_up = f", and at least {service.min_up} must be up" if service.min_up else ""
-    share = f"{up} of {selection.counted} counted endpoints are up, fail_open is {service.fail_open_percent}%{min_up}"
+    share = f"{up} of {selection.counted} counted endpoints are up, fail_open is {write_fail_open(service.fail_open)}"
     if is_open:
         yield Line(1, f"fail-open keeps all: {share}")
     elif selection.down and (selection.down < selection.counted or service.when_down == "auto"):

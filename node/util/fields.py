@@ -173,7 +173,7 @@ class Field:
 
     @property
     def flag(self) -> str:
-        """The option of ``qdns``, such as ``--min-up``. A flag that is true by default begins with ``--no-``."""
+        """The option of ``qdns``, such as ``--ttl-min``. A flag that is true by default begins with ``--no-``."""
         prefix = "--no-" if self.default is True else "--"
         return self.key.option or prefix + self.name.replace("_", "-")
 

@@ -17,7 +17,7 @@ def test_a_gdnsd_resource_as_a_service(tmp_path: Path) -> None:
     (tmp_path / "cluster.toml").write_text(MINIMAL + text)
     (service,) = load(tmp_path / "cluster.toml", {}).services
     assert ["192.0.2.10", "192.0.2.11"] == [endpoint.address for endpoint in service.endpoints]
-    assert (50, "/health") == (service.fail_open_percent, service.check.path)
+    assert (50, "/health") == (service.fail_open.minimum, service.check.path)
 
 
 def test_an_rrdnsd_configuration_is_converted(

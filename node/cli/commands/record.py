@@ -209,17 +209,14 @@ def create_record(session: Session, **options: Any) -> None:
 
 @record.command("set", example=_SET)
 @_rrset_options
-@click.option("--for", "for_class", hidden=True)  # scripts may know --class by this name
 @write_options
-def set_record(session: Session, for_class: str | None, **options: Any) -> None:
+def set_record(session: Session, **options: Any) -> None:
     """Replace all records of a name and type.
 
     Disabled records beside enabled ones stay; `qdns record delete` deletes them.
     With --lease the records expire on all nodes after that time, unless they are set again before.
     The type ALIAS gives a name the addresses of a host name, even at the zone apex.
     """
-    if for_class is not None:
-        options["class_name"] = for_class
     _put_rrset(session, is_new=False, **options)
 
 

@@ -19,7 +19,7 @@ Policy = Literal["simple", "failover", "weighted", "multivalue", "geolocation", 
 
 ALIAS_TTL = 60
 """Seconds; Route 53 answers an alias for a load balancer or CloudFront with this TTL."""
-ALL_DOWN: Table = {"fail_open": "0%", "min_up": 1}
+ALL_DOWN: Table = {"fail_open": 1}
 """Route 53 treats all records as healthy if none is."""
 _ALIASES_MAX = 8
 _TARGET_RECORDS_MAX = 200_000
@@ -511,7 +511,7 @@ def _flat_service(service: Table, members: list[_Member]) -> Table | None:
     if is_paired and is_always_up and primaries[0].check:
         # A secondary without a check is answered whenever the primary is down, which is what a fallback does.
         fallback = [address for member in standbys for address in member.addresses]
-        service, members = service | {"fallback": fallback, "min_up": 0}, primaries
+        service, members = service | {"fallback": fallback, "fail_open": "0%"}, primaries
         del service["mode"]
     if any(member.check != members[0].check for member in members):
         return None

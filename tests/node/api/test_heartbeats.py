@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 
 from node.health.check import Check
+from node.health.fail_open import FailOpen
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import Member, PutService
 from node.state.model.command_types import ApiToken
@@ -25,7 +26,7 @@ def api(cluster: FakeCluster, *scopes: str, **fields: Any) -> tuple[Api, list[tu
 
     digest = hashlib.sha256(SECRET.encode()).digest()
     cluster.do(TOKEN.put(ApiToken("jobs", digest, scopes), force=True))
-    definition = service("192.0.2.1", "192.0.2.2", fail_open_percent=0)
+    definition = service("192.0.2.1", "192.0.2.2", fail_open=FailOpen(0))
     cluster.do(PutService(msgspec.structs.replace(definition, check=Check("push", 0, lease_s=30), **fields)))
     return Api(cluster, prober__record_heartbeat=hear), heard
 

@@ -7,6 +7,7 @@ import pytest
 
 from node.api.context import Token
 from node.api.v1.overrides import matches_endpoint
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
 from node.state.model.command import PutService
 from node.state.model.command_types import ApplySchedule, EndpointKey, SetOverrides
@@ -160,7 +161,7 @@ def test_failover(api: Api) -> None:
 
 def test_failover_to_down_endpoint(api: Api) -> None:
     """Without fail-open nothing keeps it in DNS."""
-    api.cluster.do(PutService(service(ONE, TWO, fail_open_percent=0)))
+    api.cluster.do(PutService(service(ONE, TWO, fail_open=FailOpen(0))))
     api.cluster.vote(TWO, False)
     assert 409 == api.put(f"{WWW}/failover", json={"to": TWO}).status_code
     assert 200 == api.put(f"{WWW}/failover", json={"to": TWO, "allow_empty": True}).status_code

@@ -167,3 +167,14 @@ def test_status_names_settings_without_effect(api: Api) -> None:
     api.call("DELETE", f"{PATH}/endpoints/{C}")
     assert ["the same priority" in text for text in warnings()] == [True]
     assert api.put(PATH, json=BASE | STANDBY | second(priority=1) | {"ttl": 9}).json()["changed"]
+
+
+def test_fail_open_as_a_number(api: Api) -> None:
+    """A share whose percent sign was forgotten would keep every failed endpoint in DNS."""
+    for written, read in ((2, 2), ("40%", "40%"), (0, "0%"), (50, 50)):
+        assert "fail_open needs" not in api.get("/v1/status").text
+        api.put(PATH, json=BASE | {"fail_open": written}).raise_for_status()
+        assert read == api.get(PATH).json()["definition"]["fail_open"]
+    assert "fail_open needs 50 endpoints up" in api.get("/v1/status").text
+    for invalid in (-1, 257, 2**70, "101%", "2", True, 1.5):
+        assert 422 == api.put(PATH, json=BASE | {"fail_open": invalid}).status_code

@@ -99,11 +99,3 @@ def test_invalid_defaults_are_refused_when_applied(cluster: FakeCluster) -> None
     result = cluster.do(SetServiceDefaults(ServiceDefaults(interval_ms=1)))
     assert isinstance(result, Refused)
     assert "interval must be at least 100ms" in result.detail
-
-
-def test_http_check_by_kind_and_times_in_milliseconds(api: Api) -> None:
-    check = {"kind": "http", "port": 81, "path": "/up", "method": "POST"}
-    assert 200 == api.put(PATH, json={"check": check, "interval_ms": 3000, "timeout_ms": 1900}).status_code
-    service = stored(api)
-    assert (81, "/up", "POST") == (service.check.port, service.check.path, service.check.method)
-    assert (3000, 1900) == (service.interval_ms, service.timeout_ms)

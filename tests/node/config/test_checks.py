@@ -82,13 +82,13 @@ def test_errors_of_checks(text: str, column: int, expected: str) -> None:
 
 def test_rules() -> None:
     """Rules for votes, and records when all endpoints are down."""
-    text = 'rule = "40%"\nmin_voters = 2\nfallback = ["198.51.100.1"]\nmin_up = 1\nmax_answers = 2\n'
+    text = 'rule = "40%"\nmin_voters = 2\nfallback = ["198.51.100.1"]\nfail_open = 1\nmax_answers = 2\n'
     service_ = accepted(service('"{}:1"', text)).services[0]
     assert (Rule("fraction", 40, 2), "fallback", ("198.51.100.1",), 1, 2) == (
         service_.rule,
         service_.when_down,
         service_.fallback,
-        service_.min_up,
+        service_.fail_open.count,
         service_.max_answers,
     )
     assert Rule("any") == accepted('[health]\nrule = "any"\n' + service('"{}:1"')).services[0].rule

@@ -77,7 +77,7 @@ def test_durations_and_percentages(complete):
         health.recheck_ms,
         health.rise,
         health.fall,
-        health.fail_open_percent,
+        health.fail_open.minimum,
     )
     assert ("warning", "json") == (config.log.level, config.log.format)
 
@@ -121,7 +121,7 @@ def test_services(complete):
         www.recheck_ms,
         www.rise,
         www.fall,
-        www.fail_open_percent,
+        www.fail_open.minimum,
     )
     assert (
         Check(
@@ -144,7 +144,7 @@ def test_services(complete):
         api.recheck_ms,
         api.rise,
         api.fall,
-        api.fail_open_percent,
+        api.fail_open.minimum,
     )
     assert Endpoint("192.0.2.20", "fra", 1, 3) == api.endpoints[0]
     assert ("ns2", "ns3") == api.endpoints[1].probe_from
@@ -310,12 +310,22 @@ def test_name_servers_ignore_case():
 @pytest.mark.parametrize("percent", [0, 20, 100])
 def test_fail_open_is_the_share_of_endpoints_up(percent):
     (service,) = accepted(MINIMAL + SERVICE + f'fail_open = "{percent}%"\n').services
-    assert percent == service.fail_open_percent
+    assert percent == service.fail_open.minimum
     addresses = [f"192.0.2.{number}" for number in range(10)]
     with_endpoints = msgspec.structs.replace(service, endpoints=tuple(map(Endpoint, addresses)))
     for up in range(1, 10):
         verdicts = {address: "up" if number < up else "down" for number, address in enumerate(addresses)}
         assert (up * 10 < percent) == select(with_endpoints, verdicts).fail_open
+
+
+@pytest.mark.parametrize("count", [0, 1, 3])
+def test_fail_open_is_the_number_of_endpoints_up(count):
+    (service,) = accepted(MINIMAL + f"[health]\nfail_open = {count}\n" + SERVICE).services
+    addresses = [f"192.0.2.{number}" for number in range(10)]
+    with_endpoints = msgspec.structs.replace(service, endpoints=tuple(map(Endpoint, addresses)))
+    for up in range(10):
+        verdicts = {address: "up" if number < up else "down" for number, address in enumerate(addresses)}
+        assert (up < count) == select(with_endpoints, verdicts).fail_open
 
 
 def test_relative_name_server():

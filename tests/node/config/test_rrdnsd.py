@@ -61,7 +61,7 @@ def test_nodes_on_one_machine_have_own_data_directories():
 
 def test_defaults_of_rrdnsd():
     (service,) = load(SEED, {}).services
-    assert (1000, 1, 1, 0) == (service.interval_ms, service.rise, service.fall, service.fail_open_percent)
+    assert (1000, 1, 1, 0) == (service.interval_ms, service.rise, service.fall, service.fail_open.minimum)
     assert service.timeout_ms < service.interval_ms
     assert Check(kind="http", port=8778) == service.check
     assert (5, ("127.0.0.1", "127.0.0.2")) == (service.ttl, tuple(each.address for each in service.endpoints))
@@ -104,7 +104,7 @@ def test_optional_keys(write_with):
     config = load(
         write_with(services=[service], enable_fail_open=True, loglevel="warn", api={"enabled": False}), {}
     )
-    assert (5000, 50) == (config.services[0].interval_ms, config.services[0].fail_open_percent)
+    assert (5000, 50) == (config.services[0].interval_ms, config.services[0].fail_open.minimum)
     assert "warning" == config.log.level
     assert any("the API stays on" in each.message for each in config.warnings)
 

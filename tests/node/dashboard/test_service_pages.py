@@ -174,7 +174,7 @@ def test_add_check_replaces_the_records_in_one_entry_with_undo(api: Api) -> None
 def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     check = {"url": "https://{}/", "headers": {"X": "y"}, "tls": {"warn_expiry": "7d", "verify": False}}
     api.put(
-        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check, "min_up": 1}
+        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check, "fail_open": 1}
     ).raise_for_status()
     form = {
         "kind": "https",
@@ -188,7 +188,7 @@ def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     service = stored(api)
     assert Check("https", 81, headers=(("X", "y"),), warn_expiry_days=7) == service.check
     assert (1, Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (
-        service.min_up,
+        service.fail_open.count,
         service.rule,
         service.flap_limit,
     )

@@ -15,6 +15,7 @@ from node.dns.lookup import lookup
 from node.dns.query_types import Client, Send, View
 from node.dns.respond import respond
 from node.health.check import Check
+from node.health.fail_open import read_fail_open
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
@@ -163,13 +164,12 @@ def test_reason_for_fail_open_and_kept_verdict() -> None:
 
 
 SERVICES = st.builds(
-    lambda rule, mode, percent, when_down, least, most, limit, failback, apart, ttl_min, check, selection: {
+    lambda rule, mode, fail_open, when_down, most, limit, failback, apart, ttl_min, check, selection: {
         "rule": rule,
         "mode": mode,
-        "fail_open_percent": percent,
+        "fail_open": fail_open,
         "when_down": when_down,
         "fallback": ("198.51.100.7",) if when_down == "fallback" else (),
-        "min_up": least,
         "max_answers": most,
         "flap_limit": limit,
         "failback": failback,
@@ -183,9 +183,8 @@ SERVICES = st.builds(
         [Rule(), Rule("any"), Rule("all"), Rule("count", 2), Rule("fraction", 60), Rule("regions")]
     ),
     st.sampled_from(["active-active", "active-standby"]),
-    st.sampled_from([0, 50, 100]),
+    st.sampled_from(["0%", "50%", "100%", 1, 2]).map(read_fail_open),
     st.sampled_from(["nodata", "all", "last_good", "fallback"]),
-    st.integers(0, 2),
     st.integers(0, 2),
     st.sampled_from([None, FlapLimit(2, 60_000, 10_000)]),
     st.sampled_from([Failback(), Failback("after", 20_000), Failback("manual")]),

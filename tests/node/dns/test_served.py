@@ -7,6 +7,7 @@ from node.dns.lookup import lookup
 from node.dns.query_types import Client, RespondSettings, Send, Stream, View
 from node.dns.respond import respond
 from node.health.check import Check
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service
 from node.state.model.command import CastVotes, ChangeZone, DeleteService, HealthVote, PutService
 from node.state.model.command_types import DeleteRRset, PutRRset
@@ -63,7 +64,7 @@ def test_service_without_addresses_gets_nodata() -> None:
     deep = "a.b.example.org"
     for name, addresses in ((deep, ()), ("*.wild.example.org", (DOWN,)), ("down.example.org", (DOWN,))):
         endpoints = tuple(map(Endpoint, addresses))
-        service = Service(from_text(name), ORG, Check("tcp", 80), endpoints, fail_open_percent=0)
+        service = Service(from_text(name), ORG, Check("tcp", 80), endpoints, fail_open=FailOpen(0))
         node.do(PutService(service))
     assert ["nodata", "nodata"] == kinds(deep, "b.example.org")
     assert ["answer", "answer"] == kinds("x.wild.example.org", "down.example.org")

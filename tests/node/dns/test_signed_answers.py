@@ -18,6 +18,7 @@ from node.dns.classes import ClassViews
 from node.dns.query_types import RespondSettings, Send, View
 from node.dns.respond import respond
 from node.health.check import Check
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service
 from node.state.apply import signing
 from node.state.apply.signing import signing_work
@@ -114,7 +115,9 @@ class World:
         for label, selection in zip(SERVICES, selections, strict=True):
             endpoints = tuple(Endpoint(f"192.0.2.{number}", weight=number) for number in (1, 2, 3))
             fqdn = from_text(label, ZONE)
-            service = Service(fqdn, ZONE, Check("tcp", 80), endpoints, selection=selection, fail_open_percent=0)
+            service = Service(
+                fqdn, ZONE, Check("tcp", 80), endpoints, selection=selection, fail_open=FailOpen(0)
+            )
             self.do(PutService(service))
         self.roll()
         self.show()

@@ -12,6 +12,7 @@ import pytest
 
 from node.dns.explain import explain
 from node.health.check import Check
+from node.health.fail_open import read_fail_open
 from node.health.flap_damping import FlapLimit, read_failback
 from node.health.service import Endpoint, Service
 from node.health.verdict import read_rule
@@ -49,8 +50,6 @@ LETTERS = {letter: f"192.0.2.{number}" for number, letter in enumerate("abcdef",
     letter: f"2001:db8::{number}" for number, letter in enumerate("uvwxyz", 1)
 }
 _NUMBERS = {
-    "fail_open": "fail_open_percent",
-    "min_up": "min_up",
     "max_answers": "max_answers",
     "ttl": "ttl",
     "ttl_min": "ttl_min",
@@ -95,6 +94,8 @@ class Player(TimedState):
             elif key == "check":
                 check = Check("push", 0)
                 assert "push" == value
+            elif key == "fail_open":
+                fields[key] = read_fail_open(int(value) if value.isdigit() else value)
             elif key == "flaps":
                 fields["flap_limit"] = FlapLimit(*(int(each) for each in value.split("/")))
             elif key == "failback":

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from node.health.check import CHECK_KINDS, Check, Part
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service, canonical_address, find_endpoint, service_problem
 from node.zone.name import from_text
 
@@ -73,7 +74,7 @@ BAD = {
     "recheck": (build(recheck_ms=9), "recheck"),
     "rise": (build(rise=0), "rise"),
     "fall": (build(fall=101), "fall"),
-    "fail_open": (build(fail_open_percent=101), "fail_open"),
+    "fail_open": (build(fail_open=FailOpen(101)), "fail_open"),
     "no port": (build(Check("tcp", 0)), "port must be between 1 and 65535"),
     "a port for ping": (build(Check("icmp", 7)), "has no port"),
     "a status that is none": (build(Check("http", 80, expect_status=((200, 600),))), "expect_status"),
@@ -114,9 +115,9 @@ def test_problems(name):
 
 
 def test_limits():
-    low = build(ttl=1, interval_ms=100, timeout_ms=10, recheck_ms=10, rise=1, fall=1, fail_open_percent=100)
+    low = build(ttl=1, interval_ms=100, timeout_ms=10, recheck_ms=10, rise=1, fall=1, fail_open=FailOpen(100))
     high = build(
-        ttl=604_800, interval_ms=86_400_000, timeout_ms=60_000, rise=100, fall=100, fail_open_percent=0
+        ttl=604_800, interval_ms=86_400_000, timeout_ms=60_000, rise=100, fall=100, fail_open=FailOpen(0)
     )
     assert (None, None) == (service_problem(low), service_problem(high))
     assert service_problem(build(endpoints=())) is None

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 
+from node.health.fail_open import FailOpen
 from node.notify.notifier import Notifier
 from node.notify.settings import Mail, NotifierSettings, Receiver, Webhook
 from node.state.model.command import Command, PutService
@@ -20,7 +21,7 @@ class World:
     """A cluster with one receiver."""
 
     def __init__(self, receiver: Receiver = HOOK, log: Log | None = None, **settings: float) -> None:
-        self.log = log or Log(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", fail_open_percent=0)))
+        self.log = log or Log(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", fail_open=FailOpen(0))))
         self.receiver = receiver
         self.settings = NotifierSettings("prod", {receiver.name: receiver}, **settings)
         self.accepted: list[tuple[str, str]] = []

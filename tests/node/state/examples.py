@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 
 from node.health.check import Check, Part
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service, ServiceDefaults, make_alias
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
@@ -127,7 +128,7 @@ _SERVICE = Service(
     recheck_ms=250,
     rise=3,
     fall=4,
-    fail_open_percent=75,
+    fail_open=FailOpen(75),
 )
 _COMPOSITE = Service(
     WWW, ZONE, Check("composite", 0, parts=(_PART,), min_passing=1), (Endpoint("2001:db8::1"),)

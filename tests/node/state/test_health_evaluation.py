@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.health.check import Check
+from node.health.fail_open import read_fail_open
 from node.health.flap_damping import Failback, FlapLimit, Hold, changes_within, hold_duration_ms
 from node.health.service import Endpoint, Service
 from node.state.apply.overrides import next_due_ms
@@ -34,8 +35,7 @@ SERVICES = st.builds(
     check=st.sampled_from([Check("tcp", 80), Check("push", 0)]),
     flap_limit=FLAP_LIMITS,
     failback=FAILBACKS,
-    min_up=st.integers(0, 3),
-    fail_open_percent=st.sampled_from([0, 50, 100]),
+    fail_open=st.sampled_from(["0%", "50%", "100%", 1, 2, 3]).map(read_fail_open),
     separate_families=st.booleans(),
     ttl_min=st.sampled_from([0, 5]),
     mode=st.sampled_from(["active-active", "active-standby"]),

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.health.check import Check
+from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
@@ -47,7 +48,7 @@ SERVICES = st.builds(
     check=st.sampled_from([Check("tcp", 80), Check("tcp", 80), Check("push", 0)]),
     flap_limit=st.sampled_from([None, FlapLimit(2, 60_000, 30_000)]),
     failback=st.sampled_from([Failback(), Failback("manual")]),
-    fail_open_percent=st.sampled_from([0, 50, 100]),
+    fail_open=st.sampled_from([0, 50, 100]).map(FailOpen),
     ttl=st.just(60),
     ttl_min=st.sampled_from([0, 5]),
     rule=st.sampled_from([Rule(), Rule("any")]),

@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
 from node.state.apply import overrides
 from node.state.apply.overrides import next_due_ms
@@ -45,7 +46,7 @@ def test_forced_verdict_overrides_votes() -> None:
 
 
 def test_drained_endpoints_do_not_count_for_fail_open() -> None:
-    cluster = ServiceCluster(fail_open_percent=50)
+    cluster = ServiceCluster(fail_open=FailOpen(50))
     cluster.do(SetOverrides(endpoint_keys(ONE), "drain"))
     cluster.cast(TWO, False)
     assert (THREE,) == cluster.published
@@ -158,7 +159,7 @@ def test_changed_service_keeps_overrides() -> None:
         ({"when_down": "all"}, ADDRESSES),
         ({"when_down": "fallback", "fallback": ("198.51.100.1",)}, ("198.51.100.1",)),
         ({"when_down": "last_good"}, (THREE,)),
-        ({"min_up": 1}, ADDRESSES),
+        ({"fail_open": FailOpen(1, "endpoints")}, ADDRESSES),
     ],
 )
 def test_when_down(fields: dict[str, object], expected: tuple[str, ...]) -> None:

@@ -9,6 +9,7 @@ import pytest
 from immutables import Map
 
 from node.health.check import Check
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service
 from node.state import snapshot
 from node.state.apply import signing
@@ -165,7 +166,7 @@ class History:
         endpoints = tuple(Endpoint(f"192.0.2.{number}") for number in range(1, self.random.randint(2, 4)))
         ttl_min = self.random.choice((0, 1))
         return PutService(
-            Service(fqdn, zone, Check("tcp", 80), endpoints, ttl=60, ttl_min=ttl_min, fail_open_percent=0)
+            Service(fqdn, zone, Check("tcp", 80), endpoints, ttl=60, ttl_min=ttl_min, fail_open=FailOpen(0))
         )
 
     def settings(self) -> ZoneSettings:

@@ -4,6 +4,7 @@ import io
 import random
 from typing import Any
 
+from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import ServiceDefaults, make_alias
 from node.health.verdict import Rule
@@ -253,8 +254,8 @@ def record_failover() -> Recorder:
         {"flap_limit": FlapLimit(3, 60_000, 30_000), "ttl": 30, "ttl_min": 5},
         {"failback": Failback("after", 10_000), "when_down": "fallback", "fallback": ("192.0.2.99",)},
         {"failback": Failback("manual"), "when_down": "last_good", "separate_families": True},
-        {"when_down": "nodata", "rule": Rule("all"), "min_up": 2},
-        {"fail_open_percent": 100, "rule": Rule("regions")},
+        {"when_down": "nodata", "rule": Rule("all"), "fail_open": FailOpen(2, "endpoints")},
+        {"fail_open": FailOpen(100), "rule": Rule("regions")},
         {"mode": "active-standby", "rule": Rule("any")},
     )
     names = [from_text(f"s{number}", ZONE) for number in range(len(settings))]

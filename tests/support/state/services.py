@@ -3,6 +3,7 @@
 import msgspec
 
 from node.health.check import Check
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service
 from node.state.model.command import Member, PutService, Seed
 from tests.node.state.strategies import NODES, WWW, ZONE, TimedState
@@ -16,7 +17,7 @@ class ServiceCluster(TimedState):
     def __init__(self, **fields: object) -> None:
         super().__init__(now_ms=1_000_000)
         self.do(Seed(tuple(Member(name) for name in NODES)))
-        service = Service(WWW, ZONE, Check("tcp", 80), tuple(map(Endpoint, ADDRESSES)), fail_open_percent=0)
+        service = Service(WWW, ZONE, Check("tcp", 80), tuple(map(Endpoint, ADDRESSES)), fail_open=FailOpen(0))
         self.do(PutService(msgspec.structs.replace(service, **fields)))
 
     @property

@@ -164,7 +164,7 @@ def _service_settings(zone: SourceZoneBuilder, pools: list[Pool]) -> dict[str, A
         if has_fallback:
             settings["fail_open"] = "0%"
         elif has_sites or has_standby:
-            settings |= {"fail_open": "0%", "min_up": 1}
+            settings["fail_open"] = 1
         else:
             settings["fail_open"] = f"{_fail_open_percent(zone, pools)}%"
     return settings

@@ -7,12 +7,13 @@ from typing import Any
 import structlog
 
 from raft.consensus.core import Core
-from raft.consensus.membership import Membership
 from raft.consensus.membership_changes import MembershipChanges
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
 from raft.consensus.request_dispatcher import RequestDispatcher
+from raft.consensus.snapshot_sender import SnapshotSender
 from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, DiskFault, RaftError, Refusal
 from raft.identity import LocalIdentity, is_loopback, peer_node
+from raft.membership import Membership
 from raft.network.transport import ClosedTransport, SecureTransport
 from raft.settings import PROGRAM_TAG, RaftSettings
 from raft.state_comparison import StateComparison
@@ -24,7 +25,6 @@ from raft.storage.compaction import Compaction
 from raft.storage.disk_recovery import DiskRecovery
 from raft.storage.journal import WalJournal
 from raft.storage.snapshot_file import SnapshotDamaged, SnapshotStore
-from raft.storage.snapshot_sender import SnapshotSender
 
 logger = structlog.get_logger()
 

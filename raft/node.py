@@ -13,11 +13,11 @@ from concurrent.futures import Future
 
 import structlog
 
-from raft.consensus.membership import Change
 from raft.driver import Driver
 from raft.errors import EXIT_DISK_FAULT, RaftError
 from raft.event_loop import EventLoop
 from raft.future import RaftFuture, RequestLimit
+from raft.membership import Change
 from raft.proposal import NotCommitted
 from raft.settings import RaftSettings
 from raft.state_machine import StateMachine

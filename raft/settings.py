@@ -1,17 +1,25 @@
 """RaftSettings: identity, peers, data directory, connection security."""
 
-from collections.abc import Mapping, Sequence
+import socket
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
 from raft.errors import EXIT_WRONG_SETUP, RaftError
 from raft.identity import is_loopback
-from raft.network.resolver import Lookup, system_lookup
-from raft.network.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
+from raft.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
 
 PROGRAM_TAG = "program"
 """The key in ``RaftSettings.tags`` that identifies the rules of the state machine. Repairs need equal values."""
+
+Lookup = Callable[[str], Sequence[str]]
+"""Returns the IP addresses of a host name. It may block, and raises ``OSError``."""
+
+
+def system_lookup(host: str) -> list[str]:
+    """Ask the resolver of this machine. Raises ``OSError``."""
+    return [str(address[0]) for *_, address in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +51,7 @@ class RaftSettings:
     data_dir: Path | None
     """None keeps everything in memory; only for a cluster of one."""
     secret: bytes | None = field(repr=False)
-    """The same on every node; see ``raft.network.secret``. Without secret and ``tls``, all addresses must be on loopback."""
+    """The same on every node; see ``raft.secret``. Without secret and ``tls``, all addresses must be on loopback."""
     replicas: frozenset[str] = frozenset()
     """Members that hold the log but never vote."""
     may_bootstrap: bool = True

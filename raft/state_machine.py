@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol
 
-from raft.consensus.membership import Membership
 from raft.errors import EXIT_WRONG_SETUP, RaftError
+from raft.membership import Membership
 
 
 class BadSnapshot(Exception):

@@ -16,12 +16,12 @@ import structlog
 from raft.consensus.core import Core
 from raft.consensus.member_tracker import by_name
 from raft.consensus.pysyncobj_adapter import LEADER, Message, Node, now_s
+from raft.consensus.snapshot_sender import SnapshotSender
 from raft.errors import RaftError
 from raft.settings import PROGRAM_TAG
 from raft.state_comparison import StateComparison
 from raft.storage.compaction import Compaction
 from raft.storage.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
-from raft.storage.snapshot_sender import SnapshotSender
 
 logger = structlog.get_logger()
 

@@ -9,8 +9,8 @@ from raft.consensus.clocks import ClockStatus
 from raft.consensus.core import Core
 from raft.consensus.halt import Halt
 from raft.consensus.member_tracker import by_name
-from raft.consensus.membership import RaftMember
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
+from raft.membership import RaftMember
 from raft.network.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 from raft.settings import RaftSettings
 from raft.state_comparison import Divergence

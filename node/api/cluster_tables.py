@@ -16,6 +16,7 @@ import structlog
 from node.api.http.body_data import read_data
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.oidc_client import secret_problem
+from node.certificates.client import client_context
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import Secret, SecretError
@@ -34,7 +35,6 @@ from node.state.kinds import Kind
 from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import State
-from node.util.tls import client_context
 from node.zone.dnssec.keys import CannotDecrypt
 from node.zone.name import ROOT, Name, plain
 

@@ -15,11 +15,11 @@ from urllib.parse import urlsplit
 
 import requests
 
+from node.certificates.client import trusting_context
 from node.cluster.cluster import Cluster
 from node.state.node_tags import decode
 from node.util.addresses import parse_api_url
 from node.util.http_client import HttpError, Limits, fetch
-from node.util.tls import trusting_context
 from raft.status import PeerStatus
 
 DEADLINE_S = 1.0

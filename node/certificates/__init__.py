@@ -1,1 +1,9 @@
-"""The online CA: voters issue the certificates of the nodes, and each node renews its own."""
+"""Issues, loads and renews X.509 certificates.
+
+- ``issuing`` creates keys, the CA and certificates.
+- ``files`` reads them. ``server`` and ``api`` show them to clients, ``client`` verifies servers, and ``expiry`` warns in time.
+- With an online CA, ``authority`` signs for nodes that join. ``renewer`` renews the certificates of this node by ``rules``,
+  and ``replicas`` lets a voter do that for a replica.
+
+The Raft port loads its own files in ``raft.network.tls``, because ``raft`` does not import ``node``.
+"""

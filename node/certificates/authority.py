@@ -11,9 +11,10 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
-from node.util.tls import read_certificates
+from node.certificates.files import read_certificates
+from node.certificates.issuing import Validity, certify_node, certify_server
 from raft.identity import NodeIdentity
-from raft.network.certificates import KeyPair, Validity, certify_node, certify_server
+from raft.network.certificates import KeyPair
 
 LIFETIME_DAYS: Final = 90
 
@@ -74,7 +75,7 @@ def issue_certificates(
 ) -> NodeCertificates:
     """Issue the first certificates of a node. Raises ``CertificateError`` for a host that is not valid.
 
-    The node makes its keys with ``raft.network.certificates.create_key``, and sends them with ``signing_request``.
+    The node makes its keys with ``node.certificates.issuing.create_key``, and sends them with ``signing_request``.
     """
     validity = Validity.starting(dt.datetime.now(dt.UTC), LIFETIME_DAYS)
     try:

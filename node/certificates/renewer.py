@@ -17,15 +17,17 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from node.certificates import replicas
 from node.certificates.authority import CertificateError, load_authority
+from node.certificates.client import trusting_context
+from node.certificates.files import CertificateFiles, parse_certificates, read_certificates
+from node.certificates.issuing import hosts_in, role_in, signing_request
 from node.certificates.rules import ClusterTime, is_due, issue_successor, member_hosts, next_hosts
 from node.state.state import State
 from node.util.faults import Fault, faults
 from node.util.files import replace_file
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.timers import next_period
-from node.util.tls import CertificateFiles, parse_certificates, read_certificates, trusting_context
 from raft.identity import NodeIdentity
-from raft.network.certificates import hosts_in, is_issued_by, role_in, signing_request
+from raft.network.certificates import is_issued_by
 from raft.settings import TlsFiles
 from raft.status import RaftStatus
 

@@ -11,11 +11,12 @@ from cryptography import x509
 from cryptography.x509.oid import NameOID
 
 from node.certificates.authority import CertificateError, requested_key
+from node.certificates.issuing import hosts_in
 from node.certificates.rules import ClusterTime, identity_in, issue_successor, member_hosts, next_hosts
 from node.state.state import State
-from raft.consensus.membership import RaftMember
 from raft.identity import NodeIdentity
-from raft.network.certificates import KeyPair, hosts_in, is_issued_by
+from raft.membership import RaftMember
+from raft.network.certificates import KeyPair, is_issued_by
 from raft.network.tls import fingerprint
 
 PATH = "/v1/nodes/{name}/renew-certificate"

@@ -11,18 +11,12 @@ from typing import Final
 from cryptography import x509
 
 from node.certificates.authority import LIFETIME_DAYS, CertificateError
+from node.certificates.issuing import Validity, certify_node, certify_server
 from node.state.state import State
 from node.util.addresses import node_hosts
 from raft.consensus.clocks import AGREEMENT_S
 from raft.identity import NodeIdentity, Role
-from raft.network.certificates import (
-    BadCertificate,
-    KeyPair,
-    Validity,
-    certify_node,
-    certify_server,
-    read_identity,
-)
+from raft.network.certificates import KeyPair, read_identity
 from raft.status import RaftStatus
 
 RENEW_DAYS: Final = 60
@@ -87,7 +81,7 @@ def identity_in(certificate: x509.Certificate) -> NodeIdentity | None:
     """Return the identity in a Raft certificate; None for an API certificate."""
     try:
         return read_identity(certificate)
-    except BadCertificate:
+    except ValueError:
         return None
 
 

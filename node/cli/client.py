@@ -91,7 +91,7 @@ class _TokenConnection(HTTPSConnection):
 
     def connect(self) -> None:
         """Connect, and check the role in the certificate."""
-        from node.util.tls import peer_role, refused_certificate  # it imports asyncio, which is slow
+        from node.certificates.client import peer_role, refused_certificate  # it imports asyncio, which is slow
 
         super().connect()
         assert isinstance(self.sock, ssl.SSLSocket)

@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from node.certificates.files import BadCertificate, load_key_pair
 from node.config.model import Node
 from node.config.nodes import answers_at
 from node.config.parse import Draft
@@ -17,7 +18,6 @@ from node.health.service import Service
 from node.state.model.command_types import Target
 from node.state.model.settings_types import ClusterSettings
 from node.util.addresses import host_of, is_any, is_loopback
-from node.util.tls import BadCertificate, load_key_pair
 from node.zone.name import to_text
 from node.zone.rrset import AAAA, CNAME, A, type_to_text
 
@@ -265,7 +265,7 @@ def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, envir
 
 
 def _check_cluster_secret(draft: Draft, value: bytes) -> None:
-    from raft.network import secret  # noqa: PLC0415  # slow to import, and only a cluster needs it
+    from raft import secret  # noqa: PLC0415  # slow to import, and only a cluster needs it
 
     weakness = secret.find_weakness(value)
     if weakness is not None:

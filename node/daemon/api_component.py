@@ -8,14 +8,14 @@ from collections.abc import Mapping
 from node.api.context import ApiContext
 from node.api.http.sockets import ApiError, ApiSettings
 from node.api.server import ApiServer
+from node.certificates.api import ApiCertificate, choose_by_server_name, report_unused
+from node.certificates.expiry import watch_expiry
+from node.certificates.files import BadCertificate
 from node.config.model import Config
-from node.daemon.api_certificates import ApiCertificate, choose_by_server_name, report_unused
 from node.daemon.settings import Secrets
 from node.monitoring.replication_history import RECORD_INTERVAL_S
-from node.util.certificate_expiry import watch_expiry
 from node.util.tasks import start_task
 from node.util.timers import next_period
-from node.util.tls import BadCertificate
 
 
 class ApiComponent:

@@ -16,7 +16,9 @@ import structlog
 
 from node.api.cluster_tables import FileTables
 from node.api.context import FileSettings, Token
+from node.certificates.files import BadCertificate, CertificateFiles
 from node.certificates.renewer import RenewalSettings
+from node.certificates.server import Certificate
 from node.cluster.restore import BackupFile
 from node.config.model import Config
 from node.config.nodes import is_own_address
@@ -35,12 +37,11 @@ from node.push.settings import PusherSettings, token_key
 from node.state.node_tags import NodeTags
 from node.util.addresses import node_hosts
 from node.util.faults import Fault, faults
-from node.util.tls import BadCertificate, Certificate, CertificateFiles
 from node.util.version import program_id, version
 from node.zone.dnssec.keys import Keyring
 from raft.identity import NodeIdentity
-from raft.network.secret import derive_key
 from raft.network.tls import check_files
+from raft.secret import derive_key
 from raft.settings import RaftSettings, TlsFiles
 
 logger = structlog.get_logger()

@@ -19,10 +19,10 @@ from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.http.http_types import Compute, Identity, Proposal, Reply, Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
+from node.certificates.files import BadCertificate, read_certificates
 from node.dashboard.layout import render_problem_page, render_template, static_file
 from node.state.model.command_types import AddUserToken, PutUser, RevokeUserTokens
 from node.state.state import UserState
-from node.util.tls import BadCertificate, read_certificates
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
 logger = structlog.get_logger()

@@ -23,13 +23,13 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.oidc_client import OidcClient, read_client
 from node.api.v1.tokens import has_no_other_way
+from node.certificates.client import trusting_context
 from node.dashboard.layout import render_problem_page
 from node.dashboard.login import OWN_PAGE, asked_page, count_attempt, is_https, login_cookie, start_session
 from node.state.model.command_types import PutUser
 from node.state.model.token_scopes import covers
 from node.state.state import UserState
 from node.util.http_client import Limits, fetch
-from node.util.tls import trusting_context
 from node.zone.dnssec.keys import CannotDecrypt
 
 PATH = "/login/oidc"

@@ -25,15 +25,15 @@ from raft.consensus.entry_sender import EntrySender
 from raft.consensus.halt import Halts
 from raft.consensus.leadership import Leadership
 from raft.consensus.member_tracker import MemberTracker, by_name
-from raft.consensus.membership import MEMBERSHIP, Membership, decode_membership
 from raft.consensus.messages import TERM_STEP_MAX, TermFarAhead, check_message
 from raft.consensus.outbox import Outbox
 from raft.consensus.pysyncobj_adapter import LEADER, REGULAR, Engine, Hooks, Message, Node, now_s
+from raft.consensus.snapshot_sender import SnapshotSender
 from raft.consensus.timeouts import Timeouts
 from raft.errors import BrokenLog
+from raft.membership import MEMBERSHIP, Membership, decode_membership
 from raft.settings import RaftSettings
 from raft.state_machine import CannotApply
-from raft.storage.snapshot_sender import SnapshotSender
 
 logger = structlog.get_logger()
 

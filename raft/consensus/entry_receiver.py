@@ -10,10 +10,10 @@ from typing import Final
 
 from raft.consensus.election import Election
 from raft.consensus.member_tracker import MemberTracker
-from raft.consensus.membership import MEMBERSHIP, Membership, decode_membership
 from raft.consensus.outbox import Outbox
 from raft.consensus.pysyncobj_adapter import LEADER, Engine, Message, Node
 from raft.errors import BrokenLog
+from raft.membership import MEMBERSHIP, Membership, decode_membership
 
 _NO_ROUND: Final[Message] = {"round": 0}
 

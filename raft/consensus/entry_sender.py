@@ -15,8 +15,8 @@ from raft.consensus.halt import Halts
 from raft.consensus.member_tracker import MemberTracker
 from raft.consensus.outbox import Outbox
 from raft.consensus.pysyncobj_adapter import LEADER, Chunk, Engine, Message, Node, now_s
+from raft.consensus.snapshot_sender import SnapshotSender
 from raft.consensus.timeouts import Timeouts
-from raft.storage.snapshot_sender import SnapshotSender
 
 logger = structlog.get_logger()
 

@@ -10,9 +10,9 @@ from raft.consensus.election import Election
 from raft.consensus.entry_sender import EntrySender
 from raft.consensus.halt import Halts
 from raft.consensus.member_tracker import MemberTracker, by_name
-from raft.consensus.membership import Membership, encode_membership
 from raft.consensus.outbox import Outbox
 from raft.consensus.pysyncobj_adapter import LEADER, REGULAR, Engine, now_s
+from raft.membership import Membership, encode_membership
 
 UNCOMMITTED_BYTES_MAX: Final = 128 * 1024 * 1024
 """A leader refuses commands while more than this is not committed."""

@@ -13,7 +13,9 @@ import hashlib
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from raft.consensus.membership import (
+from raft.consensus.pysyncobj_adapter import LEADER, Engine, Message, Node, now_s
+from raft.identity import peer_node
+from raft.membership import (
     MEMBERSHIP,
     Membership,
     MembershipLog,
@@ -21,8 +23,6 @@ from raft.consensus.membership import (
     decode_membership,
     encode_membership,
 )
-from raft.consensus.pysyncobj_adapter import LEADER, Engine, Message, Node, now_s
-from raft.identity import peer_node
 from raft.settings import RaftSettings
 
 BOOTSTRAP_WAIT_S: Final = 3.0

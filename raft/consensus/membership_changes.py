@@ -8,8 +8,8 @@ from typing import Final
 
 from raft.consensus.core import Core
 from raft.consensus.member_tracker import by_name
-from raft.consensus.membership import Change, Membership, RefusedChange, apply_change
 from raft.consensus.pysyncobj_adapter import Node
+from raft.membership import Change, Membership, RefusedChange, apply_change
 
 BEHIND_MAX: Final = 100
 """A learner with at most this many missing entries becomes a voter, unless it needs a snapshot."""

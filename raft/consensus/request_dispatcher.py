@@ -11,11 +11,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from raft.consensus.core import Core
-from raft.consensus.membership import BadMembership, Change, RefusedChange, decode_change, encode_change
 from raft.consensus.membership_changes import MembershipChanges
 from raft.consensus.pysyncobj_adapter import LEADER, Message, Node, now_s
 from raft.errors import RaftError
 from raft.future import PendingEntries, RaftFuture, RequestDeadlines
+from raft.membership import BadMembership, Change, RefusedChange, decode_change, encode_change
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 from raft.settings import RaftSettings
 

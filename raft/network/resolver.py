@@ -3,9 +3,8 @@
 import asyncio
 import contextlib
 import os
-import socket
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -14,11 +13,10 @@ import msgspec
 import structlog
 
 from raft.identity import LOCALHOST, is_ip_address
+from raft.settings import Lookup
 
 logger = structlog.get_logger()
 
-Lookup = Callable[[str], Sequence[str]]
-"""Returns the IP addresses of a host name. It may block, and raises ``OSError``."""
 
 ADDRESSES_FILE: Final = "peer-addresses.json"
 LOOKUP_WAIT_S: Final = 1.0
@@ -28,11 +26,6 @@ LOOKUPS_MAX: Final = 64
 _ADDRESSES_MAX: Final = 16
 _NAMES_MAX: Final = 256
 """Maximum number of remembered names; those of removed nodes go first."""
-
-
-def system_lookup(host: str) -> list[str]:
-    """Ask the resolver of this machine. Raises ``OSError``."""
-    return [str(address[0]) for *_, address in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
 
 
 @dataclass(frozen=True, slots=True)

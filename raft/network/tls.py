@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal, RefusalCode
 from raft.identity import NodeIdentity
-from raft.network.certificates import BadCertificate, derive_certificate, is_issued_by, read_identity
+from raft.network.certificates import derive_certificate, is_issued_by, read_identity
 from raft.settings import TlsFiles
 
 _NOT_YET_VALID: Final = 9
@@ -117,7 +117,7 @@ class FileCredentials:
         try:
             certificate = x509.load_der_x509_certificate(der)
             identity = read_identity(certificate)
-        except (BadCertificate, ValueError) as error:
+        except ValueError as error:
             raise Refusal("certificate", str(error)) from error
         if fingerprint(certificate) in self.revoked:
             raise Refusal("revoked", f"{identity.node}, {fingerprint(certificate)[:16]}")
@@ -132,7 +132,7 @@ class FileCredentials:
         try:
             certificate = x509.load_pem_x509_certificate(files.certificate.read_bytes())
             named = read_identity(certificate)
-        except (OSError, ValueError, BadCertificate) as error:
+        except (OSError, ValueError) as error:
             raise _unusable(f"the certificate {files.certificate}", error) from error
         if named != own:
             raise RaftError(

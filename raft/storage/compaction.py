@@ -15,9 +15,9 @@ from typing import Any
 import structlog
 
 from raft.consensus.core import Core
-from raft.consensus.membership import decode_membership, encode_membership
 from raft.consensus.pysyncobj_adapter import LEADER, NO_OPERATION, now_s
 from raft.errors import EXIT_DISK_FAULT, RaftError, recovery_advice
+from raft.membership import decode_membership, encode_membership
 from raft.state_machine import BadSnapshot, StateMachine
 from raft.storage.journal_records import Entry
 from raft.storage.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore

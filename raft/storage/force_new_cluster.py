@@ -9,9 +9,9 @@ import secrets
 from dataclasses import dataclass
 
 from raft.consensus.member_tracker import initial_membership
-from raft.consensus.membership import MEMBERSHIP, Membership, RaftMember, decode_membership, encode_membership
 from raft.consensus.pysyncobj_adapter import NO_OPERATION
 from raft.errors import EXIT_WRONG_SETUP, RaftError
+from raft.membership import MEMBERSHIP, Membership, RaftMember, decode_membership, encode_membership
 from raft.settings import RaftSettings
 from raft.storage.journal import WalJournal
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore

@@ -16,15 +16,15 @@ import threading
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from raft.consensus.snapshot_sender import Sending
 from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError, recovery_advice
 from raft.formats import FILE_FORMAT, describe_mismatch
-from raft.storage.disk import AppendFile, Disk, ReadFile, RealDisk
+from raft.storage.disk import AppendFile, Disk, RealDisk
 
 MAGIC: Final = b"RAFTSNAP"
 PIECE_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -138,7 +138,7 @@ class SnapshotStore:
         """Whether there is no snapshot yet."""
         return self._current is None
 
-    def start_sending(self) -> "Sending":
+    def start_sending(self) -> Sending:
         """Open the newest snapshot. It can be sent completely, even if a newer one replaces it."""
         with self._lock:
             # The lock keeps ``_replace`` out, which would pair the old ID and size with the new file.
@@ -148,7 +148,7 @@ class SnapshotStore:
             except OSError as error:
                 raise self._fault("read", error) from error
 
-    def next_chunk(self, sending: "Sending", limit: int) -> tuple[str, int, int, bytes]:
+    def next_chunk(self, sending: Sending, limit: int) -> tuple[str, int, int, bytes]:
         """Return ID, offset, total size and data of the next chunk."""
         offset = sending.position
         try:
@@ -271,17 +271,6 @@ class SnapshotStore:
 
     def _fault(self, what: str, error: OSError) -> DiskFault:
         return DiskFault(f"The snapshot {self._path} could not be {what}", error)
-
-
-@dataclass
-class Sending:
-    """A snapshot that is being sent up to ``position``."""
-
-    identity: str
-    last_index: int
-    total: int
-    file: ReadFile
-    position: int = 0
 
 
 class _Receiving:

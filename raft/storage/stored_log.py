@@ -6,9 +6,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from raft.consensus.membership import MEMBERSHIP, decode_membership
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.errors import EXIT_DISK_FAULT, RaftError, recovery_advice
+from raft.membership import MEMBERSHIP, decode_membership
 from raft.settings import RaftSettings
 from raft.state_machine import BadSnapshot, StateMachine
 from raft.storage.commit_file import CommitFile

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from raft.consensus.core import Core
-from raft.consensus.membership import Change, Membership
+from raft.membership import Change, Membership
 from raft.node import RaftNode
 from raft.proposal import Committed, Outcome
 from raft.settings import RaftSettings

@@ -7,10 +7,10 @@ import pytest
 from msgspec import Raw
 
 from raft.consensus.election import DEGRADED_TIMEOUTS
-from raft.consensus.membership import Change
 from raft.consensus.messages import TERM_STEP_MAX
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node
 from raft.consensus.timeouts import ELECTION_TIMEOUT_S
+from raft.membership import Change
 from raft.network.frames import FRAME_BYTES_MAX
 from raft.proposal import Committed
 from tests.raft.nodes import RaftCluster

@@ -10,7 +10,7 @@ from node.state.snapshot import digest
 from node.state.state import State
 from node.zone.dnssec.keys import Keyring
 from node.zone.zone import digest_with
-from raft.consensus.membership import MEMBERSHIP, Membership, decode_membership, encode_membership
+from raft.membership import MEMBERSHIP, Membership, decode_membership, encode_membership
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.sim.records import index_of_value
 

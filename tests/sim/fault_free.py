@@ -5,9 +5,9 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from node.state.model.command import Entry, encode
-from raft.consensus.membership import Change
 from raft.consensus.pysyncobj_adapter import Node
 from raft.future import RaftFuture
+from raft.membership import Change
 from raft.proposal import Committed, Outcome
 from tests.sim.network import NetworkConditions
 from tests.sim.records import put

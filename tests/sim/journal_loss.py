@@ -4,8 +4,8 @@ Raft assumes that this never happens. It survives only if the node keeps its ter
 and a majority has the lost entries without it. So only such losses are simulated.
 """
 
-from raft.consensus.membership import MEMBERSHIP
 from raft.errors import RaftError
+from raft.membership import MEMBERSHIP
 from raft.storage.journal_records import Entry, Replayed, read_header, replay
 from tests.sim.simulation import JOURNAL, SimulatedCluster
 

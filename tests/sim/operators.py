@@ -3,8 +3,8 @@
 import random
 from collections.abc import Callable
 
-from raft.consensus.membership import Change
 from raft.future import RaftFuture
+from raft.membership import Change
 from raft.proposal import Committed, Outcome, Unknown
 from tests.sim.checker import Violation
 from tests.sim.simulation import SimulatedCluster

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raft.consensus.membership import Change
 from raft.consensus.timeouts import ELECTION_TIMEOUT_S
+from raft.membership import Change
 from raft.proposal import Committed, NotCommitted
 from tests.sim.fault_free import NO_FAULTS, FaultFreeCluster, fault_free_cluster
 

@@ -10,8 +10,8 @@ import pytest
 from node.state import machine, snapshot
 from node.state.model.command import Entry
 from node.state.state import Refused
-from raft.consensus.membership import Change
 from raft.errors import DiskFault
+from raft.membership import Change
 from raft.proposal import Committed
 from raft.settings import PROGRAM_TAG
 from raft.state_comparison import INTERVAL_S, Divergence

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from raft.consensus.membership import Change
 from raft.consensus.pysyncobj_adapter import Node
+from raft.membership import Change
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
 from tests.support.sim.members import wait_for_data_dir_ids
 

@@ -30,6 +30,7 @@ from node.certificates.authority import (
     load_authority,
     requested_key,
 )
+from node.certificates.files import read_certificates
 from node.config.machine import shared_files
 from node.config.model import Config
 from node.config.nodes import DNS_PORT
@@ -39,7 +40,6 @@ from node.state.model.command_types import UseJoinToken
 from node.state.state import JoinTokenState, Refused
 from node.util.addresses import host_of, is_loopback, node_hosts, parse_api_url, port_of
 from node.util.text import is_printable
-from node.util.tls import read_certificates
 from raft.identity import NodeIdentity
 from raft.proposal import Committed
 

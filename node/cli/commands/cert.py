@@ -86,7 +86,7 @@ def list_certificates(session: Session, directory: Path | None) -> None:
     ca = _open_ca(directory, None)
     rows = []
     for node in ca.nodes:
-        path = ca.files(node).certificate
+        path = ca.files(node).cert
         if path.exists():
             row = {"valid_until": ca.expiry_date(node), "revoked": ca.is_revoked(node), "file": str(path)}
         elif ca.is_online:
@@ -108,7 +108,7 @@ def issue(session: Session, ca: CaDirectory, node: str, replica: bool, hosts: tu
     say = session.out.line
     _check_names(ca, node, hosts)
     files = ca.issue(node, replica=replica)
-    say(f"created {files.certificate} and {files.key}, valid until {ca.expiry_date(node)}")
+    say(f"created {files.cert} and {files.key}, valid until {ca.expiry_date(node)}")
     _issue_api_certificate(session, ca, node, hosts)
     if ca.is_online:
         say(f"next: move the new files to the same paths on {node}; a running node reloads them")
@@ -133,7 +133,7 @@ def renew(session: Session, ca: CaDirectory, node: str, hosts: tuple[str, ...]) 
     """Create a new certificate and key for a node."""
     _check_names(ca, node, hosts)
     files = ca.renew(node)
-    session.out.line(f"created {files.certificate} and {files.key}, valid until {ca.expiry_date(node)}")
+    session.out.line(f"created {files.cert} and {files.key}, valid until {ca.expiry_date(node)}")
     _issue_api_certificate(session, ca, node, hosts)
     if node == ca.own_node:
         session.out.line("a running node reloads them; there is nothing to copy")
@@ -159,7 +159,7 @@ def _issue_api_certificate(session: Session, ca: CaDirectory, node: str, hosts: 
     """Issue the API certificate of a node if it is from this CA, and print the result."""
     files = ca.issue_api_certificate(node, hosts)
     if files is not None:
-        session.out.line(f"created {files.certificate} and {files.key} for its API")
+        session.out.line(f"created {files.cert} and {files.key} for its API")
     elif ca.issues_api_certificate(node):
         session.out.line("created no API certificate because the API address is unknown; use --api-host IP")
 

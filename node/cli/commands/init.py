@@ -13,6 +13,7 @@ import click
 import tomli
 
 from node.certificates.authority import issue_certificates
+from node.certificates.issuing import create_ca, create_key, issue, issue_server_certificate
 from node.cli import times
 from node.cli.errors import Failure, usage
 from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
@@ -49,7 +50,7 @@ from node.util.addresses import (
 )
 from node.util.text import pluralize
 from raft.identity import NodeIdentity
-from raft.network.certificates import create_ca, create_key, issue, issue_server_certificate, key_pem
+from raft.network.certificates import key_pem
 
 LOOPBACK_DNS_PORT = 9000
 API_FOLDER = "tls/api"

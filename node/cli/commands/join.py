@@ -20,6 +20,8 @@ import click
 import tomli
 from urllib3.exceptions import InsecureRequestWarning
 
+from node.certificates.client import peer_role, refused_certificate
+from node.certificates.issuing import create_key, signing_request
 from node.cli.api_errors import EXIT_CODES
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.machine.atomic_files import PRIVATE, PUBLIC, NewFile, remove_files, write_new
@@ -45,9 +47,8 @@ from node.config.secret import SecretError
 from node.util.addresses import host_of, is_host_name, parse_node_address, port_of
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import pluralize
-from node.util.tls import peer_role, refused_certificate
 from raft.formats import FORMAT, OLDEST_FORMAT
-from raft.network.certificates import create_key, key_pem, signing_request
+from raft.network.certificates import key_pem
 
 TOKEN_VARIABLE = "QDNS_JOIN_TOKEN"  # noqa: S105 - the name of a variable
 ATTEMPT_NAME = "join-attempt"

@@ -12,6 +12,7 @@ import click
 import requests
 from urllib3.exceptions import InsecureRequestWarning
 
+from node.certificates.files import BadCertificate, parse_certificates
 from node.cli import api_address
 from node.cli.api_errors import UNTRUSTED, reason_of
 from node.cli.client import Client
@@ -21,7 +22,6 @@ from node.cli.options import NO_COLOR, VERBOSE, Duration, read_secret, setting_o
 from node.cli.session import Session
 from node.cli.stored_login import delete_login, login_path, write_login
 from node.util.addresses import is_loopback
-from node.util.tls import BadCertificate, parse_certificates
 
 _CA_BYTES_MAX = 65_536
 _CA_HINT = "copy tls/ca.pem from a node, and use --ca FILE"

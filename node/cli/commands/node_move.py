@@ -14,9 +14,10 @@ from urllib.parse import urlsplit
 
 import click
 
+from node.certificates.files import CertificateFiles
 from node.cli.api_address import config_path, load_config, segment
 from node.cli.errors import ExitCode, Failure, usage
-from node.cli.machine.ca import CA_KEY, CaDirectory, CertificateFiles
+from node.cli.machine.ca import CA_KEY, CaDirectory
 from node.cli.machine.installation import CONFIG_NAME, HOME
 from node.cli.main import Command
 from node.cli.options import complete_nodes
@@ -230,10 +231,10 @@ def _certificate_steps(session: Session, move: Move, status: Json) -> Iterator[S
         )
         return
     folder = path.absolute().parent
-    names = shlex.join(str(file.relative_to(folder)) for file in (files.certificate, files.key))
+    names = shlex.join(str(file.relative_to(folder)) for file in (files.cert, files.key))
     unpack = f"tar -x --no-same-owner -C {HOME} && chown -R quorumdns: {HOME}"
     yield Step(
-        f"{files.certificate} now also names {move.new}. Copy it to {move.name}. Here:",
+        f"{files.cert} now also names {move.new}. Copy it to {move.name}. Here:",
         [f"tar -C {shlex.quote(str(folder))} -c {names} | ssh root@{move.new} {shlex.quote(unpack)}"],
     )
 
@@ -245,7 +246,7 @@ def _renew_certificate(path: Path, move: Move) -> CertificateFiles | None:
         return None
     ca = CaDirectory(load_config(path.absolute(), {}, None, needs_node=False), None)
     files = ca.issue_api_certificate(move.name, [move.new])
-    if files is None or not (files.certificate.is_relative_to(folder) and files.key.is_relative_to(folder)):
+    if files is None or not (files.cert.is_relative_to(folder) and files.key.is_relative_to(folder)):
         return None
     return files
 

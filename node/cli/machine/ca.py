@@ -4,10 +4,10 @@ API certificates are included if ``[api] tls`` has this CA as its ``ca``; those 
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from node.certificates.files import BadCertificate, CertificateFiles, read_certificates
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.machine.atomic_files import PRIVATE, NewFile, as_folder_owner, keep_copy, replace, write_new
 from node.util.addresses import node_hosts
@@ -19,15 +19,6 @@ if TYPE_CHECKING:
     from node.config.schema import ClusterTlsTable
     from raft.identity import Role
     from raft.network.certificates import KeyPair
-
-
-@dataclass(frozen=True, slots=True)
-class CertificateFiles:
-    """Paths of the certificate and key of a node or its API."""
-
-    node: str
-    certificate: Path
-    key: Path
 
 
 class ApiCertificates:
@@ -46,7 +37,7 @@ class ApiCertificates:
         kind, _, key = tls.key.reference.partition(":")
         if kind != "file":
             return None
-        return CertificateFiles(node, tls.cert, Path(key))
+        return CertificateFiles(tls.cert, Path(key))
 
     def make(
         self, ca: "KeyPair", node: str, role: "Role | None", more_hosts: Sequence[str], days: int
@@ -58,7 +49,7 @@ class ApiCertificates:
         files = self.files(node)
         if files is None or not self._is_from_cluster(files):
             return None
-        present = self._read(files.certificate)[0] if files.certificate.exists() else None
+        present = self._read(files.cert)[0] if files.cert.exists() else None
         hosts = self._hosts(node, present, more_hosts)
         if not hosts:
             return None
@@ -73,22 +64,23 @@ class ApiCertificates:
         """Yield the nodes whose API certificate is from an old CA."""
         from raft.network.certificates import is_issued_by
 
-        for files in map(self.files, nodes):
-            if files is None or not files.certificate.exists() or not self._is_from_cluster(files):
+        for node in nodes:
+            files = self.files(node)
+            if files is None or not files.cert.exists() or not self._is_from_cluster(files):
                 continue
-            if not is_issued_by(self._read(files.certificate)[0], ca):
-                yield files.node
+            if not is_issued_by(self._read(files.cert)[0], ca):
+                yield node
 
     def _is_from_cluster(self, files: CertificateFiles) -> bool:
         """Check that the certificate is from a CA of the cluster, or missing. Former CAs have the same name."""
-        if not files.certificate.exists():
+        if not files.cert.exists():
             return True
-        present = self._read(files.certificate)[0]
+        present = self._read(files.cert)[0]
         return any(present.issuer == ca.subject for ca in self._read(self._ca))
 
     def _hosts(self, node: str, present: "x509.Certificate | None", more: Sequence[str]) -> list[str]:
         """Return the names and addresses for an API certificate; empty if none is known."""
-        from raft.network.certificates import hosts_in
+        from node.certificates.issuing import hosts_in
 
         hosts = list(more)
         if present is not None:  # a renewal keeps the names that --api-host added earlier
@@ -102,7 +94,7 @@ class ApiCertificates:
 
 
 def _issued(ca: "KeyPair", node: str, role: "Role | None", hosts: Sequence[str], days: int) -> "KeyPair":
-    from raft.network.certificates import issue_server_certificate
+    from node.certificates.issuing import issue_server_certificate
 
     try:
         return issue_server_certificate(ca, node, hosts, role=role, days=days)
@@ -159,14 +151,14 @@ class CaDirectory:
     def renew(self, node: str) -> CertificateFiles:
         """Create a new certificate and key for a node; the old ones go to ``old``. Raises ``Failure``."""
         files = self.files(node)
-        if not files.certificate.exists():
+        if not files.cert.exists():
             raise Failure(
-                f"{node} has no certificate ({files.certificate} is missing)",
+                f"{node} has no certificate ({files.cert} is missing)",
                 ExitCode.NOT_FOUND,
                 hint=f"create it: qdns cert issue {node}",
             )
-        present = _read(files.certificate)[0]
-        pair = self._make(node, self._certificate_role(files.certificate, present))
+        present = _read(files.cert)[0]
+        pair = self._make(node, self._certificate_role(files.cert, present))
         _replace_pair(files, present, pair, self._config.base)
         return files
 
@@ -178,7 +170,7 @@ class CaDirectory:
         """Create or renew the API certificate of a node; ``hosts`` are additional names and addresses."""
         role = None
         if self.is_online:
-            path = self.files(node).certificate
+            path = self.files(node).cert
             role = self._certificate_role(path, _read(path)[0])
         return self._apis.make(self._pair(), node, role, hosts, self._lifetime_days())
 
@@ -222,14 +214,14 @@ class CaDirectory:
 
         if self.revoked is None or not self.revoked.exists():
             return False
-        digest = fingerprint(_read(self.files(node).certificate)[0])
+        digest = fingerprint(_read(self.files(node).cert)[0])
         return digest.encode() in _normalize_fingerprints(self.revoked.read_bytes())
 
     def start_ca_replacement(self) -> None:
         """Create a new CA; nodes trust the old one as well."""
         from cryptography.hazmat.primitives.serialization import Encoding
 
-        from raft.network.certificates import create_ca
+        from node.certificates.issuing import create_ca
 
         old = self._pair()
         new = create_ca(self.cluster)
@@ -267,8 +259,8 @@ class CaDirectory:
                 ExitCode.CONFLICT,
                 hint=f"install {self.new_ca_key.name} as {self.ca_key} on every voter",
             )
-        issued = [files for files in map(self.files, self.nodes) if files.certificate.exists()]
-        outdated = [files.node for files in issued if not is_issued_by(_read(files.certificate)[0], ca)]
+        issued = [node for node in self.nodes if self.files(node).cert.exists()]
+        outdated = [node for node in issued if not is_issued_by(_read(self.files(node).cert)[0], ca)]
         outdated = list(dict.fromkeys([*outdated, *self._apis.nodes_with_old_ca(ca, self.nodes)]))
         if outdated:
             raise Failure(
@@ -283,11 +275,11 @@ class CaDirectory:
         tls = self._tls(node)
         kind, _, rest = tls.key.reference.partition(":")
         key = Path(rest) if kind == "file" else tls.cert.with_suffix(".key")
-        return CertificateFiles(node, tls.cert, key)
+        return CertificateFiles(tls.cert, key)
 
     def expiry_date(self, node: str) -> str:
         """Return the expiry date of a node's certificate."""
-        return f"{_read(self.files(node).certificate)[0].not_valid_after_utc:%Y-%m-%d}"
+        return f"{_read(self.files(node).cert)[0].not_valid_after_utc:%Y-%m-%d}"
 
     def _tls(self, node: str) -> "ClusterTlsTable":
         tls = self._config.tables_of(node).cluster.tls
@@ -301,30 +293,30 @@ class CaDirectory:
 
     def _certificates_of(self, node: str) -> Iterator[Path]:
         """Yield the paths of a node's present certificate and of those that it replaced."""
-        present = self.files(node).certificate
+        present = self.files(node).cert
         if present.exists():
             yield present
         yield from sorted((present.parent / "old").glob(f"{present.stem}-*{present.suffix}"))
 
     @staticmethod
     def _certificate_role(path: Path, certificate: "x509.Certificate") -> "Role":
-        from raft.network.certificates import BadCertificate, read_identity
+        from raft.network.certificates import read_identity
 
         try:
             return read_identity(certificate).role
-        except BadCertificate as error:
+        except ValueError as error:
             raise Failure(f"{path} is not a node certificate: {error}", ExitCode.CONFLICT) from None
 
     def _make(self, node: str, role: "Role") -> "KeyPair":
+        from node.certificates.issuing import issue
         from raft.identity import NodeIdentity
-        from raft.network.certificates import issue
 
         return issue(self._pair(), NodeIdentity(self.cluster, node, role), days=self._lifetime_days())
 
     def _lifetime_days(self) -> int:
         """Return the period of new certificates. It is short if the nodes renew them by themselves."""
         from node.certificates.authority import LIFETIME_DAYS
-        from raft.network.certificates import NODE_DAYS
+        from node.certificates.issuing import NODE_DAYS
 
         return LIFETIME_DAYS if self.is_online else NODE_DAYS
 
@@ -345,17 +337,17 @@ class CaDirectory:
 
 
 def _write_pair(files: CertificateFiles, pair: "KeyPair", base: Path) -> None:
-    write_new({files.certificate: NewFile(pair.certificate), files.key: NewFile(pair.key, PRIVATE)}, base)
+    write_new({files.cert: NewFile(pair.certificate), files.key: NewFile(pair.key, PRIVATE)}, base)
 
 
 def _replace_pair(files: CertificateFiles, present: "x509.Certificate", pair: "KeyPair", base: Path) -> None:
     """Replace a certificate and key; keep the present ones in ``old``."""
     serial = f"{present.serial_number:x}"[:16]
-    for path in (files.certificate, files.key):
+    for path in (files.cert, files.key):
         with as_folder_owner(path, base):
             if path.exists():
                 keep_copy(path, path.parent / "old" / f"{path.stem}-{serial}{path.suffix}")
-    _replace(files.certificate, NewFile(pair.certificate), base)
+    _replace(files.cert, NewFile(pair.certificate), base)
     _replace(files.key, NewFile(pair.key, PRIVATE), base)
 
 
@@ -366,8 +358,6 @@ def _replace(path: Path, file: NewFile, base: Path) -> None:
 
 def _read(path: Path) -> "list[x509.Certificate]":
     """Read the certificates of a file. Raises ``Failure``."""
-    from node.util.tls import BadCertificate, read_certificates
-
     try:
         return read_certificates(path)
     except BadCertificate as error:

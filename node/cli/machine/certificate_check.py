@@ -85,7 +85,7 @@ def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[D
 
 def _check_apis(config: "Config") -> Iterator[Diagnostic]:
     """Yield API certificates that expire soon or have expired; clients refuse them, nodes start with them."""
-    from node.util.tls import BadCertificate, read_certificates
+    from node.certificates.files import BadCertificate, read_certificates
     from raft.network.tls import WARN_DAYS
 
     for node in config.nodes:

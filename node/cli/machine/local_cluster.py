@@ -449,8 +449,8 @@ def _bind_reason(error: OSError) -> str:
 
 def _get(url: str, api_token: str | None, ca: Path | None) -> "requests.Response | None":
     """Return the response of a node, or None while it cannot be reached."""
+    from node.certificates.client import trusting_context
     from node.util.http_client import HttpError, Limits, fetch
-    from node.util.tls import trusting_context
 
     headers = {} if api_token is None else {"Authorization": f"Bearer {api_token}"}
     try:

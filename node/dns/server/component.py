@@ -13,6 +13,10 @@ from typing import Any
 
 import structlog
 
+from node.certificates.client import client_context
+from node.certificates.expiry import watch_expiry
+from node.certificates.files import BadCertificate
+from node.certificates.server import Certificate
 from node.cluster import leader_contact
 from node.cluster.cluster import Cluster
 from node.cluster.freshness import Freshness
@@ -40,12 +44,10 @@ from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, why_no_workers
 from node.state.state import Changed
 from node.stats import memory
-from node.util.certificate_expiry import watch_expiry
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
 from node.util.tasks import start_task
 from node.util.timers import next_period
-from node.util.tls import BadCertificate, Certificate, client_context
 
 logger = structlog.get_logger()
 

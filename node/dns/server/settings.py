@@ -8,6 +8,7 @@ import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from node.certificates.files import CertificateFiles
 from node.config.fields import Allowed
 from node.config.model import Config, Node
 from node.config.schema import DnsTable, RateLimitTable, TsigTable
@@ -20,9 +21,8 @@ from node.dns.sockets import read_address
 from node.dns.tsig import Key
 from node.dns.worker.policy import Policy
 from node.util.addresses import Network, host_of
-from node.util.tls import CertificateFiles
 from node.zone.name import Name, from_text
-from raft.network.secret import derive_key
+from raft.secret import derive_key
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from typing import Any
 
 import structlog
 
+from node.certificates.files import CertificateFiles
 from node.dns.server.dns_server import DnsServer
 from node.dns.server.tcp import StreamConnection, StreamListeners
 from node.dns.server.tcp_worker import READER, RELAY_S, TRANSPORTS
@@ -28,7 +29,6 @@ from node.dns.worker.process import describe_exit, is_stopped, log_sandbox, read
 from node.util.addresses import read_plain
 from node.util.faults import Fault, faults
 from node.util.timers import next_period
-from node.util.tls import CertificateFiles
 
 logger = structlog.get_logger()
 

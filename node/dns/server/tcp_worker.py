@@ -14,6 +14,8 @@ import traceback
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from node.certificates.files import BadCertificate, CertificateFiles
+from node.certificates.server import Certificate
 from node.dns.server.tcp import StreamConnection, StreamListeners, StreamSettings
 from node.dns.table import layout
 from node.dns.table.shared_memory import MappedTable
@@ -22,7 +24,6 @@ from node.dns.worker import expiry, ipc, sandbox, stats
 from node.dns.worker.native import StreamReader
 from node.dns.worker.policy import from_row
 from node.stats.memory import TCP_LINE, CaptureMemory
-from node.util.tls import BadCertificate, Certificate, CertificateFiles
 
 if TYPE_CHECKING:
     from node.dns.query_types import Transport

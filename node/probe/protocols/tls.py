@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from cryptography import x509
 
-from node.util.tls import BadCertificate, load_authorities, load_key_pair
+from node.certificates.files import BadCertificate, load_authorities, load_key_pair
 from node.zone.name import Name
 
 RESUMED_S_MAX = 10.0

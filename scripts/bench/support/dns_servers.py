@@ -33,7 +33,8 @@ from node.dns.worker.supervisor import SupervisorSettings
 from node.zone.files.zone_file import parse
 from node.zone.name import from_text
 from node.zone.zone import new_zone
-from node.util.tls import Certificate, CertificateFiles
+from node.certificates.server import Certificate
+from node.certificates.files import CertificateFiles
 
 async def main(directory, zone_file, port, tls_port, udp_workers):
     name = from_text("bench.example.")

@@ -14,8 +14,8 @@ import dns.query
 import pytest
 import requests
 
+from node.certificates.issuing import create_ca, issue
 from raft.identity import NodeIdentity
-from raft.network.certificates import create_ca, issue
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(120)]

@@ -18,18 +18,11 @@ import requests
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from node.certificates.files import read_certificates
+from node.certificates.issuing import create_ca, hosts_in, issue, issue_server_certificate, signing_request
 from node.cli.errors import ExitCode
-from node.util.tls import read_certificates
 from raft.identity import NodeIdentity, Role
-from raft.network.certificates import (
-    KeyPair,
-    create_ca,
-    hosts_in,
-    is_issued_by,
-    issue,
-    issue_server_certificate,
-    signing_request,
-)
+from raft.network.certificates import KeyPair, is_issued_by
 from tests.live.loaded_cluster import Clocks
 from tests.support.wait import wait_until
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raft.network.certificates import create_ca, issue_server_certificate
+from node.certificates.issuing import create_ca, issue_server_certificate
 from tests.support.ports import free_port
 from tests.support.repository import ROOT
 from tests.support.single_node import Node

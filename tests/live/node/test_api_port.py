@@ -8,9 +8,9 @@ import pytest
 import requests
 import trustme
 
+from node.certificates.files import CertificateFiles
 from node.cli.client import Client
 from node.cli.errors import ExitCode, Failure
-from node.util.tls import CertificateFiles
 from tests.support.dns.tls import issue
 from tests.support.process import Process
 from tests.support.wait import wait_until

@@ -24,6 +24,7 @@ import pytest
 import trustme
 from immutables import Map
 
+from node.certificates.files import CertificateFiles
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.config.reader import loads
 from node.dns.query_types import RespondSettings
@@ -31,7 +32,6 @@ from node.dns.server.component import DnsComponent
 from node.dns.server.settings import DnsComponentSettings
 from node.state.state import State
 from node.util.egress import EgressPolicy
-from node.util.tls import CertificateFiles
 from node.zone.name import from_text
 from tests.node.dns.zones import exchange, query, zone
 from tests.support.config_tables import dns_table

@@ -7,7 +7,7 @@ import pytest
 
 from node.api import dispatch
 from node.api.peers import PeerAnswer, Peers
-from raft.consensus.membership import RaftMember
+from raft.membership import RaftMember
 from tests.node.api.conftest import Api, FakeCluster, Peer
 
 PATH = "/v1/zones/example.org/rrsets/a.example.org/A"

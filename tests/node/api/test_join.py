@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from node.api.context import ATTEMPTS_MAX, FileSettings
 from node.api.v1.join import JOINS_PER_MINUTE_MAX
+from node.certificates.issuing import create_key, signing_request
 from node.cli.commands.init import init
 from node.cli.session import Session
 from node.config.machine import shared_files
@@ -21,7 +22,6 @@ from node.daemon.settings import node_settings
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command_types import JoinToken
 from raft.formats import FORMAT
-from raft.network.certificates import create_key, signing_request
 from raft.proposal import Committed
 from tests.node.api.conftest import NOW_MS, Api
 from tests.node.api.described import Description

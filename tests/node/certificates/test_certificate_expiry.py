@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from node.certificates.files import CertificateFiles
+from node.certificates.issuing import create_ca, issue_server_certificate
+from node.certificates.server import Certificate
 from node.util import certificate_expiry
 from node.util.faults import Faults
-from node.util.tls import Certificate, CertificateFiles
-from raft.network.certificates import create_ca, issue_server_certificate
 
 
 @pytest.mark.parametrize(("age_days", "severities"), [(60, []), (85, ["warning"]), (91, ["critical"])])

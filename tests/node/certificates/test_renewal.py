@@ -12,18 +12,8 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from node.certificates import renewer
 from node.certificates.authority import CertificateError
-from node.certificates.renewer import RenewalSettings, Renewer
-from node.certificates.replicas import proven_certificate, renew_for_replica
-from node.certificates.rules import ClusterTime, is_due, issue_successor
-from node.state.model.command import Member
-from node.state.state import Learner, State
-from node.util.faults import Faults
-from node.util.tls import CertificateFiles, read_certificates
-from raft.consensus.clocks import ClockStatus
-from raft.consensus.membership import RaftMember
-from raft.identity import NodeIdentity
-from raft.network.certificates import (
-    KeyPair,
+from node.certificates.files import CertificateFiles, read_certificates
+from node.certificates.issuing import (
     create_ca,
     create_key,
     hosts_in,
@@ -32,6 +22,16 @@ from raft.network.certificates import (
     role_in,
     signing_request,
 )
+from node.certificates.renewer import RenewalSettings, Renewer
+from node.certificates.replicas import proven_certificate, renew_for_replica
+from node.certificates.rules import ClusterTime, is_due, issue_successor
+from node.state.model.command import Member
+from node.state.state import Learner, State
+from node.util.faults import Faults
+from raft.consensus.clocks import ClockStatus
+from raft.identity import NodeIdentity
+from raft.membership import RaftMember
+from raft.network.certificates import KeyPair
 from raft.network.tls import fingerprint
 from raft.settings import TlsFiles
 from raft.status import RaftStatus

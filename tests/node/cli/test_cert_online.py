@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from node.certificates.issuing import create_ca, issue
 from node.cli.errors import ExitCode
 from node.cli.main import main
 from node.config.machine import Machine, for_machine, shared_files
 from node.config.reader import load
 from raft.identity import NodeIdentity
-from raft.network.certificates import create_ca, issue
 
 CONFIG = """
 nodes = [{ name = "ns1", raft = "127.0.0.1:7300" }]

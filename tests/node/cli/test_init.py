@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
+from node.certificates.issuing import create_ca, hosts_in, issue
 from node.cli.machine.atomic_files import NewFile, write_new
 from node.cli.machine.ca import CaDirectory
 from node.config.reader import load
 from node.zone.name import to_text
 from raft.identity import NodeIdentity
-from raft.network.certificates import create_ca, hosts_in, issue
 from raft.network.tls import check_files, read_revoked
 from tests.node.cli.conftest import Qdns
 from tests.support.cli.init import THREE, certificate_end, files_of, print_of

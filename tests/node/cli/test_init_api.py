@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
+from node.certificates.issuing import create_ca, hosts_in, issue_server_certificate
 from node.cli.machine.ca import CaDirectory
 from node.config.reader import load
 from raft.errors import RaftError, Refusal
 from raft.identity import NodeIdentity
-from raft.network.certificates import create_ca, hosts_in, issue_server_certificate
 from raft.network.tls import FileCredentials, check_files
 from raft.settings import TlsFiles
 from tests.node.cli.conftest import NOW_S, Qdns

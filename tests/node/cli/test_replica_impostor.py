@@ -14,6 +14,7 @@ from unittest.mock import Mock
 import pytest
 
 from node.certificates.authority import issue_certificates
+from node.certificates.issuing import create_ca, create_key
 from node.cli.client import Client
 from node.cli.commands.backup import backup_fetch
 from node.cli.commands.doctor import check_dns, check_nodes
@@ -21,7 +22,7 @@ from node.cli.commands.join import Voter
 from node.cli.errors import Failure
 from node.cli.machine.join_token import JoinTokenText, ca_certificates, pin_of
 from raft.identity import NodeIdentity, Role
-from raft.network.certificates import create_ca, create_key, key_pem
+from raft.network.certificates import key_pem
 
 CA = create_ca("lab")
 JOIN_TOKEN = JoinTokenText("secret", pin_of(ca_certificates(CA.certificate.decode())))

@@ -19,9 +19,9 @@ from node.util.faults import faults
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
 from raft.consensus.clocks import ClockStatus
-from raft.consensus.membership import Membership
 from raft.errors import RaftError
 from raft.future import RaftFuture
+from raft.membership import Membership
 from raft.proposal import Committed, NotCommitted, Unknown
 from raft.settings import RaftSettings
 from raft.state_machine import BadSnapshot

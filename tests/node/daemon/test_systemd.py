@@ -3,7 +3,7 @@
 from node.daemon.systemd import status_line
 from node.state.node_tags import DEFAULT_TAGS
 from node.state.state import State
-from raft.consensus.membership import RaftMember
+from raft.membership import RaftMember
 from raft.status import PeerStatus, RaftStatus
 from tests.node.api.conftest import SEED, FakeCluster
 

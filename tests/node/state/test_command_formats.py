@@ -14,8 +14,8 @@ from node.state import machine, snapshot
 from node.state.model.command import ClearVotes, Command, Entry, Member, PutZone, Seed, SetFormat, encode
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted, Refused, State
-from raft.consensus.membership import RaftMember
 from raft.errors import RaftError
+from raft.membership import RaftMember
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.settings import RaftSettings
 from tests.node.state.conftest import SETTINGS, ZONE

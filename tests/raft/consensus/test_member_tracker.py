@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from raft.consensus.member_tracker import BOOTSTRAP_CONFLICT_S
-from raft.consensus.membership import Change
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal
+from raft.membership import Change
 from raft.network.frames import frame
 from raft.network.handshake import refusal_payload
 from raft.node import RaftNode

@@ -2,7 +2,8 @@
 
 import pytest
 
-from raft.consensus.membership import (
+from raft.errors import RaftError
+from raft.membership import (
     NOTE_BYTES_MAX,
     BadMembership,
     Change,
@@ -16,7 +17,6 @@ from raft.consensus.membership import (
     encode_change,
     encode_membership,
 )
-from raft.errors import RaftError
 
 A = RaftMember("a", "127.0.0.1:1", "voter", "da")
 B = RaftMember("b", "127.0.0.1:2", "voter", "db")

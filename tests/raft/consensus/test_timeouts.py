@@ -2,8 +2,8 @@
 
 import pytest
 
-from raft.consensus.membership import Membership, RaftMember
 from raft.consensus.timeouts import ELECTION_TIMEOUT_S, HEARTBEAT_S, ROUND_TRIP_S_MAX
+from raft.membership import Membership, RaftMember
 from tests.raft.single_core import Clock, CoreHarness
 
 

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 from cryptography import x509
 
+from node.certificates.issuing import create_ca, issue
 from raft.errors import RaftError
 from raft.identity import NodeIdentity, peer_node
-from raft.network.certificates import BadCertificate, KeyPair, create_ca, issue, read_identity
+from raft.network.certificates import KeyPair, read_identity
 from raft.network.tls import FileCredentials
 from raft.settings import TlsFiles
 from tests.raft.transports import SECRET, TransportNode, closing, until
@@ -36,7 +37,7 @@ def test_certificate_contains_the_node_identity(identity: NodeIdentity) -> None:
 
 
 def test_certificate_without_node_identity_is_refused() -> None:
-    with pytest.raises(BadCertificate, match="no alternative name"):
+    with pytest.raises(ValueError, match="no alternative name"):
         read_identity(x509.load_pem_x509_certificate(create_ca("c").certificate))
 
 

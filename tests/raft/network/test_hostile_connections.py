@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from node.certificates.issuing import create_ca, issue
 from raft.errors import Refusal
 from raft.identity import NodeIdentity, peer_node
-from raft.network.certificates import create_ca, issue
 from raft.network.tls import FileCredentials
 from raft.settings import TlsFiles
 from tests.raft.transports import TransportNode, closing, node_of, until

@@ -8,7 +8,8 @@ import pytest
 import raft.network.peer
 from raft.identity import peer_node
 from raft.network.peer import Peer
-from raft.network.resolver import Resolver, system_lookup
+from raft.network.resolver import Resolver
+from raft.settings import system_lookup
 
 
 def peer_with(dial: Any) -> Peer:

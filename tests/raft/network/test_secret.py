@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
+from node.certificates.issuing import create_ca
 from raft.identity import NodeIdentity, peer_node
-from raft.network.certificates import create_ca, derive_certificate, read_identity
-from raft.network.secret import derive_key, find_weakness
+from raft.network.certificates import derive_certificate, read_identity
+from raft.secret import derive_key, find_weakness
 from tests.raft.transports import SECRET, TransportNode, closing, until
 from tests.support.raft.certificates import files_of
 

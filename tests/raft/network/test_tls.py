@@ -9,9 +9,10 @@ import pytest
 from cryptography import x509
 from structlog.testing import capture_logs
 
+from node.certificates.issuing import create_ca, issue
 from raft.errors import RaftError
 from raft.identity import NodeIdentity, peer_node
-from raft.network.certificates import KeyPair, create_ca, issue
+from raft.network.certificates import KeyPair
 from raft.network.connection import Connection
 from raft.network.connection_manager import PENDING_CONNECTIONS_MAX
 from raft.network.tls import TlsReloader, fingerprint, read_revoked
@@ -22,7 +23,7 @@ from tests.raft.transports import TransportNode, closing, node_of, until
 NS1 = NodeIdentity("c1", "ns1", "voter")
 
 
-class CertificateFiles:
+class CertificateFolder:
     """Certificate files of several nodes."""
 
     def __init__(self, path: Path) -> None:
@@ -61,7 +62,7 @@ class CertificateFiles:
 
 def test_revoked_certificate_ends_the_connection(tmp_path: Path) -> None:
     async def run() -> None:
-        certificates = CertificateFiles(tmp_path)
+        certificates = CertificateFolder(tmp_path)
         a, b, c = (TransportNode(name, security=certificates.issue_files(name)) for name in "abc")
         async with closing(a, b, c):
             to_b, to_c = a.add_peer(b), a.add_peer(c)
@@ -86,7 +87,7 @@ def test_changed_files_are_loaded_automatically(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr("raft.network.transport.PING_INTERVAL_S", 0.05)
 
     async def run() -> None:
-        certificates = CertificateFiles(tmp_path)
+        certificates = CertificateFolder(tmp_path)
         a, b = (TransportNode(name, security=certificates.issue_files(name)) for name in "ab")
         async with closing(a, b):
             to_b = a.add_peer(b)
@@ -100,7 +101,7 @@ def test_changed_files_are_loaded_automatically(tmp_path: Path, monkeypatch: pyt
 
 def test_ca_is_replaced_without_disconnecting(tmp_path: Path) -> None:
     async def run() -> None:
-        certificates = CertificateFiles(tmp_path)
+        certificates = CertificateFolder(tmp_path)
         a, b, late = (
             TransportNode(name, security=certificates.issue_files(name)) for name in ("a", "b", "late")
         )
@@ -129,7 +130,7 @@ def test_ca_is_replaced_without_disconnecting(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("damaged", ["certificate", "key", "authority", "revoked"])
 def test_invalid_file_keeps_the_old_certificate_in_use(tmp_path: Path, damaged: str) -> None:
-    certificates = CertificateFiles(tmp_path)
+    certificates = CertificateFolder(tmp_path)
     files = certificates.issue_files("ns1")
     trust = TlsReloader(files, NS1)
     before = trust.credentials
@@ -147,7 +148,7 @@ def test_invalid_file_keeps_the_old_certificate_in_use(tmp_path: Path, damaged: 
 
 
 def test_certificate_is_loaded_only_with_its_key(tmp_path: Path) -> None:
-    certificates = CertificateFiles(tmp_path)
+    certificates = CertificateFolder(tmp_path)
     files = certificates.issue_files("ns1")
     trust = TlsReloader(files, NS1)
     old_key, old = files.key.read_bytes(), certificates.fingerprint_of("ns1")
@@ -166,7 +167,7 @@ def test_certificate_is_loaded_only_with_its_key(tmp_path: Path) -> None:
 
 
 def test_expiry_is_logged_twice_a_day(tmp_path: Path) -> None:
-    files = CertificateFiles(tmp_path).issue_files("ns1", days=60)
+    files = CertificateFolder(tmp_path).issue_files("ns1", days=60)
     today = dt.datetime.now(dt.UTC)
     clock = [today]
     trust = TlsReloader(files, NS1, now=lambda: clock[0])
@@ -192,7 +193,7 @@ def test_expired_certificate_keeps_existing_connections(
     monkeypatch.setattr("raft.network.transport.PING_INTERVAL_S", 0.05)
 
     async def run() -> None:
-        certificates = CertificateFiles(tmp_path)
+        certificates = CertificateFolder(tmp_path)
         a = TransportNode("a", security=certificates.issue_files("a"))
         files = certificates.issue_files("b")
         begun = dt.datetime.now(dt.UTC) - dt.timedelta(days=1, seconds=-5)
@@ -221,7 +222,7 @@ def test_expired_certificate_keeps_existing_connections(
 
 
 def test_readable_key_is_logged(tmp_path: Path) -> None:
-    files = CertificateFiles(tmp_path).issue_files("ns1")
+    files = CertificateFolder(tmp_path).issue_files("ns1")
     files.key.chmod(0o644)
     with capture_logs() as logs:
         TlsReloader(files, NS1)
@@ -229,7 +230,7 @@ def test_readable_key_is_logged(tmp_path: Path) -> None:
 
 
 def test_certificate_of_another_ca_is_refused_at_start(tmp_path: Path) -> None:
-    certificates = CertificateFiles(tmp_path)
+    certificates = CertificateFolder(tmp_path)
     certificates.issue_files("ns1")
     with pytest.raises(RaftError, match=r"ns1.pem was not issued by the CA in .*ca.pem"):
         TlsReloader(certificates.issue_files("ns1", create_ca("c1")), NS1)
@@ -249,7 +250,7 @@ def test_formats_of_revoked_fingerprints(tmp_path: Path) -> None:
 
 def test_second_process_with_the_same_certificate_is_reported(tmp_path: Path) -> None:
     async def run() -> None:
-        certificates = CertificateFiles(tmp_path)
+        certificates = CertificateFolder(tmp_path)
         a, b, copy = (
             TransportNode(name, security=certificates.issue_files(name[0])) for name in ("a", "b", "b")
         )
@@ -270,7 +271,7 @@ def test_failed_connection_frees_its_tls_buffers(tmp_path: Path, says: bytes) ->
     """Without reference cycles no garbage collection is needed."""
 
     async def run() -> None:
-        a = TransportNode("a", security=CertificateFiles(tmp_path).issue_files("a"))
+        a = TransportNode("a", security=CertificateFolder(tmp_path).issue_files("a"))
         async with closing(a):
             for _ in range(PENDING_CONNECTIONS_MAX + 8):  # the last ones push the first ones out
                 _, writer = await asyncio.open_connection("127.0.0.1", a.port)

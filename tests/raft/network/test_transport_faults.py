@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from node.certificates.issuing import create_ca
 from raft.identity import peer_node
-from raft.network.certificates import create_ca
 from raft.network.connection_manager import PENDING_CONNECTIONS_MAX
 from raft.network.tls import SecretCredentials
 from raft.settings import TlsFiles

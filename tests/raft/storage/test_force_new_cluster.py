@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from raft.consensus.membership import Change, Membership, RaftMember, decode_membership, encode_membership
 from raft.consensus.pysyncobj_adapter import NO_OPERATION
 from raft.errors import RaftError
+from raft.membership import Change, Membership, RaftMember, decode_membership, encode_membership
 from raft.proposal import Committed
 from raft.storage.force_new_cluster import force_new_cluster, inspect
 from raft.storage.journal import WalJournal

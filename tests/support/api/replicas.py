@@ -8,7 +8,7 @@ import msgspec
 from node.state.model.command import Member
 from node.state.node_tags import NodeTags
 from node.state.state import Learner
-from raft.consensus.membership import RaftMember
+from raft.membership import RaftMember
 from tests.node.api.conftest import FakeCluster, Peer
 from tests.support.api.status import decided
 

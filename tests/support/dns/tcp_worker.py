@@ -12,6 +12,7 @@ import dns.message
 import dns.query
 import trustme
 
+from node.certificates.files import CertificateFiles
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import Answer, StreamSettings
 from node.dns.server.tcp_supervisor import TcpSupervisor
@@ -19,7 +20,6 @@ from node.dns.sockets import read_address
 from node.dns.table.shared_memory import create_memory
 from node.dns.worker.policy import Policy
 from node.stats import memory
-from node.util.tls import CertificateFiles
 from tests.node.dns.tables import AnswerTable
 from tests.node.dns.zones import view
 from tests.support.dns.tls import ZONES, server_context

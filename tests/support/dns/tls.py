@@ -6,7 +6,8 @@ from pathlib import Path
 
 import trustme
 
-from node.util.tls import Certificate, CertificateFiles
+from node.certificates.files import CertificateFiles
+from node.certificates.server import Certificate
 from tests.node.dns.zones import zones
 
 ZONES = zones({"example.": "www A 192.0.2.1\n"})

@@ -3,8 +3,9 @@
 from pathlib import Path
 from typing import Any
 
+from node.certificates.issuing import issue
 from raft.identity import NodeIdentity
-from raft.network.certificates import KeyPair, issue
+from raft.network.certificates import KeyPair
 from raft.settings import TlsFiles
 
 

@@ -24,8 +24,8 @@ from node.state.model.command import BadCommand, decode
 from node.state.model.command_types import Delete, Put
 from node.state.state import Applied, Refused, State
 from node.zone.dnssec.keys import Keyring
-from raft.consensus.membership import MEMBERSHIP, decode_membership
 from raft.consensus.pysyncobj_adapter import REGULAR
+from raft.membership import MEMBERSHIP, decode_membership
 from raft.storage.journal import WalJournal
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
 

@@ -64,9 +64,9 @@ from node.zone.catalog import version_rrset
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import RRset
-from raft.consensus.membership import MemberRole, Membership, RaftMember, encode_membership
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT
+from raft.membership import MemberRole, Membership, RaftMember, encode_membership
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.node.state.examples import ENTRIES, HISTORY
 from tests.support.kind_examples import EXAMPLES

@@ -14,12 +14,12 @@ import dns.message
 import dns.query
 import pytest
 
+from node.certificates.files import CertificateFiles
 from node.dns.server import tcp_supervisor
 from node.dns.server.tcp import Messages
 from node.dns.worker import ipc, stats
 from node.dns.worker.native import load_library
 from node.dns.worker.policy import Policy
-from node.util.tls import CertificateFiles
 from tests.node.dns.tables import AnswerTable
 from tests.node.dns.zones import zones
 from tests.support.dns.server import framed, read_frame, until

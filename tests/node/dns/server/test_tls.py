@@ -12,10 +12,11 @@ import dns.query
 import pytest
 import trustme
 
+from node.certificates.files import BadCertificate, CertificateFiles
+from node.certificates.server import Certificate
 from node.dns.query_types import Client
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import read_address
-from node.util.tls import BadCertificate, Certificate, CertificateFiles
 from tests.node.dns.zones import exchange, query, view
 from tests.support.dns.server import serve, start_error, until
 from tests.support.dns.tls import ZONES, certificate_name, client_context, issue, server_context

@@ -3,9 +3,10 @@
 import ssl
 from collections.abc import Collection
 
+from node.certificates.files import BadCertificate, CertificateFiles, read_certificates
+from node.certificates.issuing import hosts_in
+from node.certificates.server import HTTP, Certificate
 from node.util.faults import Fault, faults
-from node.util.tls import HTTP, BadCertificate, Certificate, CertificateFiles, read_certificates
-from raft.network.certificates import hosts_in
 
 
 class ApiCertificate(Certificate):

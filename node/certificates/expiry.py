@@ -3,9 +3,10 @@
 import datetime as dt
 from pathlib import Path
 
+from node.certificates.files import BadCertificate, read_certificates
+from node.certificates.server import Certificate
 from node.util.faults import Fault, faults
 from node.util.timers import next_period
-from node.util.tls import BadCertificate, Certificate, read_certificates
 
 _PERIOD_S = 5.0
 _LAST_SHARE = 0.1

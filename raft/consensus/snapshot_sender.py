@@ -1,9 +1,10 @@
 """The leader's side of a snapshot transfer (Raft §7)."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
 
 from raft.consensus.pysyncobj_adapter import Chunk, Node, now_s
-from raft.storage.snapshot_file import Sending, SnapshotStore
 
 CHUNK_BYTES = 64 * 1024
 BACKLOG_BYTES_MAX = 1024 * 1024
@@ -13,6 +14,36 @@ RESTORE_BYTES_S = 1024 * 1024
 """Bytes per second at which a follower is expected to restore a snapshot. A large one gets that much more time."""
 
 
+class OpenSnapshot(Protocol):
+    """The file of a snapshot, which stays readable when a newer one replaces it."""
+
+    def read(self, offset: int, size: int, /) -> bytes: ...
+
+    def close(self) -> None: ...
+
+
+@dataclass
+class Sending:
+    """A snapshot that is being sent up to ``position``."""
+
+    identity: str
+    last_index: int
+    total: int
+    file: OpenSnapshot
+    position: int = 0
+
+
+class SnapshotSource(Protocol):
+    """The part of ``raft.storage.snapshot_file.SnapshotStore`` that a sender uses."""
+
+    @property
+    def is_empty(self) -> bool: ...
+
+    def start_sending(self) -> Sending: ...
+
+    def next_chunk(self, sending: Sending, limit: int) -> Chunk: ...
+
+
 class SnapshotSender:
     """Sends snapshots to followers in chunks.
 
@@ -20,7 +51,7 @@ class SnapshotSender:
     delayed. After the last chunk it gets time to restore the snapshot.
     """
 
-    def __init__(self, store: SnapshotStore, backlog_bytes: Callable[[Node], int]) -> None:
+    def __init__(self, store: SnapshotSource, backlog_bytes: Callable[[Node], int]) -> None:
         self.may_start: Callable[[], bool] = lambda: True
         """Asked before a transfer starts, or starts again."""
         self._store = store

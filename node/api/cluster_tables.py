@@ -28,6 +28,7 @@ from node.notify.notifier import Notifier
 from node.notify.settings import Chat, NotifierSettings, Receiver, receiver_of
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings, token_key
+from node.responses.tsig import TsigTestResult
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX, SEALED_KINDS
 from node.state.apply.settings import OIDC, OIDC_SECRET, SETTINGS
@@ -65,14 +66,6 @@ class TsigKey:
     algorithm: str
     grant: tuple[str, ...]
     transfer: bool
-
-
-class TsigTestResult(msgspec.Struct):
-    """Whether a server has the same TSIG key."""
-
-    server: str
-    ok: bool
-    detail: str
 
 
 @dataclass(frozen=True, slots=True)

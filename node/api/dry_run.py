@@ -5,31 +5,14 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
-from node.api.v1.bulk import PlanChange, change_row, try_commands
+from node.api.v1.bulk import change_row, try_commands
+from node.responses.plans import DryRun, ExpectedEvent
 from node.state.changes.audit import is_undoable
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import find_differences
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import raise_if_cancelled
-
-
-class ExpectedEvent(msgspec.Struct):
-    """An event that a write would cause."""
-
-    kind: str
-    subject: str
-    text: str
-
-
-class DryRun(msgspec.Struct, kw_only=True):
-    """The response to a dry run. Some writes, such as pausing a push target, have events but no ``changes``."""
-
-    dry_run: bool = True
-    changed: bool
-    changes: list[PlanChange] = []
-    events: list[ExpectedEvent] = []
-    can_undo: bool = False
 
 
 def preview(context: ApiContext, request: Request, proposal: Proposal) -> Response:

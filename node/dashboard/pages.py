@@ -9,9 +9,10 @@ from node.api.http.http_types import Compute, Request
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.v1.events import compute_explanation, explanation_row
-from node.api.v1.search import SearchMatch, find_rows
+from node.api.v1.search import find_rows
 from node.dashboard.layout import page, render_page, settings_tabs
 from node.dashboard.record_fields import write_seconds
+from node.responses.records import SearchMatch
 
 TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")
 

@@ -13,9 +13,10 @@ from node.api.auth.confirmation import Unconfirmed, gives_access, missing_confir
 from node.api.context import ApiContext
 from node.api.http.http_types import Handler, Proposal, Request
 from node.api.http.problem_details import invalid_body
-from node.api.v1.bulk import PlanChange, change_row, state_after
+from node.api.v1.bulk import change_row, state_after
 from node.api.v1.event_rows import EventRow, event_row
 from node.dashboard.layout import fields_to_repeat, redirect_after, render_page
+from node.responses.plans import PlanChange
 from node.state.changes.audit import read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import find_differences

@@ -14,7 +14,7 @@ from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.names import closest_zone, read_name
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1 import services
-from node.api.v1.service_tests import ServiceTestRow, plan_trial, run_trial
+from node.api.v1.service_tests import plan_trial, run_trial
 from node.dashboard import check_form
 from node.dashboard.layout import form, page, redirect_after, render_page
 from node.dashboard.preview import call_api, read_fields
@@ -24,6 +24,7 @@ from node.health.combinations import PROBE_KEYS
 from node.health.service import ENDPOINTS_MAX, Endpoint, Service, canonical_endpoint, find_endpoint
 from node.monitoring.last_queried import refresh_last_queried
 from node.responses.builders.services import full_row
+from node.responses.probes import ServiceTestRow
 from node.state.state import ServiceState, State, is_service
 from node.util.fields import form_fields, keys_of, to_data
 from node.zone.name import Name, plain

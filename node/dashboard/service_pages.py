@@ -19,7 +19,7 @@ from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer
 from node.api.record_index import natural_key
 from node.api.v1 import overrides
-from node.api.v1.service_tests import ServiceTestRow, plan_trial, run_trial
+from node.api.v1.service_tests import plan_trial, run_trial
 from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
 from node.dashboard.layout import form, format_duration, page, redirect_after, render_page, url_part
 from node.dashboard.preview import call_api, propose_or_preview
@@ -32,6 +32,7 @@ from node.probe.history import LATENCY_SPANS, Bar
 from node.responses.builders.push import iter_target_statuses
 from node.responses.builders.services import service_row
 from node.responses.field_types import Row
+from node.responses.probes import ServiceTestRow
 from node.responses.services import ServiceSummary
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, ServiceState, listed_services, published_addresses

@@ -11,9 +11,10 @@ from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_name_pattern
 from node.api.v1.services import find_service
-from node.api.v1.stats import TopRow, query_rows, top_rows
+from node.api.v1.stats import query_rows, top_rows
 from node.dashboard.layout import page, render_page
 from node.monitoring.traffic import RANGES_S, Traffic, ask_nodes, visible_zones
+from node.responses.stats import TopRow
 from node.stats.database import Topic
 from node.stats.reader import Question
 from node.zone.name import Name, plain

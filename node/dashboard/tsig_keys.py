@@ -7,7 +7,6 @@ from functools import partial
 
 from starlette.responses import Response
 
-from node.api.cluster_tables import TsigTestResult
 from node.api.context import ApiContext
 from node.api.http.http_types import Reply, Request
 from node.api.v1.tsig import TSIG_KEYS, delete_tsig, patch_tsig, put_tsig
@@ -16,6 +15,7 @@ from node.dashboard.layout import form, page, redirect_after, render_page
 from node.dashboard.object_forms import find_edited, read_action, read_with_secrets
 from node.dashboard.preview import call_api, show_after
 from node.responses.field_types import Row
+from node.responses.tsig import TsigTestResult
 from node.util.fields import keys_of
 
 PATH = "/settings/tsig"

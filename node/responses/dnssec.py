@@ -6,6 +6,7 @@ import msgspec
 from msgspec import Struct
 
 from node.responses.field_types import Index, Timestamp, doc
+from node.responses.writes import Written
 from node.state.terms import SigningStep
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 
@@ -47,3 +48,28 @@ class SignedZone(Struct):
     signatures_end_at: Annotated[Timestamp, doc("no signature expires earlier")]
     warnings: Annotated[list[str], doc("replicas whose answers the DS makes bogus")]
     index: Index
+
+
+class ZoneSigned(Written):
+    """Result of signing a zone."""
+
+    is_signing: Annotated[bool, doc("the nodes are still signing; the zone's status shows the progress")]
+    warnings: Annotated[
+        list[str], doc("keys that are not imported, and times in the SOA that do not suit a signed zone")
+    ]
+
+
+class PrivateKey(Struct):
+    """A key in the format of BIND."""
+
+    name: Annotated[str, doc("of the files, without .key and .private")]
+    tag: int
+    public_key: str
+    private_key: str
+
+
+class PrivateKeys(Struct):
+    """The keys of a zone with their private parts."""
+
+    zone: str
+    keys: list[PrivateKey]

@@ -1,6 +1,6 @@
 """Types for the fields of JSON responses, with their descriptions in OpenAPI."""
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
@@ -21,3 +21,8 @@ Timestamp = Annotated[str | None, doc("RFC 3339 in UTC, null for none")]
 
 Row = dict[str, Any]
 """A JSON object that is not a struct."""
+
+
+Source = Annotated[
+    Literal["cluster", "file"], Meta(description="cluster: in the log; file: in this node's configuration")
+]

@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 from msgspec import Struct
 
-from node.responses.field_types import doc
+from node.responses.field_types import Index, doc
 
 UpgradeStep = Literal["none", "upgrade", "wait", "finish"]
 
@@ -33,3 +33,12 @@ class UpgradeStatus(Struct):
     format: Annotated[int, doc("the format of the cluster")]
     newest_format: Annotated[int, doc("the newest format that a voter or learner reads")]
     nodes: Annotated[list[UpgradeNode], doc("in the order in which to upgrade them")]
+
+
+class UpgradeFinished(Struct):
+    """Result of finishing an upgrade."""
+
+    index: Index
+    changed: Annotated[bool, doc("false if the cluster had this format already")]
+    format: int
+    absent_replicas: Annotated[list[str], doc("replicas that are away; they halt if they come back too old")]

@@ -1,10 +1,12 @@
 """Zones and their settings."""
 
+from collections.abc import Mapping
 from typing import Annotated, Literal
 
 from msgspec import Struct
 
 from node.responses.field_types import Index, doc
+from node.responses.writes import Written
 
 ZoneKind = Literal["primary", "secondary", "catalog"]
 
@@ -67,3 +69,30 @@ class ZoneCheck(Struct):
 
     items: list[FindingRow]
     serial: int
+
+
+class NameServer(Struct):
+    """A name server of a zone."""
+
+    name: str
+    glue: Annotated[list[str] | None, doc("its addresses in the zone; null if its name is outside the zone")]
+
+
+class Delegation(Struct):
+    """What to enter at the registrar, or in the parent zone."""
+
+    nameservers: list[NameServer]
+    ds: Annotated[list[str], doc("empty unless the cluster signs the zone")]
+
+
+class ZoneDetails(ZoneRow):
+    """A zone with its settings and its quota."""
+
+    quota: Mapping[str, int]
+    usage: Annotated[dict[str, int], doc("how much of each limit of the quota it uses")]
+
+
+class ZoneWritten(Written):
+    """Result of creating or changing a zone."""
+
+    delegation: Annotated[Delegation | None, doc("null unless the zone is new")]

@@ -18,3 +18,6 @@ SigningStep = Literal[
 
 
 DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused", "held"]
+
+
+QuotaKind = Literal["zone", "client"]

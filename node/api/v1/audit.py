@@ -14,10 +14,11 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_response, read_count, read_limit
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
-from node.api.v1.bulk import AppliedPlan, PlanChange, PlanRow, change_row, plan_row, propose_plan, try_plan
+from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
 from node.responses.field_types import Index, Timestamp, doc
+from node.responses.plans import AppliedPlan, PlanChange, PlanRow
 from node.responses.times import format_time, parse_time
 from node.state.changes.audit import is_about
 from node.state.changes.audit_log import chain_start, first_changed, iter_newest, recorded_hash

@@ -8,11 +8,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Annotated, Any, Literal
 from uuid import uuid4
 
 import msgspec
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.auth.authentication import require_scope
@@ -29,7 +27,8 @@ from node.api.http.routes import Route, find_route
 from node.api.v1.models import BatchBody, Operation
 from node.api.v1.responses import write_response
 from node.responses.builders.zones import settings_row
-from node.responses.field_types import Index, Row, doc
+from node.responses.field_types import Row
+from node.responses.plans import AppliedPlan, PlanChange, PlanCounts, PlanRow
 from node.state import backup, snapshot
 from node.state.all_kinds import KINDS
 from node.state.changes import plan as wire
@@ -202,41 +201,6 @@ def _problem_at(problem: Problem, number: int) -> Problem:
     where = f"/operations/{number}"
     errors = tuple({**error, "pointer": f"{where}/body{error.get('pointer', '')}"} for error in problem.errors)
     return Problem(problem.code, f"{where}: {problem.detail}", problem.hint, errors, problem.headers)
-
-
-class PlanChange(Struct):
-    """A difference between the cluster and what is wanted."""
-
-    change: Literal["added", "changed", "removed", "left"]
-    kind: Annotated[str, doc("zone, record, service, endpoint, target, class and so on")]
-    name: str
-    before: Annotated[dict[str, Any] | None, doc("in the cluster")]
-    after: Annotated[dict[str, Any] | None, doc("as requested")]
-    text: Annotated[str, doc("human-readable description")]
-
-
-class PlanCounts(Struct):
-    """Number of changes by kind."""
-
-    added: int = 0
-    changed: int = 0
-    removed: int = 0
-    left: int = 0
-
-
-class PlanRow(Struct):
-    """Changes that a request would make."""
-
-    index: Index
-    plan: Annotated[str, doc("equal for plans that do the same")]
-    changes: list[PlanChange]
-    counts: PlanCounts
-
-
-class AppliedPlan(PlanRow):
-    """Changes that a request made."""
-
-    changed: bool
 
 
 def plan_row(plan: Plan, index: int) -> PlanRow:

@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 
 import msgspec
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -13,17 +12,11 @@ from node.api.http.query_params import list_response, page_of_names, read_limit
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.responses.field_types import Row
+from node.responses.secondaries import CatalogStatus
 from node.state.apply.catalogs import CATALOG, members_of
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import State
 from node.zone.name import Name, plain
-
-
-class CatalogStatus(Struct):
-    """The present contents of a catalog zone."""
-
-    members: list[str]
-    serial: int
 
 
 def _iter_statuses(_context: ApiContext, state: State, keys: Sequence[Name]) -> Iterator[CatalogStatus]:

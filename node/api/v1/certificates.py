@@ -4,7 +4,6 @@ import time
 from typing import Annotated
 
 import structlog
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -16,6 +15,7 @@ from node.certificates import replicas
 from node.certificates.authority import CertificateError, load_authority
 from node.certificates.rules import ClusterTime
 from node.responses.field_types import doc
+from node.responses.nodes import RenewedCertificate
 from raft.errors import RaftError
 from raft.identity import NodeIdentity
 from raft.network.tls import read_revoked
@@ -32,12 +32,6 @@ class RenewalBody(Body, forbid_unknown_fields=False):
     certificate: Annotated[str, doc("its present Raft or API certificate in PEM; it may have expired")]
     request: Annotated[str, doc("certificate signing request for the same key, in PEM")]
     data_dir_id: Annotated[str, doc("identity of its data directory")]
-
-
-class RenewedCertificate(Struct):
-    """The new certificate of a replica."""
-
-    certificate: Annotated[str, doc("in PEM")]
 
 
 @Route("POST", replicas.PATH, None, RenewalBody, returns=RenewedCertificate)

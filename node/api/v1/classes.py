@@ -7,7 +7,7 @@ from functools import partial
 from typing import Annotated
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -20,8 +20,9 @@ from node.api.http.routes import Route, name_parameter
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import live_object_response, propose_write
-from node.api.v1.rrsets import RRsetWritten, read_patch, read_path, with_rdatas
-from node.responses.field_types import Index
+from node.api.v1.rrsets import read_patch, read_path, with_rdatas
+from node.responses.classes import ClassMapRow, ClassRRsetRow, ClassStatus, ClientRow
+from node.responses.records import RRsetWritten
 from node.state.apply import classes
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import (
@@ -58,48 +59,6 @@ class ClassMapBody(Body):
         ),
     ]
     source: Annotated[str, Meta(description="human-readable description")] = ""
-
-
-class ClassMapRow(Struct):
-    """A map of networks to classes."""
-
-    name: str
-    classes: list[str]
-    ranges: int
-    source: str
-    index: Index
-
-
-class ClientRow(Struct):
-    """The class of an address."""
-
-    address: str
-    class_name: str | None
-    network: Annotated[str, Meta(description="all of its addresses have this class")]
-    map: Annotated[str | None, Meta(description="null for an own network")]
-    text: str
-
-
-class ClassRRsetRow(Struct):
-    """The records of one name and type for one class."""
-
-    key: str
-    class_name: str
-    zone: str
-    name: str
-    type: str
-    ttl: int
-    rdatas: list[str]
-    comment: str
-    problem: Annotated[str, Meta(description="why it is not in answers; empty if it is")]
-    index: Index
-
-
-class ClassStatus(Struct):
-    """What uses a client class."""
-
-    maps: list[str]
-    rrsets: int
 
 
 def _iter_statuses(_context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[ClassStatus]:

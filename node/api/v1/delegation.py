@@ -1,14 +1,11 @@
 """The name servers of a new zone: their default, and what its parent zone needs."""
 
 import ipaddress
-from typing import Annotated
-
-from msgspec import Struct
 
 from node.api.context import ApiContext
 from node.api.http.problem_details import Problem, invalid_body
 from node.responses.builders.dnssec import ds_texts
-from node.responses.field_types import doc
+from node.responses.zones import Delegation, NameServer
 from node.state.model.zone_settings import zone_settings
 from node.state.state import State
 from node.util.addresses import host_of, is_host_name
@@ -48,20 +45,6 @@ def node_name_servers(context: ApiContext, apex: Name) -> tuple[tuple[Name, ...]
 
 def _enter_name_servers(reason: str) -> Problem:
     return invalid_body([("/nameservers", f"enter at least one name server: {reason}")])
-
-
-class NameServer(Struct):
-    """A name server of a zone."""
-
-    name: str
-    glue: Annotated[list[str] | None, doc("its addresses in the zone; null if its name is outside the zone")]
-
-
-class Delegation(Struct):
-    """What to enter at the registrar, or in the parent zone."""
-
-    nameservers: list[NameServer]
-    ds: Annotated[list[str], doc("empty unless the cluster signs the zone")]
 
 
 def delegation_of(state: State, zone: Zone) -> Delegation:

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.auth.authentication import require_scope
@@ -21,9 +21,7 @@ from node.api.v1.models import KeyFile
 from node.api.v1.responses import write_response
 from node.imports.keys import GivenKey, choose_keys, opt_out_flags, require_one_nsec3_chain
 from node.responses.builders.dnssec import replica_warnings, signing_row
-from node.responses.dnssec import SignedZone
-from node.responses.field_types import doc
-from node.responses.writes import Written
+from node.responses.dnssec import PrivateKey, PrivateKeys, SignedZone, ZoneSigned
 from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
@@ -88,15 +86,6 @@ def get_dnssec(context: ApiContext, request: Request) -> Response:
     zone, _ = _signed_zone(state, request)
     row = signing_row(state, zone, replica_warnings(context.cluster.status()))
     return json_response(row, state.index)
-
-
-class ZoneSigned(Written):
-    """Result of signing a zone."""
-
-    is_signing: Annotated[bool, doc("the nodes are still signing; the zone's status shows the progress")]
-    warnings: Annotated[
-        list[str], doc("keys that are not imported, and times in the SOA that do not suit a signed zone")
-    ]
 
 
 @Route("PUT", _DNSSEC, "records:write", SignBody, returns=ZoneSigned)
@@ -209,22 +198,6 @@ def post_ds_seen(context: ApiContext, request: Request) -> Proposal:
     zone, _ = _signed_zone(context.state(), request)
     tag = read_model(DsSeenBody, request).tag
     return Proposal(NoteDs(zone, _now_s(context), (tag,), DS_SEEN_TTL_S), write_response)
-
-
-class PrivateKey(Struct):
-    """A key in the format of BIND."""
-
-    name: Annotated[str, doc("of the files, without .key and .private")]
-    tag: int
-    public_key: str
-    private_key: str
-
-
-class PrivateKeys(Struct):
-    """The keys of a zone with their private parts."""
-
-    zone: str
-    keys: list[PrivateKey]
 
 
 @Route("GET", f"{_DNSSEC}/keys", "cluster:admin", returns=PrivateKeys)

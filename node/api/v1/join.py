@@ -8,10 +8,10 @@ import base64
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated
 
 from cryptography.hazmat.primitives.serialization import Encoding
-from msgspec import Meta, Struct
+from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.auth.authentication import BadToken
@@ -21,7 +21,7 @@ from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem, outcome_problem, refusal_problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
-from node.api.v1.nodes import NodesChanged, check_node_name, read_raft_address, require_changed
+from node.api.v1.nodes import check_node_name, read_raft_address, require_changed
 from node.certificates.authority import (
     CertificateError,
     NodeCertificates,
@@ -34,6 +34,7 @@ from node.config.machine import shared_files
 from node.config.model import Config
 from node.config.nodes import DNS_PORT
 from node.responses.field_types import doc
+from node.responses.nodes import Admission, JoinInfo, NodesChanged
 from node.state.apply.join_tokens import NEW_TOKEN_HINT, find_join_token, join_actor, token_refusal
 from node.state.model.command import Member
 from node.state.model.command_types import UseJoinToken
@@ -71,25 +72,6 @@ class JoinBody(JoinSecrets):
     newest_format: int
     now_ms: Annotated[int, Meta(ge=0, lt=2**53), doc("its clock, in milliseconds since 1970 UTC")]
     site: Annotated[str, Meta(max_length=63)] = ""
-
-
-class JoinInfo(Struct):
-    """What a machine needs before it joins."""
-
-    ca: Annotated[str, doc("the certificates of the cluster's CA in PEM")]
-    dns_port: int
-
-
-class Admission(Struct):
-    """What a new node needs to start."""
-
-    role: Literal["voter", "replica"]
-    site: str
-    nodes: Annotated[list[dict[str, str]], doc("name, raft and api of the other voters")]
-    configuration: Annotated[str, doc("cluster.toml of the node that answers")]
-    files: Annotated[dict[str, str], doc("secrets and other files in Base64, by relative path")]
-    raft_certificate: str
-    api_certificate: str
 
 
 @Route("GET", "/v1/join", None, returns=JoinInfo, answers_early=True)

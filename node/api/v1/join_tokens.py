@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
@@ -11,7 +11,8 @@ from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.responses.field_types import Timestamp, doc
+from node.responses.access import JoinTokenStatus
+from node.responses.field_types import doc
 from node.responses.times import format_time
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command_types import JoinToken
@@ -37,19 +38,6 @@ class JoinTokenBody(Body):
     )
     role: Annotated[Literal["voter", "replica"], doc("of a new node")] = "voter"
     replaces: Annotated[str | None, doc("the lost node whose name and role the machine gets")] = None
-
-
-class JoinTokenStatus(Struct):
-    """A join token without the hash of its secret."""
-
-    name: str
-    role: Literal["voter", "replica"]
-    replaces: str | None
-    state: Literal["unused", "used", "expired"]
-    used_by: Annotated[str | None, doc("name of the node")]
-    created_at: Timestamp
-    created_by: str
-    expires_at: Timestamp
 
 
 def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[JoinTokenStatus]:

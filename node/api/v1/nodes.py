@@ -4,16 +4,14 @@ The replication history is what this node saw. Query each node for the others.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Annotated, Literal
+from typing import Literal
 
 import structlog
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.auth.authentication import authenticate_again
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.dry_run import DryRun, ExpectedEvent
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.query_params import list_page
@@ -24,8 +22,9 @@ from node.api.v1.models import LogBody, NodeBody, NodeChange, ReplaceBody
 from node.monitoring import replication_history
 from node.monitoring.cluster_status import node_rows
 from node.monitoring.replication_history import Lags, LeaderTerm
-from node.responses.field_types import Index, Timestamp, doc
 from node.responses.node_status import NodeStatus
+from node.responses.nodes import LeaderTermRow, LogLevel, NodeAdded, NodesChanged, ReplicationHistoryRow
+from node.responses.plans import DryRun, ExpectedEvent
 from node.responses.times import format_time, parse_time
 from node.state.model.command import Member
 from node.state.state import State
@@ -38,25 +37,6 @@ logger = structlog.get_logger()
 
 
 REPLICATION_HISTORY_PATH = "/v1/replication-history"
-
-
-class LeaderTermRow(Struct):
-    """The leader of a term."""
-
-    term: int
-    leader: str
-    at: Timestamp
-    began: Annotated[bool, doc("whether the node saw the term begin")]
-
-
-class ReplicationHistoryRow(Struct):
-    """Recent replication lag and leaders, as one node saw them."""
-
-    name: Annotated[str, doc("the node that saw it")]
-    step_s: int
-    step: Annotated[int, doc("number of the last step")]
-    lag_entries: Annotated[dict[str, list[int | None]], doc("by node, oldest first; null where unknown")]
-    leaders: list[LeaderTermRow]
 
 
 @Route("GET", REPLICATION_HISTORY_PATH, "read", returns=ReplicationHistoryRow)
@@ -138,13 +118,6 @@ def _read_leader_terms(row: Mapping[str, object]) -> Iterable[LeaderTerm]:
             yield LeaderTerm(term, leader, at_ms, began=leader_report.get("began") is True)
 
 
-class LogLevel(Struct):
-    """Log level of a node."""
-
-    node: str
-    level: str
-
-
 @Route("GET", "/v1/log", "read", returns=LogLevel)
 def get_log(context: ApiContext, _request: Request) -> Response:
     """Show the log level of this node."""
@@ -184,19 +157,6 @@ async def get_node(context: ApiContext, request: Request) -> Response:
         if row.name == name:
             return json_response(row, context.state().index)
     raise Problem("not_found", f"{name} is not a node of this cluster", "qdns node list")
-
-
-class NodesChanged(Struct):
-    """Result of a change of the nodes."""
-
-    index: Index
-    changed: bool
-
-
-class NodeAdded(NodesChanged):
-    """The result of adding a node."""
-
-    is_new: Annotated[bool, doc("false if it was already a member")]
 
 
 @Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=NodeAdded, query=(DRY_RUN,))

@@ -1,10 +1,7 @@
 """/v1/notify. ``node.api.v1.sealed_tables`` says why the writes have their own handlers."""
 
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Literal
 
-import msgspec
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -12,37 +9,14 @@ from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.api.v1.sealed_tables import Source, delete_table, list_tables, patch_table, put_table, source_of
+from node.api.v1.sealed_tables import delete_table, list_tables, patch_table, put_table, source_of
 from node.config.schema import NotifyTable
-from node.responses.field_types import Timestamp
+from node.responses.notify import NotifyStatus, ReceiverCondition, ReceiverTest
 from node.responses.times import format_time
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.notification import NotificationError
 from node.state.state import Receiver, State
-
-_Condition = Literal["new", "unused", "ok", "failing", "unreadable"]
-
-
-class NotifyStatus(Struct):
-    """A notification receiver without its secrets, and its progress."""
-
-    name: str
-    kind: str
-    destination: str
-    source: Source
-    state: Annotated[
-        _Condition,
-        msgspec.Meta(
-            description="new: not active yet; unused: nothing was delivered yet; unreadable: this node cannot use it"
-        ),
-    ]
-    failures: int
-    delivered: int
-    abandoned: int
-    last_at: Timestamp
-    node: str
-    detail: str
 
 
 def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[NotifyStatus]:
@@ -67,20 +41,12 @@ def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> It
         )
 
 
-def _describe_progress(progress: Receiver | None) -> _Condition:
+def _describe_progress(progress: Receiver | None) -> ReceiverCondition:
     if progress is None:
         return "new"
     if progress.failures:
         return "failing"
     return "ok" if progress.delivered else "unused"
-
-
-class ReceiverTest(msgspec.Struct):
-    """Result of a test notification."""
-
-    receiver: str
-    node: str
-    detail: str
 
 
 def _list_receivers(context: ApiContext, state: State) -> dict[str, int]:

@@ -6,7 +6,7 @@ from datetime import datetime
 from fnmatch import fnmatchcase
 from typing import Annotated, Literal, TypeVar
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -20,8 +20,7 @@ from node.health.service import Endpoint, Service, canonical_endpoint
 from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
 from node.responses.field_types import Row
-from node.responses.services import MaintenanceRow, OverrideRow
-from node.responses.writes import Written
+from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged, RefreshedTargets
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.history import HistoryUnavailable, state_at
 from node.state.model.command import Command
@@ -181,22 +180,6 @@ _KINDS: dict[str, OverrideKind] = {"drain": "drain", "force-up": "up", "force-do
 Model = TypeVar("Model", bound=Body)
 
 
-class ChangedEndpoint(Struct):
-    """An endpoint after a change of its override."""
-
-    service: str
-    address: str
-    published: bool
-    ttl: int | None
-    override: OverrideRow | None
-
-
-class OverridesChanged(Written):
-    """Result of draining, forcing or releasing endpoints."""
-
-    endpoints: list[ChangedEndpoint]
-
-
 @Route(
     "PUT",
     "/v1/services/{fqdn}/endpoints/{address}/drain",
@@ -299,15 +282,6 @@ def delete_failover(context: ApiContext, request: Request) -> Reply:
     return json_response(OverridesChanged(index=index, serial=None, changed=False, endpoints=[]), index)
 
 
-class MaintenanceChanged(Written):
-    """Result of starting, planning or ending a maintenance."""
-
-    service: str
-    maintenance: MaintenanceRow | None
-    published: int | UnsetType = UNSET
-    endpoints: int | UnsetType = UNSET
-
-
 @Route(
     "PUT",
     "/v1/services/{fqdn}/maintenance",
@@ -330,13 +304,6 @@ def delete_maintenance(context: ApiContext, request: Request) -> Proposal:
     return _maintenance_proposal(
         SetMaintenance(find_service(context.state(), request.values["fqdn"]).service.fqdn, False)
     )
-
-
-class RefreshedTargets(Struct):
-    """Push targets of a service that are compared now."""
-
-    service: str
-    targets: list[str]
 
 
 @Route(

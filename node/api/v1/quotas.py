@@ -5,7 +5,7 @@
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 from msgspec.structs import asdict
 from starlette.responses import Response
 
@@ -17,11 +17,12 @@ from node.api.http.query_params import list_page
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.responses import write_response
-from node.responses.field_types import doc
+from node.responses.access import QuotaRow
 from node.state.apply.quotas import QUOTA, limits_of
-from node.state.model.quota_types import ALL, LIMIT_MAX, Quota, QuotaKind
+from node.state.model.quota_types import ALL, LIMIT_MAX, Quota
 from node.state.shares import client_of
 from node.state.state import State
+from node.state.terms import QuotaKind
 from node.zone.name import plain
 
 _Limit = Annotated[int, Meta(ge=0, le=LIMIT_MAX)]
@@ -46,16 +47,6 @@ class ClientQuotaBody(Body):
     generated_records: Annotated[_Limit | None, Meta(description="records from $GENERATE in one request")] = (
         None
     )
-
-
-class QuotaRow(Struct):
-    """The quota of a zone or client; the name * stands for the default."""
-
-    id: str
-    kind: QuotaKind
-    name: str
-    limits: Annotated[dict[str, int], doc("all limits that apply")]
-    own: Annotated[dict[str, int], doc("those that were set for this name")]
 
 
 @Route("GET", "/v1/quotas", QUOTA.read_scope, returns=list[QuotaRow])

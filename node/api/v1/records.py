@@ -8,9 +8,10 @@ from node.api.http.names import named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
-from node.api.v1.bulk import AppliedPlan, PlanRow, plan_row, propose_plan, try_plan
+from node.api.v1.bulk import plan_row, propose_plan, try_plan
 from node.api.v1.models import RecordsBody
 from node.health.service import canonical_address
+from node.responses.plans import AppliedPlan, PlanRow
 from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.record_changes import Selection, plan_change
 from node.state.state import State

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Annotated
 
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -19,8 +19,7 @@ from node.api.http.routes import FLAG, Route, name_parameter
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
 from node.health.selection import SERVICE_TYPES
-from node.responses.field_types import Index, doc
-from node.responses.writes import Written
+from node.responses.records import RecordLease, RRsetRow, RRsetWritten
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
@@ -88,32 +87,6 @@ def lease_left_s(context: ApiContext, state: State, key: LeaseKey) -> tuple[int,
         return None
     left_s = context.leases.left_s(key)
     return lease.ttl_s, float(lease.ttl_s) if left_s is None else left_s
-
-
-class RecordLease(Struct):
-    """The lease of a record."""
-
-    rdata: str
-    lease_s: int
-    lease_left_s: float
-
-
-class RRsetRow(Struct):
-    """All records of one name and type."""
-
-    name: str
-    type: str
-    ttl: int
-    rdatas: Annotated[list[str], doc("in zone file format")]
-    comment: str
-    disabled: bool
-    managed_by: Annotated[str | None, doc("the service whose verdicts decide it")]
-    index: Index
-    lease_s: int | None = None
-    lease_left_s: float | None = None
-    record_leases: list[RecordLease] = []
-    addresses: Annotated[list[str] | UnsetType, doc("for an ALIAS: the addresses in answers now")] = UNSET
-    disabled_rdatas: Annotated[list[str] | UnsetType, doc("further records, which are not served")] = UNSET
 
 
 def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
@@ -224,12 +197,6 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
         raise Problem("not_found", f"{to_text(name)} has no record of type {type_to_text(type_)}")
     index = zone.nodes[name].index
     return object_response(request, _row(context, state, zone.name, rrset, index), index)
-
-
-class RRsetWritten(Written):
-    """Result of a change of records."""
-
-    rdatas: Annotated[list[str] | UnsetType, doc("the records of the request, as they were understood")] = UNSET
 
 
 @Route(

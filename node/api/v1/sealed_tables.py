@@ -7,24 +7,18 @@ node cannot be changed through the API.
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
-from typing import Annotated, Literal
 
 import msgspec
-from msgspec import Meta
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_named, read_object
 from node.api.v1.responses import propose_write, require_seen_version
-from node.responses.field_types import Row
+from node.responses.field_types import Row, Source
 from node.state.apply.sealed_tables import SEALED_KINDS
 from node.state.model.command_types import SealedKind
 from node.state.state import State
-
-Source = Annotated[
-    Literal["cluster", "file"], Meta(description="cluster: in the log; file: in this node's configuration")
-]
 
 
 def list_tables(context: ApiContext, state: State, kind: SealedKind, usable: Iterable[str]) -> dict[str, int]:

@@ -8,9 +8,8 @@ import ipaddress
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, islice
-from typing import Annotated, Literal, TypeVar
+from typing import TypeVar
 
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -21,7 +20,7 @@ from node.api.http.routes import LIMIT, Route
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.api.record_index import RecordList, cut_zone_name, natural_key
 from node.health.selection import SERVICE_TYPES
-from node.responses.field_types import doc
+from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
@@ -201,21 +200,6 @@ def _reverse_address(name: Name) -> Network | None:
     return None
 
 
-MatchKind = Literal["endpoint", "zone", "record"]
-
-
-class SearchMatch(Struct):
-    """A zone, a record or an endpoint that a search found."""
-
-    kind: MatchKind
-    zone: str
-    name: str
-    type: Annotated[str, doc("empty for a zone")]
-    ttl: int | None
-    data: str
-    note: Annotated[str, doc("comment, and whether DNS has it")]
-
-
 def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
     """Yield matching endpoints, zones and records, each in the order of their names."""
     state = context.state()
@@ -292,13 +276,6 @@ def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMa
     """Return the first matches, and whether there are more. Raises ``Problem``."""
     rows = list(islice(search(context, SearchQuery(text)), limit + 1))
     return rows[:limit], len(rows) > limit
-
-
-class SearchResult(Struct):
-    """The first matches of a search."""
-
-    items: list[SearchMatch]
-    more: Annotated[bool, doc("whether there are more: add a word or raise the limit")]
 
 
 @Route(

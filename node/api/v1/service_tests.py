@@ -8,12 +8,10 @@ import asyncio
 import secrets
 import time
 from collections.abc import Awaitable, Mapping
-from typing import Annotated, Literal
 from urllib.parse import urlencode
 
 import msgspec
 import structlog
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.auth.authorization import require_allowed
@@ -30,7 +28,7 @@ from node.api.v1.services import find_service, put_service
 from node.health.service import Service
 from node.probe.result import ProbeResult
 from node.probe.trials import Trial
-from node.responses.field_types import doc
+from node.responses.probes import NodeOutcomes, ProbeOutcome, ServiceTestRow
 from node.state.model.command import Command, PutService
 from node.zone.name import Name, plain
 
@@ -40,30 +38,6 @@ TESTS_PER_MINUTE = 10
 """For each such client, on each node."""
 _ID = Parameter("id", {"type": "string", "maxLength": 64}, "the test")
 logger = structlog.get_logger()
-
-
-class ProbeOutcome(Struct):
-    """The result of one probe."""
-
-    address: str
-    result: Annotated[Literal["up", "down", "untested"], doc("untested: the node could not check")]
-    latency_ms: int
-    evidence: str
-
-
-class NodeOutcomes(Struct):
-    """The probes of one node."""
-
-    name: str
-    probes: list[ProbeOutcome]
-    error: Annotated[str, doc("why the node did not take part")] = ""
-
-
-class ServiceTestRow(Struct):
-    """The results of a test, by node."""
-
-    service: str
-    nodes: list[NodeOutcomes]
 
 
 @Route(

@@ -1,9 +1,8 @@
 """/v1/stats: the traffic of all nodes, added up."""
 
-from typing import Annotated, cast
+from typing import cast
 
 import msgspec
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -14,8 +13,13 @@ from node.api.http.query_params import read_count, read_limit, read_name_pattern
 from node.api.http.routes import LIMIT, LIMIT_MAX, Route, name_parameter
 from node.monitoring.last_queried import find_last_queried
 from node.monitoring.traffic import NODE_PATH, Traffic, ask_nodes, read_own_report, visible_zones
-from node.responses.field_types import Timestamp, doc
-from node.responses.stats import LastQueried, MissingNode
+from node.responses.stats import (
+    LastQueriedList,
+    QueryRow,
+    RecentQueries,
+    Statistics,
+    TopRow,
+)
 from node.responses.times import format_time
 from node.stats.database import Topic
 from node.stats.reader import Question
@@ -30,54 +34,6 @@ _FILTERS = (
     Parameter("rcode", {"enum": list(RCODES)}, "only responses with this code"),
     LIMIT,
 )
-
-
-class TopRow(Struct):
-    """The queries with one name, client network or other key."""
-
-    key: Annotated[str, doc("empty for queries outside all zones or classes")]
-    queries: int
-
-
-class Statistics(Struct):
-    """The traffic of a period."""
-
-    since: Annotated[Timestamp, doc("start of the period, rounded down to a step of the history")]
-    queries: int
-    items: list[TopRow]
-    is_estimate: Annotated[bool, doc("whether the items come from samples")]
-    step_s: int
-    rates: Annotated[list[float | None], doc("queries per second in each step; null where unknown")]
-    missing: list[MissingNode]
-
-
-class QueryRow(Struct):
-    """A sampled query."""
-
-    time: Timestamp
-    node: str
-    name: str
-    type: str
-    rcode: str
-    client: Annotated[str, doc("the sender's /24 or /56")]
-    class_name: str
-    protocol: str
-    weight: Annotated[int, doc("number of queries that it stands for")]
-
-
-class RecentQueries(Struct):
-    """The latest sampled queries, oldest first."""
-
-    items: list[QueryRow]
-    next: Annotated[str, doc("the value of after that gets newer ones")]
-    has_gap: Annotated[bool, doc("whether samples since after were left out")]
-    missing: list[MissingNode]
-
-
-class LastQueriedList(Struct):
-    """When names were last queried."""
-
-    items: list[LastQueried]
 
 
 def _read_filters(context: ApiContext, request: Request) -> Question:

@@ -5,9 +5,9 @@ The list has the tokens of the cluster, those of users as ``USER/NAME``, and tho
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, timedelta
-from typing import Annotated, Literal
+from typing import Annotated
 
-from msgspec import Meta, Struct, structs
+from msgspec import Meta, structs
 
 from node.api.context import ApiContext
 from node.api.context import Token as FileToken
@@ -18,7 +18,7 @@ from node.api.http.routes import Route
 from node.api.http.sockets import UNIX
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.responses import require_seen_version
-from node.responses.field_types import Timestamp
+from node.responses.access import TokenStatus
 from node.responses.times import format_time
 from node.state.apply.tokens import DAY_MAX, TOKEN, find_token
 from node.state.model.command_types import ApiToken, RevokeUserTokens
@@ -58,22 +58,6 @@ class TokenChange(Body):
         Annotated[int, Meta(ge=1, le=EXPIRES_S_MAX)] | None,
         Meta(description="seconds from now until it expires"),
     ] = None
-
-
-class TokenStatus(Struct):
-    """A token without the hash of its secret."""
-
-    name: str
-    scopes: tuple[str, ...]
-    source: Annotated[
-        Literal["cluster", "user", "file"],
-        Meta(description="cluster: in the log; user: of a user; file: in this node's configuration"),
-    ]
-    created_at: Timestamp
-    created_by: str
-    expires_at: Timestamp
-    expired: bool
-    last_used_on: Annotated[str | None, Meta(description="the last day of use, in UTC; null if unknown")]
 
 
 def iter_token_statuses(

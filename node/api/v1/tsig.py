@@ -1,32 +1,19 @@
 """/v1/tsig. ``node.api.v1.sealed_tables`` says why the writes have their own handlers."""
 
 from collections.abc import Iterator, Sequence
-from typing import Annotated
 
-import msgspec
-from msgspec import Meta, Struct
 from starlette.responses import Response
 
-from node.api.cluster_tables import TsigKey, TsigTestResult
+from node.api.cluster_tables import TsigKey
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.api.v1.sealed_tables import Source, delete_table, list_tables, patch_table, put_table, source_of
+from node.api.v1.sealed_tables import delete_table, list_tables, patch_table, put_table, source_of
 from node.config.schema import TsigTable
+from node.responses.tsig import TsigKeyStatus, TsigTest
 from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.state import State
-
-
-class TsigKeyStatus(Struct):
-    """A TSIG key without its secret."""
-
-    name: str
-    algorithm: str
-    grant: Annotated[tuple[str, ...], Meta(description="updates that it may send: a name pattern and types")]
-    transfer: Annotated[bool, Meta(description="whether it may transfer all zones")]
-    source: Source
-    problem: Annotated[str, Meta(description="why this node cannot use it; empty if it can")]
 
 
 def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[TsigKeyStatus]:
@@ -42,13 +29,6 @@ def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> It
             source=source_of(context, state, "tsig", name),
             problem=context.unreadable().get(("tsig", name), ""),
         )
-
-
-class TsigTest(msgspec.Struct):
-    """Results of signed queries from one node."""
-
-    node: str
-    servers: list[TsigTestResult]
 
 
 def _list_keys(context: ApiContext, state: State) -> dict[str, int]:

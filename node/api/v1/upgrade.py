@@ -1,8 +1,5 @@
 """/v1/upgrade: the next step of a rolling upgrade, and its end."""
 
-from typing import Annotated
-
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -16,8 +13,7 @@ from node.monitoring.upgrade_status import (
     nodes_blocking_upgrade,
     upgrade_status,
 )
-from node.responses.field_types import Index, doc
-from node.responses.upgrade import UpgradeStatus
+from node.responses.upgrade import UpgradeFinished, UpgradeStatus
 from node.state.model.command import SetFormat
 from node.state.state import Accepted, State
 
@@ -27,15 +23,6 @@ async def get_upgrade(context: ApiContext, _request: Request) -> Response:
     """Show the versions of the nodes and the next step of an upgrade."""
     nodes = node_rows(context, await context.peers.ask(), has_digest=False)
     return json_response(upgrade_status(context.state().format, nodes), context.state().index)
-
-
-class UpgradeFinished(Struct):
-    """Result of finishing an upgrade."""
-
-    index: Index
-    changed: Annotated[bool, doc("false if the cluster had this format already")]
-    format: int
-    absent_replicas: Annotated[list[str], doc("replicas that are away; they halt if they come back too old")]
 
 
 @Route("POST", "/v1/upgrade/finish", "cluster:admin", returns=UpgradeFinished)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
@@ -11,7 +11,7 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.tokens import Scopes, has_no_other_way, normalize_scopes, require_not_file_token
-from node.responses.field_types import Timestamp
+from node.responses.access import UserStatus
 from node.responses.times import format_time
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser, RevokeUserTokens
@@ -28,18 +28,6 @@ class UserBody(Body):
     scopes: Scopes | None = None
     password_hash: _PasswordHash | None = None
     reset_totp: Annotated[bool, Meta(description="remove the second factor, which ends all sessions")] = False
-
-
-class UserStatus(Struct):
-    """A user without the hash of the password."""
-
-    name: str
-    scopes: tuple[str, ...]
-    password: Annotated[bool, Meta(description="whether the user has one")]
-    totp: Annotated[bool, Meta(description="whether the password has a second factor")]
-    sessions: int
-    changed_at: Timestamp
-    changed_by: str
 
 
 def iter_user_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[UserStatus]:

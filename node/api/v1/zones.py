@@ -1,9 +1,8 @@
 """/v1/zones."""
 
 import dataclasses
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from functools import partial
-from typing import Annotated
 
 from msgspec.structs import replace
 from starlette.responses import Response
@@ -17,15 +16,13 @@ from node.api.http.query_params import filter_by_name, list_response, page_of_na
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route, name_parameter
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.v1.delegation import Delegation, delegation_of, node_name_servers
+from node.api.v1.delegation import delegation_of, node_name_servers
 from node.api.v1.dnssec import SignBody, sign
 from node.api.v1.models import ZoneBody
 from node.api.v1.responses import live_object_response, propose_write, write_response
 from node.health.selection import SERVICE_TYPES
 from node.responses.builders.zones import zone_row
-from node.responses.field_types import doc
-from node.responses.writes import Written
-from node.responses.zones import ZoneRow
+from node.responses.zones import ZoneDetails, ZoneRow, ZoneWritten
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
@@ -64,13 +61,6 @@ def _page(state: State, request: Request) -> Response:
     return json_response(list_response(request, items, after), state.index)
 
 
-class ZoneDetails(ZoneRow):
-    """A zone with its settings and its quota."""
-
-    quota: Mapping[str, int]
-    usage: Annotated[dict[str, int], doc("how much of each limit of the quota it uses")]
-
-
 @Route("GET", "/v1/zones/{zone}", "read", returns=ZoneDetails)
 def get_zone(context: ApiContext, request: Request) -> Response:
     """Show a zone."""
@@ -82,12 +72,6 @@ def get_zone(context: ApiContext, request: Request) -> Response:
         usage=zone_usage(state, zone.name),
     )
     return live_object_response(row, settings_index(zone), state.index)
-
-
-class ZoneWritten(Written):
-    """Result of creating or changing a zone."""
-
-    delegation: Annotated[Delegation | None, doc("null unless the zone is new")]
 
 
 @Route("PUT", "/v1/zones/{zone}", "records:write", ZoneBody, returns=ZoneWritten)

@@ -15,8 +15,9 @@ from node.state.draft import Draft
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command import BatchCommand
 from node.state.model.command_types import SignZone
-from node.state.model.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota, QuotaKind
+from node.state.model.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota
 from node.state.state import Refused, State, is_alias
+from node.state.terms import QuotaKind
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, plain
 from node.zone.zone import Zone

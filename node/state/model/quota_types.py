@@ -1,11 +1,10 @@
 """Quotas of zones and clients: their limits and their defaults."""
 
 from collections.abc import Mapping
-from typing import Literal
 
 import msgspec
 
-QuotaKind = Literal["zone", "client"]
+from node.state.terms import QuotaKind
 
 ALL = "*"
 """The name of the quota for all zones, or all clients, that have no limit of their own."""

@@ -12,9 +12,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.v1.dnssec import ZoneSigned
 from node.cli.client import Client
-from node.responses.dnssec import SigningProgress
+from node.responses.dnssec import SigningProgress, ZoneSigned
 from node.util.progress import show_progress
 from tests.node.cli.conftest import Qdns, Serve
 

@@ -1,0 +1,49 @@
+"""Client classes, their maps and their records."""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from node.responses.field_types import Index
+
+
+class ClassMapRow(Struct):
+    """A map of networks to classes."""
+
+    name: str
+    classes: list[str]
+    ranges: int
+    source: str
+    index: Index
+
+
+class ClientRow(Struct):
+    """The class of an address."""
+
+    address: str
+    class_name: str | None
+    network: Annotated[str, Meta(description="all of its addresses have this class")]
+    map: Annotated[str | None, Meta(description="null for an own network")]
+    text: str
+
+
+class ClassRRsetRow(Struct):
+    """The records of one name and type for one class."""
+
+    key: str
+    class_name: str
+    zone: str
+    name: str
+    type: str
+    ttl: int
+    rdatas: list[str]
+    comment: str
+    problem: Annotated[str, Meta(description="why it is not in answers; empty if it is")]
+    index: Index
+
+
+class ClassStatus(Struct):
+    """What uses a client class."""
+
+    maps: list[str]
+    rrsets: int

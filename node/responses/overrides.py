@@ -1,0 +1,38 @@
+"""The results of drains, forced verdicts and maintenance."""
+
+from msgspec import UNSET, Struct, UnsetType
+
+from node.responses.services import MaintenanceRow, OverrideRow
+from node.responses.writes import Written
+
+
+class ChangedEndpoint(Struct):
+    """An endpoint after a change of its override."""
+
+    service: str
+    address: str
+    published: bool
+    ttl: int | None
+    override: OverrideRow | None
+
+
+class OverridesChanged(Written):
+    """Result of draining, forcing or releasing endpoints."""
+
+    endpoints: list[ChangedEndpoint]
+
+
+class MaintenanceChanged(Written):
+    """Result of starting, planning or ending a maintenance."""
+
+    service: str
+    maintenance: MaintenanceRow | None
+    published: int | UnsetType = UNSET
+    endpoints: int | UnsetType = UNSET
+
+
+class RefreshedTargets(Struct):
+    """Push targets of a service that are compared now."""
+
+    service: str
+    targets: list[str]

@@ -1,0 +1,61 @@
+"""Plans and dry runs: the changes that a request would make."""
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Struct
+
+from node.responses.field_types import Index, doc
+
+
+class PlanChange(Struct):
+    """A difference between the cluster and what is wanted."""
+
+    change: Literal["added", "changed", "removed", "left"]
+    kind: Annotated[str, doc("zone, record, service, endpoint, target, class and so on")]
+    name: str
+    before: Annotated[dict[str, Any] | None, doc("in the cluster")]
+    after: Annotated[dict[str, Any] | None, doc("as requested")]
+    text: Annotated[str, doc("human-readable description")]
+
+
+class PlanCounts(Struct):
+    """Number of changes by kind."""
+
+    added: int = 0
+    changed: int = 0
+    removed: int = 0
+    left: int = 0
+
+
+class PlanRow(Struct):
+    """Changes that a request would make."""
+
+    index: Index
+    plan: Annotated[str, doc("equal for plans that do the same")]
+    changes: list[PlanChange]
+    counts: PlanCounts
+
+
+class AppliedPlan(PlanRow):
+    """Changes that a request made."""
+
+    changed: bool
+
+
+class ExpectedEvent(msgspec.Struct):
+    """An event that a write would cause."""
+
+    kind: str
+    subject: str
+    text: str
+
+
+class DryRun(msgspec.Struct, kw_only=True):
+    """The response to a dry run. Some writes, such as pausing a push target, have events but no ``changes``."""
+
+    dry_run: bool = True
+    changed: bool
+    changes: list[PlanChange] = []
+    events: list[ExpectedEvent] = []
+    can_undo: bool = False

@@ -1,0 +1,44 @@
+"""The results of probes and heartbeats."""
+
+from typing import Annotated, Literal
+
+from msgspec import Struct
+
+from node.health.verdict import HealthVerdict
+from node.responses.field_types import Index, doc
+
+
+class ProbeOutcome(Struct):
+    """The result of one probe."""
+
+    address: str
+    result: Annotated[Literal["up", "down", "untested"], doc("untested: the node could not check")]
+    latency_ms: int
+    evidence: str
+
+
+class NodeOutcomes(Struct):
+    """The probes of one node."""
+
+    name: str
+    probes: list[ProbeOutcome]
+    error: Annotated[str, doc("why the node did not take part")] = ""
+
+
+class ServiceTestRow(Struct):
+    """The results of a test, by node."""
+
+    service: str
+    nodes: list[NodeOutcomes]
+
+
+class HeartbeatReceipt(Struct):
+    """A received heartbeat, its lease, and the endpoint."""
+
+    service: str
+    address: str
+    node: str
+    lease_s: int
+    verdict: HealthVerdict
+    published: bool
+    index: Index

@@ -35,7 +35,10 @@ from node.state.apply.settings import OIDC, OIDC_SECRET, SETTINGS
 from node.state.kinds import Kind
 from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.model.settings_types import ClusterSettings
-from node.state.state import State
+from node.state.state import (
+    State,
+    iter_publishers,
+)
 from node.zone.dnssec.keys import CannotDecrypt
 from node.zone.name import ROOT, Name, plain
 
@@ -286,7 +289,7 @@ def _servers_with_key(state: State, name: str) -> dict[tuple[str, str], Name]:
     for row in state.targets.values():
         target = row.spec
         if target.server and target.tsig.lower().rstrip(".") == name:
-            zones = target.zones or [stored.service.zone for stored in state.services.values()] or state.zones
+            zones = target.zones or [publisher.zone for _, publisher in iter_publishers(state)] or state.zones
             servers[target.server, ""] = min(zones, default=ROOT)
     return servers
 

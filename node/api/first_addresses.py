@@ -14,14 +14,18 @@ from msgspec.structs import replace
 from node.api.context import ApiContext
 from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
-from node.health.service import Service, host_names
+from node.health.service import Alias, Service, host_names
 from node.probe.hosts.host_lookups import HostLookup, HostResult
 from node.responses.writes import MissingAddresses
-from node.state.apply.aliases import LIMITED_ALIASES_MAX, alias_service, iter_written_aliases
+from node.state.apply.aliases import LIMITED_ALIASES_MAX, iter_written_aliases, read_alias
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
 from node.state.model.token_scopes import whole_zones
-from node.state.state import State, published_addresses
+from node.state.state import (
+    State,
+    find_publisher,
+    published_addresses,
+)
 from node.zone.name import Name, from_text, iter_ancestors, plain
 from node.zone.rrset import AAAA, CNAME, A
 
@@ -36,8 +40,8 @@ class _NewNames(NamedTuple):
 
     position: int
     step: PutService | PutEndpoint | RecordsCommand
-    service: Service
-    """For ``PutEndpoint``, the service with only that endpoint. For records, the service of one ALIAS."""
+    definition: Service | Alias
+    """For ``PutEndpoint``, the service with only that endpoint. For records, one ALIAS."""
     names: tuple[str, ...]
 
     @property
@@ -75,7 +79,7 @@ async def add_first_addresses(
         first.setdefault(change.position, {}).update(
             (name, result.addresses) for name, result in results.items() if result.addresses
         )
-        failures = list(_iter_failures(change.service, results, lookups, new_zones, is_limited=is_limited))
+        failures = list(_iter_failures(change.definition, results, lookups, new_zones, is_limited=is_limited))
         missing += failures
         if refusal := _find_refusal(state, change, results, failures, own_zones):
             refusals.append(refusal)
@@ -124,21 +128,22 @@ def _iter_new_names(
     state: State, steps: list[Command], own_zones: tuple[Name, ...] | None
 ) -> Iterator[_NewNames]:
     written: dict[Name, Service] = {}
+    definitions: Iterable[Service | Alias]
     for position, step in enumerate(steps):
         if isinstance(step, PutService):
             written[step.service.fqdn] = step.service
-            services = [step.service]
+            definitions = [step.service]
         elif isinstance(step, PutEndpoint) and (step.fqdn in written or step.fqdn in state.services):
             present = written.get(step.fqdn) or state.services[step.fqdn].service
-            services = [replace(present, endpoints=(step.endpoint,), fallback=())]
+            definitions = [replace(present, endpoints=(step.endpoint,), fallback=())]
         elif isinstance(step, RecordsCommand):
             aliases = iter_written_aliases(state, step)
-            services = list(filter(None, (alias_service(step.zone, alias) for alias in aliases)))
+            definitions = filter(None, (read_alias(step.zone, alias) for alias in aliases))
         else:
             continue
-        for service in services:
-            if host_names(service) and (names := names_to_look_up(state, service, own_zones)):
-                yield _NewNames(position, step, service, names)
+        for definition in definitions:
+            if host_names(definition) and (names := names_to_look_up(state, definition, own_zones)):
+                yield _NewNames(position, step, definition, names)
 
 
 async def _look_up_all(
@@ -146,7 +151,7 @@ async def _look_up_all(
 ) -> dict[str, HostLookup]:
     """Look up each name once. Those that do not get their turn within the deadline have an error."""
     lookups = {
-        name: HostLookup(from_text(name), change.service.zone, is_limited, error="the lookup took too long")
+        name: HostLookup(from_text(name), change.definition.zone, is_limited, error="the lookup took too long")
         for change in changes
         for name in change.names
     }
@@ -161,21 +166,21 @@ async def _look_up_all(
 def _derive_results(
     context: ApiContext, change: _NewNames, lookups: Mapping[str, HostLookup], *, is_limited: bool
 ) -> dict[str, HostResult]:
-    """Return what the service of a change may use of each lookup."""
+    """Return what the service or ALIAS of a change may use of each lookup."""
     return {
         name: context.prober.lookups.derive_result(
             lookups[name],
-            change.service.fqdn,
-            family=change.service.family,
+            change.definition.fqdn,
+            family=change.definition.family,
             is_limited=is_limited,
-            is_redirected=name not in host_names(change.service),
+            is_redirected=name not in host_names(change.definition),
         )
         for name in change.names
     }
 
 
 def _iter_failures(
-    service: Service,
+    definition: Service | Alias,
     results: Mapping[str, HostResult],
     lookups: Mapping[str, HostLookup],
     new_zones: set[Name],
@@ -184,9 +189,9 @@ def _iter_failures(
 ) -> Iterator[MissingAddresses]:
     for name, result in results.items():
         # A service of one family does not need the lookup of the other one.
-        error = lookups[name].error if service.family == "both" or result.addresses is None else ""
+        error = lookups[name].error if definition.family == "both" or result.addresses is None else ""
         if (error or not result.addresses) and new_zones.isdisjoint(iter_ancestors(from_text(name))):
-            yield _describe_failure(service, name, result, error, is_limited=is_limited)
+            yield _describe_failure(definition, name, result, error, is_limited=is_limited)
 
 
 def _find_refusal(
@@ -197,15 +202,15 @@ def _find_refusal(
     own_zones: tuple[Name, ...] | None,
 ) -> Problem | None:
     """Return the error for a change that makes a loop, or loses the present addresses."""
-    service = change.service
+    definition = change.definition
     for name, result in results.items():
         if result.loop:
-            detail = f"{plain(service.fqdn)} cannot point to {name}: {result.loop}"
+            detail = f"{plain(definition.fqdn)} cannot point to {name}: {result.loop}"
             return Problem("conflict", detail, "point to a name that has its own addresses")
     if (
         failures
         and not isinstance(change.step, PutEndpoint)
-        and _leaves_gap(state, service, results, own_zones)
+        and _leaves_gap(state, definition, results, own_zones)
     ):
         detail = f"{failures[0].fqdn}: {failures[0].text}, so the current addresses would be lost"
         return Problem("conflict", detail, "correct the name, or try again when it resolves")
@@ -213,7 +218,7 @@ def _find_refusal(
 
 
 def _describe_failure(
-    service: Service, name: str, result: HostResult, error: str, *, is_limited: bool
+    definition: Service | Alias, name: str, result: HostResult, error: str, *, is_limited: bool
 ) -> MissingAddresses:
     """A limited client must not learn why a name has no address, so every reason counts as a failure."""
     if is_limited and result.addresses:
@@ -224,27 +229,33 @@ def _describe_failure(
         text = f"{name} could not be looked up ({error})"
     else:
         text = f"{name} has no address" + (
-            "" if service.family == "both" else f" in the family {service.family}"
+            "" if definition.family == "both" else f" in the family {definition.family}"
         )
-    return MissingAddresses(plain(service.fqdn), name, text, is_failure=is_limited or bool(error))
+    return MissingAddresses(plain(definition.fqdn), name, text, is_failure=is_limited or bool(error))
 
 
 def _leaves_gap(
-    state: State, service: Service, results: Mapping[str, HostResult], own_zones: tuple[Name, ...] | None
+    state: State,
+    definition: Service | Alias,
+    results: Mapping[str, HostResult],
+    own_zones: tuple[Name, ...] | None,
 ) -> bool:
     """Return whether the name has records now, and after failed lookups would have none, or lose a family."""
+    parts: Iterable[Service | Alias] = [definition]
+    if isinstance(definition, Service):
+        parts = (replace(definition, endpoints=(endpoint,), fallback=()) for endpoint in definition.endpoints)
     addresses: list[str] = []
-    for endpoint in service.endpoints:
-        names = names_to_look_up(state, replace(service, endpoints=(endpoint,), fallback=()), own_zones)
-        if not names:  # an IP address, a name of our own, or one that the service already has
+    for part in parts:
+        names = names_to_look_up(state, part, own_zones)
+        if not names:  # an IP address, a name of our own, or one that it already has
             return False
         addresses += results[names[0]].addresses or ()
-    zone, stored = state.zones.get(service.zone), state.services.get(service.fqdn)
+    zone, stored = state.zones.get(definition.zone), find_publisher(state, definition.fqdn)
     present = set()
     if stored is not None:  # its zone may be on a push target only
         present = _record_types(published_addresses(stored))
     elif zone is not None:
-        present = {type_ for type_ in (A, AAAA, CNAME) if zone.get(service.fqdn, type_) is not None}
+        present = {type_ for type_ in (A, AAAA, CNAME) if zone.get(definition.fqdn, type_) is not None}
     if not addresses:
         return bool(present)
     return not present - {CNAME} <= _record_types(addresses)

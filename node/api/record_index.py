@@ -145,9 +145,7 @@ class _Source:
         self.zone = zone
         self.is_signing = zone.name in state.signing
         self.services = frozenset(
-            fqdn
-            for fqdn, stored in state.services.items()
-            if stored.service.zone == zone.name and fqdn not in zone.aliases
+            fqdn for fqdn, stored in state.services.items() if stored.service.zone == zone.name
         )
 
     def records_at(self, name: Name) -> list[Record]:

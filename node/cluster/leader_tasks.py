@@ -10,12 +10,12 @@ from dataclasses import dataclass
 import structlog
 
 from node.cluster.cluster import Cluster
-from node.state.apply.overrides import due_services
+from node.state.apply.overrides import due_publishers
 from node.state.apply.tokens import has_future_tokens
 from node.state.model.command import ClearVotes, ExpireImports, Seed, SetFormat
 from node.state.model.command_types import ApplySchedule
 from node.state.node_tags import DEFAULT_TAGS, NodeTags, decode
-from node.state.state import Accepted, Refused, State
+from node.state.state import Accepted, Refused, State, iter_publishers
 from node.util.timers import next_period
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
@@ -109,9 +109,9 @@ class LeaderTasks:
     def _has_schedule(self, now_ms: int, *, is_agreed: bool) -> bool:
         """Nothing is due at a time that no majority confirms: a drain that ended too early cannot be taken back."""
         state = self._cluster.state
-        if state.evaluate_from is not None or state.stale_services:
+        if state.evaluate_from is not None or state.stale_publishers:
             return True
-        return is_agreed and (bool(due_services(state, now_ms)) or has_future_tokens(state, now_ms))
+        return is_agreed and (bool(due_publishers(state, now_ms)) or has_future_tokens(state, now_ms))
 
     async def _drop_idle_imports(self, node: str) -> None:
         now_s, imports = self._monotonic_s(), self._cluster.state.imports
@@ -181,7 +181,8 @@ def silent_voters(state: State, status: RaftStatus, lease_s: float) -> tuple[str
         for _, endpoint in service_state.endpoints:
             for name, _ in endpoint.votes:
                 voters.add(name)
-        for host in service_state.hosts.values():
+    for _, publisher in iter_publishers(state):
+        for host in publisher.hosts.values():
             voters.update(name for name, _ in host.reports)
     voters.discard(status.node)
     return tuple(name for name in sorted(voters) if _is_silent(last_contact_s, name, lease_s))

@@ -23,7 +23,13 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.state.apply.leases import names_below
 from node.state.model.command import ExpireLeases, LeasePeriod
-from node.state.state import Changed, State, record_values
+from node.state.state import (
+    Changed,
+    State,
+    find_publisher,
+    has_publisher,
+    record_values,
+)
 from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer
 from node.zone.lease import SUBTREE, LeaseKey, without_record
@@ -207,7 +213,10 @@ class LeaseAwareZones:
                 self._directories_above(zone.name, name)
         self._mark_old()
         self._update_ttls(state, self._leases)
-        return [*self._limit(self._leases), *self._read_services(state, (*self._empty, *state.services))]
+        return [
+            *self._limit(self._leases),
+            *self._read_publishers(state, (*self._empty, *state.services, *state.aliases)),
+        ]
 
     def _read_changes(self, state: State, changed: Changed) -> list[tuple[Name, Name]]:
         affected = dict.fromkeys(changed.leases)
@@ -227,7 +236,7 @@ class LeaseAwareZones:
                 affected |= dict.fromkeys(key for key in self._leases if key.zone in unnamed)
         present = [key for key in affected if key in self._leases]
         self._update_ttls(state, present)
-        return [*places, *self._limit(present), *self._read_services(state, changed.services)]
+        return [*places, *self._limit(present), *self._read_publishers(state, changed.publishers)]
 
     def _read_lease(self, state: State, key: LeaseKey) -> list[tuple[Name, Name]]:
         """Start, renew or forget a lease; return (zone, name) where a limit ended."""
@@ -257,15 +266,13 @@ class LeaseAwareZones:
             self._leases[key].names.add(name)
         return keys
 
-    def _read_services(self, state: State, fqdns: Iterable[Name]) -> list[tuple[Name, Name]]:
-        """Update which services publish nothing; return (zone, name) where that changed."""
+    def _read_publishers(self, state: State, fqdns: Iterable[Name]) -> list[tuple[Name, Name]]:
+        """Update which services and ALIAS records publish nothing; return (zone, name) where that changed."""
         places = []
         for fqdn in fqdns:
-            service_state = state.services.get(fqdn)
+            publisher = find_publisher(state, fqdn)
             before = self._empty.pop(fqdn, None)
-            after = (
-                None if service_state is None or record_values(service_state) else service_state.service.zone
-            )
+            after = None if publisher is None or record_values(publisher) else publisher.zone
             if after is not None:
                 self._empty[fqdn] = after
             if before != after:
@@ -279,7 +286,7 @@ class LeaseAwareZones:
             self._leases[key].ttl = max((rrset.ttl for rrset in self._iter_rrsets(state, key)), default=0)
 
     def _iter_rrsets(self, state: State, key: LeaseKey) -> Iterable[RRset]:
-        """Return the RRsets of a lease, without those that a service manages."""
+        """Return the RRsets of a lease, without those that a service or ALIAS manages."""
         zone = state.zones.get(key.zone)
         if zone is None:
             return ()
@@ -290,7 +297,7 @@ class LeaseAwareZones:
         for name in self._leases[key].names:
             node = zone.node(name)
             if node is not None:
-                managed = (A, AAAA, CNAME) if name in state.services else ()
+                managed = (A, AAAA, CNAME) if has_publisher(state, name) else ()
                 rrsets += [rrset for rrset in node.rrsets if rrset.type not in managed]
         return rrsets
 

@@ -20,7 +20,7 @@ from node.state.apply.signing import find_own_rrset
 from node.state.model.command import BatchCommand, ChangeZone
 from node.state.model.command_types import PutRRset
 from node.state.model.token_scopes import Need, allows
-from node.state.state import State, is_service
+from node.state.state import State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, iter_labels, plain
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, make_rrset, with_rdatas
@@ -144,7 +144,7 @@ def _writable_zone(state: State, request: Request, name: Name, addresses: list[A
             raise Problem("forbidden", f"the token lacks the scope {need}")
     if zone.name in state.secondary_zones:
         raise Problem("conflict", f"{plain(zone.name)} is a secondary zone; change it on its primary")
-    if is_service(state, name) or any(find_own_rrset(state, zone, name, type_) for type_ in (CNAME, ALIAS)):
+    if name in state.services or any(find_own_rrset(state, zone, name, type_) for type_ in (CNAME, ALIAS)):
         raise Problem("conflict", f"{plain(name)} is a service, CNAME or ALIAS; use another name")
     return zone
 

@@ -22,12 +22,12 @@ from node.api.http.routes import Route
 from node.compat.powerdns.contents import record_content
 from node.compat.powerdns.handlers import no_content
 from node.compat.powerdns.rows import Row
-from node.state.apply.aliases import alias_service
+from node.state.apply.aliases import read_alias
 from node.state.apply.signing import find_own_rrset, own_rrset, own_rrsets
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
 from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
 from node.state.model.token_scopes import Need, allows
-from node.state.state import Refused, State, is_read_only, is_service
+from node.state.state import Refused, State, is_read_only
 from node.state.zone_defaults import default_ttl
 from node.util.cancellation import until_cancelled
 from node.zone.name import ROOT, Name, plain
@@ -189,7 +189,7 @@ def _refuse(refused: Refused, _state: State) -> Problem:
 def _writable_zone(state: State, request: Request, name: Name, type_: int) -> Zone | None:
     """Return the zone of an RRset if the client may change it. Addresses of services follow their health checks."""
     zone = closest_zone(state, name)
-    is_managed = is_service(state, name) and type_ in (A, AAAA, CNAME, ALIAS)
+    is_managed = name in state.services and type_ in (A, AAAA, CNAME, ALIAS)
     if zone is None or type_ not in _TYPES or is_managed or is_read_only(state, zone):
         return None
     return zone if allows(request.identity.scopes, Need(_WRITE, zone.name, name, type_)) else None
@@ -207,7 +207,7 @@ def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
             raise Problem("invalid", "a CNAME must be the only record of its name")
     if type_ == ALIAS and len(set(rdatas)) > 1:
         raise Problem("invalid", "an ALIAS has only one target")
-    if type_ == ALIAS and alias_service(zone.name, make_rrset(name, type_, 0, rdatas)) is None:
+    if type_ == ALIAS and read_alias(zone.name, make_rrset(name, type_, 0, rdatas)) is None:
         raise Problem("invalid", "the target of an ALIAS must be a host name")
     present = find_own_rrset(state, zone, name, type_)
     if present is None:

@@ -24,6 +24,9 @@ from node.push.pusher import desired_index
 from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import ReportNode
+from node.state.state import (
+    has_publisher,
+)
 from node.util.tasks import start_task
 from node.util.timers import next_period
 from node.zone.name import BadName, from_text
@@ -169,12 +172,12 @@ class ProblemMonitor:
             peers=peers,
             is_limited=is_limited,
             index=self._context.state().index,
-            services={subject for _, subject in self._tracker.tracked if self._is_service(subject)},
+            services={subject for _, subject in self._tracker.tracked if self._has_publisher(subject)},
         )
 
-    def _is_service(self, subject: str) -> bool:
+    def _has_publisher(self, subject: str) -> bool:
         try:
-            return from_text(subject) in self._context.state().services
+            return has_publisher(self._context.state(), from_text(subject))
         except BadName:
             return False
 

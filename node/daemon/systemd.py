@@ -19,7 +19,7 @@ from node.cluster.startup import waits_for
 from node.config.model import Node
 from node.dns.sockets import ListenFailed, read_address
 from node.state.node_tags import NodeTags
-from node.state.state import State, listed_services
+from node.state.state import State
 from node.util.text import describe_halt
 from raft.status import RaftStatus
 
@@ -180,7 +180,7 @@ def status_line(state: State, replica: RaftStatus, own: NodeTags, *, has_data: b
     role = "replica" if replica.node in replica.replica_names else replica.role
     nodes = f"{replica.reached_voters}/{len(replica.voters)} nodes"
     verdicts: list[str] = []
-    for service in listed_services(state).values():
+    for service in state.services.values():
         verdicts += (endpoint.verdict for _, endpoint in service.endpoints)
     up = verdicts.count("up")
     quorum = "" if replica.has_quorum else ", no quorum"

@@ -1,7 +1,7 @@
 """The badges of zones and services: pairs of a text and a tone of ``components.html.j2``."""
 
 from node.api.http.names import read_name
-from node.state.state import ServiceState, State, is_catalog, is_service, parent_zone
+from node.state.state import ServiceState, State, is_catalog, parent_zone
 from node.zone.rrset import NS, comparable_rdatas
 from node.zone.zone import Zone
 
@@ -85,7 +85,6 @@ def health_badge(stored: ServiceState) -> Badge:
 def count_failing_services(state: State) -> int:
     """Return the number of services that are down or have an endpoint that is."""
     return sum(
-        is_service(state, fqdn)
-        for fqdn, stored in state.services.items()
-        if stored.is_down or any(endpoint.verdict == "down" for _, endpoint in stored.endpoints)
+        stored.is_down or any(endpoint.verdict == "down" for _, endpoint in stored.endpoints)
+        for stored in state.services.values()
     )

@@ -24,7 +24,7 @@ from node.responses.problems import StatusProblem
 from node.responses.services import ServiceSummary
 from node.responses.status import ClusterStatus
 from node.state.changes.older_events import iter_kept_events
-from node.state.state import State, ZoneView, listed_services
+from node.state.state import State, ZoneView
 from node.stats.reader import Question
 from node.util.text import pluralize
 from node.zone.name import plain
@@ -77,7 +77,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
 
     def show(context: ApiContext, status: ClusterStatus) -> Response:
         state = context.state()
-        tones = Counter(health_badge(stored)[1] for stored in listed_services(state).values())
+        tones = Counter(health_badge(stored)[1] for stored in state.services.values())
         words = {"ok": "healthy", "warn": "degraded", "bad": "down", "": "not checked"}
         banners = _iter_banners(status, find_names(context, request))
         return render_page(
@@ -96,7 +96,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
 
 def _service_rows(context: ApiContext, state: State) -> list[Row]:
     """Return the first services, those with failures before the others."""
-    services = listed_services(state)
+    services = state.services
     badges = {fqdn: health_badge(stored) for fqdn, stored in services.items()}
     rows: list[Row] = []
     for fqdn in sorted(

@@ -25,7 +25,7 @@ from node.health.service import ENDPOINTS_MAX, Endpoint, Service, canonical_endp
 from node.monitoring.last_queried import refresh_last_queried
 from node.responses.builders.services import full_row
 from node.responses.probes import ServiceTestRow
-from node.state.state import ServiceState, State, is_service
+from node.state.state import ServiceState, State
 from node.util.fields import form_fields, keys_of, to_data
 from node.zone.name import Name, plain
 from node.zone.rrset import CNAME, RRset
@@ -109,7 +109,7 @@ def _new_service_page(context: ApiContext, request: Request, test: ServiceTestRo
 
 def _records_at(state: State, fqdn: Name) -> list[RRset]:
     zone = closest_zone(state, fqdn)
-    if zone is None or is_service(state, fqdn):
+    if zone is None or fqdn in state.services:
         return []
     return services.conflicting_records(state, zone.name, fqdn)
 
@@ -161,7 +161,7 @@ def _read_new_name(state: State, sent: Mapping[str, str]) -> Name:
         fqdn = read_name(text)
     except Problem as problem:
         raise invalid_body([("/fqdn", problem.detail)]) from None
-    if is_service(state, fqdn):
+    if fqdn in state.services:
         raise invalid_body([("/fqdn", f"{plain(fqdn)} is already a service")])
     if not sent.get("from") and "replace_records" not in sent and _records_at(state, fqdn):
         raise invalid_body(

@@ -35,7 +35,7 @@ from node.responses.field_types import Row
 from node.responses.probes import ServiceTestRow
 from node.responses.services import ServiceSummary
 from node.state.changes.older_events import iter_kept_events
-from node.state.state import Event, ServiceState, listed_services, published_addresses
+from node.state.state import Event, ServiceState, published_addresses
 from node.util.fields import Field, options, to_data
 from node.util.text import split_list
 from node.zone.name import plain, to_text
@@ -67,7 +67,7 @@ def list_services(context: ApiContext, request: Request) -> Reply:
 
 
 def _list_page(context: ApiContext, request: Request) -> Response:
-    services = listed_services(context.state())
+    services = context.state().services
     words, wanted_state = request.query.get("q", "").lower().split(), request.query.get("state", "")
     if wanted_state not in ("", "failing", *_STATES):
         raise Problem("bad_request", f"state must be failing or one of {', '.join(_STATES)}")

@@ -20,7 +20,13 @@ from node.dns.tree_walk import NameStatus, VaryingNode, as_owner, enabled_rrset,
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.classes import compile_stack, zone_conflict
 from node.state.model.class_types import ClassRRset, ClassState
-from node.state.state import ServiceState, State, answering_service
+from node.state.state import (
+    AliasState,
+    ServiceState,
+    State,
+    answering_publisher,
+    iter_publishers,
+)
 from node.zone.class_map import make_stack
 from node.zone.dnssec.keys import Keyring, ZoneKey
 from node.zone.dnssec.signer import sign_like
@@ -291,7 +297,8 @@ class ClassViews:
             self._own_sites = tuple(member.site for member in members if member.name == self._node)
         if own_sites != self._own_sites:
             self._rules = {}
-        if before.services is not state.services or own_sites != self._own_sites:
+        has_new_rows = before.services is not state.services or before.aliases is not state.aliases
+        if has_new_rows or own_sites != self._own_sites:
             services = self._find_rules(state)
             if services != view.services:
                 view = replace(view, services=services)
@@ -311,14 +318,14 @@ class ClassViews:
         previous = self._rules
         self._rules, self._aliases = {}, {}
         services = {}
-        for fqdn, service_state in state.services.items():
-            answering = service_state
-            if any(host.service for host in service_state.hosts.values()):
-                answering = answering_service(state, service_state)
-            key, source = (service_state.service.zone, fqdn), answering.service.fqdn
-            if answering is not service_state:
+        for fqdn, publisher in iter_publishers(state):
+            answering = publisher
+            if any(host.publisher for host in publisher.hosts.values()):
+                answering = answering_publisher(state, publisher)
+            key, source = (publisher.zone, fqdn), answering.definition.fqdn
+            if answering is not publisher:
                 self._aliases[key] = source
-            if not answering.service.chooses_endpoints:
+            if isinstance(answering, AliasState) or not answering.service.chooses_endpoints:
                 continue
             if source not in self._rules:
                 made_from, rule = previous.get(source, (None, None))

@@ -9,7 +9,6 @@ from node.dns.classes import ClassView, ClassViews
 from node.dns.lookup import STEPS_MAX, Kind, is_followed, lookup, zone_for
 from node.dns.slots import SLOTS, Choice, slot_of_client
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
-from node.health.service import alias_target
 from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import format_some, names_without_records
 from node.state.apply.leases import describe_lease
@@ -19,10 +18,21 @@ from node.state.service_explanation import (
     Explanation,
     Line,
     delivery_lines,
-    explain_service,
+    explain_publisher,
     fallback_lines,
 )
-from node.state.state import ServiceState, State, answering_service, is_loaded, is_served
+from node.state.state import (
+    AliasState,
+    Publisher,
+    ServiceState,
+    State,
+    answering_publisher,
+    find_publisher,
+    get_publisher,
+    has_publisher,
+    is_loaded,
+    is_served,
+)
 from node.util.addresses import read_plain
 from node.util.text import pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, plain, to_text
@@ -77,14 +87,14 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
         lines.extend(_share_lines(common, answer.choice, client))
     endpoints: list[EndpointExplanation] = []
     owners = (name, *(rrset.name for rrset in answer.answer))
-    for service_state in _deciding_services(state, owners, last, type_):
+    for publisher in _deciding_publishers(state, owners, last, type_):
         endpoints += (
             endpoint
-            for endpoint in explain_service(state, service_state)
-            if _has_family(service_state, endpoint.address, type_)
+            for endpoint in explain_publisher(state, publisher)
+            if _has_family(publisher, endpoint.address, type_)
         )
-        lines.extend(_service_lines(state, service_state))
-        lines.extend(delivery_lines(state, service_state))
+        lines.extend(_publisher_lines(state, publisher))
+        lines.extend(delivery_lines(state, publisher))
     amount = pluralize(len(records), "record") if records else "no records"
     if answer.choice is not None and len(answer.choice.answered) > 1:
         amount = f"one of {len(answer.choice.answered)} endpoints"
@@ -134,12 +144,12 @@ def _class_lines(
                 is_replaced = owner == last and not reason
                 text = f"the class {own.class_name} has its own {plain(owner)} {type_to_text(own.rrset.type)}"
                 yield Line(2, f"{text}, which is not answered: {reason}" if reason else text)
-    service_state = state.services.get(last)
-    rule = view.services.get((service_state.service.zone, last)) if service_state else None
-    if service_state and rule and rule.sites is None and number in view.orders and not is_replaced:
+    publisher = find_publisher(state, last)
+    rule = view.services.get((publisher.zone, last)) if publisher else None
+    if publisher and rule and rule.sites is None and number in view.orders and not is_replaced:
         for rrset in answer:
             if rrset.type in (A, AAAA, CNAME) and rrset.name == last:
-                site = view.nearest_site(service_state.service.zone, rrset, number)
+                site = view.nearest_site(publisher.zone, rrset, number)
                 result = (
                     f"{site} is the first with a healthy endpoint" if site else "none has a healthy endpoint"
                 )
@@ -148,12 +158,10 @@ def _class_lines(
 
 def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
     """Yield each endpoint's share of the answers, and the endpoint of a client that always gets the same."""
-    slots, service_state = choice.slots, state.services[choice.rrset.name]
-    answering = answering_service(state, service_state)
+    slots, publisher = choice.slots, get_publisher(state, choice.rrset.name)
+    answering = answering_publisher(state, publisher)
     labels = [endpoint for endpoint, _ in choice.answered]
-    if (
-        answering is not service_state
-    ):  # the reader of an ALIAS may have no right to see its service's host names
+    if answering is not publisher:  # the reader of an ALIAS may have no right to see its service's host names
         labels = [
             " ".join(rdata_to_text(choice.rrset.type, rdata) for rdata in rdatas) for rdatas in choice.variants
         ]
@@ -166,7 +174,7 @@ def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
     if choice.is_sticky and client:
         slot, prefix_bits = slot_of_client(read_plain(client).packed)
         yield Line(1, f"{client} and the rest of its /{prefix_bits} get {labels[slots[slot]]}")
-    if answering.service.prefer == "site":
+    if isinstance(answering, ServiceState) and answering.service.prefer == "site":
         yield Line(1, "this applies to nodes without a healthy endpoint at their own site")
 
 
@@ -244,7 +252,7 @@ def _describe_location(state: State, zone: Zone, location: NameLocation, name: N
     match location.status:
         case NameStatus.EXACT if not any(rrset.is_served for rrset in location.node.rrsets):
             why = "there are names below it or disabled records"
-            if name in state.services:
+            if has_publisher(state, name):
                 why = "its service publishes nothing"
             return f"{text} has no records of its own {where}, {why}"
         case NameStatus.EXACT:
@@ -325,32 +333,32 @@ def _count(rrset: RRset) -> str:
     return pluralize(len(rrset.rdatas), "record")
 
 
-def _deciding_services(state: State, owners: Iterable[Name], last: Name, type_: int) -> list[ServiceState]:
-    """Return the services that choose a CNAME at these names, and the one that chooses the addresses of the last name."""
-    services = []
+def _deciding_publishers(state: State, owners: Iterable[Name], last: Name, type_: int) -> list[Publisher]:
+    """Return the services that choose a CNAME at these names, and the publisher of the addresses of the last name."""
+    publishers = []
     for name in dict.fromkeys((*owners, last)):
-        service_state = state.services.get(name)
+        publisher = find_publisher(state, name)
         has_addresses = name == last and type_ in (A, AAAA, ANY)
-        if service_state is not None and (has_addresses or service_state.service.answer == "cname"):
-            services.append(service_state)
-    return services
+        if publisher is not None and (has_addresses or publisher.definition.answer == "cname"):
+            publishers.append(publisher)
+    return publishers
 
 
-def _has_family(service_state: ServiceState, key: str, type_: int) -> bool:
+def _has_family(publisher: Publisher, key: str, type_: int) -> bool:
     """Return whether an endpoint matters for a query. A host name always does: it may get either family."""
-    return type_ == ANY or key in service_state.hosts or (":" in key) == (type_ == AAAA)
+    return type_ == ANY or key in publisher.hosts or (":" in key) == (type_ == AAAA)
 
 
-def _service_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
-    service = service_state.service
-    zone, name = service.zone, service.fqdn
-    if alias_target(service) is not None:
+def _publisher_lines(state: State, publisher: Publisher) -> Iterator[Line]:
+    zone, name = publisher.zone, publisher.definition.fqdn
+    if isinstance(publisher, AliasState):
         yield Line(1, f"the addresses of {plain(name)} follow an ALIAS record")
-    elif service.answer == "cname":
+        return
+    if publisher.service.answer == "cname":
         yield Line(1, f"the CNAME of {plain(name)} follows the health of a service")
     else:
         yield Line(1, f"the addresses of {plain(name)} follow the health of a service")
-    yield from fallback_lines(state, service_state)
+    yield from fallback_lines(state, publisher)
     if zone not in state.zones or not is_within(name, zone):
         yield Line(2, f"its zone {plain(zone)} is not answered here, the service is only pushed")
 

@@ -10,7 +10,7 @@ import msgspec
 
 from node.health.check import Check
 from node.health.selection import split_families
-from node.health.service import Endpoint, HealthSettings, Service, alias_target, host_names
+from node.health.service import Endpoint, HealthSettings, Service, host_names
 from node.util.fields import keys_of
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
@@ -139,7 +139,7 @@ def _probe_conflicts(service: Service, defaults: HealthSettings) -> Iterator[Con
         for key in given:
             yield Conflict(key, f"{key} has no effect on heartbeats; the time in push://60s decides")
     elif service.check.kind == "none":
-        for key in () if alias_target(service) else given:
+        for key in given:
             yield Conflict(key, f"{key} has no effect without a check; remove it")
     elif "recheck" in given and service.recheck_ms > service.interval_ms:
         yield Conflict("recheck", "recheck has no effect if it is longer than the interval; shorten it")

@@ -37,7 +37,10 @@ class HostReport(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The addresses of a host name that is an endpoint or fallback of one service."""
+    """The addresses of a host name for one service or ALIAS.
+
+    Two of them that name the same host do not share it: their families, rights and loops differ.
+    """
 
     addresses: tuple[str, ...] = ()
     """As ``limit_addresses`` returns them."""
@@ -53,12 +56,12 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     """Since when the name has no address, in milliseconds since 1970 UTC; else 0. ``addresses`` stay for ``KEEP_MS``."""
     problem: str = ""
     """Why it is unresolved."""
-    service: Name | None = None
-    """The service of this cluster that answers for the name."""
+    publisher: Name | None = None
+    """The service or ALIAS of this cluster that answers for the name."""
     levels: int = 0
-    """Length of the longest chain of services that starts at ``service``; ``LEVELS_MAX`` also for longer ones and loops."""
+    """Length of the longest chain that starts at ``publisher``; ``LEVELS_MAX`` also for longer ones and loops."""
     is_down: bool = False
-    """Whether all endpoints of ``service`` are down."""
+    """Whether ``publisher`` is down."""
     names: tuple[Name, ...] = ()
     """The names that were read in our zones: the host name and the targets of its CNAMEs."""
     is_limited: bool = False

@@ -11,7 +11,7 @@ import msgspec
 
 from node.health.flap_damping import Hold
 from node.health.hosts import pack_address
-from node.health.service import Endpoint, Override, Service, is_host_name
+from node.health.service import Alias, Endpoint, Override, Service, is_host_name
 from node.health.verdict import HealthVerdict
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
@@ -249,12 +249,12 @@ def _reason(
     return "kept" if verdict == "down" else verdict
 
 
-def address_rrsets(service: Service, published: tuple[str, ...], ttl: int) -> tuple[RRset, ...]:
+def address_rrsets(definition: Service | Alias, published: tuple[str, ...], ttl: int) -> tuple[RRset, ...]:
     """Return the A and AAAA RRsets of IP addresses, or the CNAME of a host name."""
     by_type: dict[int, list[bytes]] = {A: [], AAAA: [], CNAME: []}
     for type_, rdata in map(record_of, published):
         by_type[type_].append(rdata)
-    return tuple(make_rrset(service.fqdn, type_, ttl, rdatas) for type_, rdatas in by_type.items() if rdatas)
+    return tuple(make_rrset(definition.fqdn, type_, ttl, rdatas) for type_, rdatas in by_type.items() if rdatas)
 
 
 def record_of(value: str) -> tuple[int, bytes]:
@@ -264,6 +264,6 @@ def record_of(value: str) -> tuple[int, bytes]:
     return AAAA if ":" in value else A, pack_address(value)
 
 
-def managed_types(service: Service) -> tuple[int, ...]:
-    """Return the types of the records that a service writes at its name."""
-    return (CNAME,) if service.answer == "cname" else (A, AAAA)
+def managed_types(definition: Service | Alias) -> tuple[int, ...]:
+    """Return the types of the records that a service or ALIAS writes at its name."""
+    return (CNAME,) if definition.answer == "cname" else (A, AAAA)

@@ -22,7 +22,7 @@ from node.state.changes.service_kinds import SERVICE
 from node.state.model.class_types import ClassRRsetKey, ClientClass
 from node.state.model.command import PutService, Step
 from node.state.service_input import read_service_table, require_effective_settings
-from node.state.state import ServiceState, State, is_service
+from node.state.state import ServiceState, State
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.decoded_data import InvalidData, read_decoded
 from node.zone.diff import RRsetDifference
@@ -67,9 +67,8 @@ class ServicePlanner:
         self._read_classes: dict[str, ClientClass] = {}
         self._services: dict[Name, list[ServiceState]] = {}
         self._class_rrsets: dict[Name, dict[ClassRRsetKey, RRset]] = {}
-        for fqdn, stored in state.services.items():
-            if is_service(state, fqdn):
-                self._services.setdefault(stored.service.zone, []).append(stored)
+        for stored in state.services.values():
+            self._services.setdefault(stored.service.zone, []).append(stored)
         for row in iter_class_rrsets(state):
             self._class_rrsets.setdefault(row.zone, {})[row.key] = row.rrset
 

@@ -20,7 +20,7 @@ from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, c
 from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
-from node.state.state import State, ZoneSigning, is_alias, is_service, is_signed_elsewhere
+from node.state.state import State, ZoneSigning, is_signed_elsewhere
 from node.state.zone_defaults import default_ttl, initial_settings
 from node.util.cancellation import raise_if_cancelled
 from node.util.decoded_data import InvalidData
@@ -248,7 +248,7 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         _require_newer(state, zone, serial, is_signed=is_signed)
         if is_signed_elsewhere(state, zone) and not is_signed:
             findings = (_UNSIGNED, *findings)
-    shadowed = tuple(rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and is_service(state, rrset.name))
+    shadowed = tuple(rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and rrset.name in state.services)
     findings = (*map(describe_shadowed, shadowed[:FINDINGS_SHOWN_MAX]), *findings)
     records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
@@ -283,7 +283,7 @@ def _with_own_records(state: State, zone: Zone) -> Zone:
     types = () if signing is None else signing.own_records(zone.name)
     own = [Replacement(zone.name, type_, find_own_rrset(state, zone, zone.name, type_)) for type_ in types]
     for name in zone.aliases:
-        own += [Replacement(name, type_, None) for type_ in (A, AAAA) if is_alias(state, name)]
+        own += [Replacement(name, type_, None) for type_ in (A, AAAA) if name in state.aliases]
     return with_served_rrsets(zone, own) if own else zone
 
 
@@ -307,9 +307,7 @@ def _unmanaged_filter(state: State, apex: Name, *, is_signed: bool) -> Callable[
     is_signed_here = apex in state.signing
 
     def is_left_alone(name: Name, type_: int) -> bool:
-        if (is_signed_here and type_ in GENERATED_TYPES) or (
-            type_ in SERVICE_TYPES and is_service(state, name)
-        ):
+        if (is_signed_here and type_ in GENERATED_TYPES) or (type_ in SERVICE_TYPES and name in state.services):
             return True
         if not has_leases:
             return False

@@ -17,7 +17,7 @@ from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.changes.staging import batch_parts
 from node.state.model.command import STEPS_MAX, BatchCommand, StageImport, Step
-from node.state.state import State, is_service
+from node.state.state import State
 from node.zone.class_map import CLASSES_MAX
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, plain, to_text
@@ -115,7 +115,7 @@ def require_no_new_conflicts(state: State, plans: list[ZonePlan]) -> None:
     """Compare the plans with the services, overrides and classes of a later State. Raises ``ImportRefused``."""
     for plan, class_conflicts in zip(plans, _find_class_conflicts(state, plans), strict=True):
         wanted, obsolete = plan.services.services, plan.services.obsolete
-        present = [state.services[fqdn] for fqdn in wanted.keys() | obsolete if is_service(state, fqdn)]
+        present = [state.services[fqdn] for fqdn in wanted.keys() | obsolete if fqdn in state.services]
         require_accepted(plan, (*iter_service_conflicts(present, wanted, obsolete), *class_conflicts))
 
 

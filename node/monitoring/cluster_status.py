@@ -39,7 +39,13 @@ from node.responses.times import DAY_MS, format_time
 from node.responses.zones import ZoneSummary
 from node.state.model.command import Member
 from node.state.node_tags import decode
-from node.state.state import State, ZoneView, count_rrsets, is_served, listed_services
+from node.state.state import (
+    State,
+    ZoneView,
+    count_publishers,
+    count_rrsets,
+    is_served,
+)
 from node.util.cancellation import until_cancelled
 from node.util.faults import faults
 from node.zone.name import plain
@@ -193,7 +199,7 @@ async def compute_with_status(
         context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
     )
     state, context = context.state(), context.for_thread()
-    rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
+    rows = ROWS_PER_OBJECT * (count_publishers(state) + len(state.zones))
     return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))
 
 
@@ -205,9 +211,7 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Clus
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     zones = (state.zones[name] for name in sort_names(state.zones))
     pushes = target_rows(state, context.pushes())
-    services = {
-        fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(listed_services(state)))
-    }
+    services = {fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))}
     problems = find_problems(context, state, replica, nodes, pushes, services)
     return ClusterStatus(
         cluster=context.cluster_name,

@@ -4,12 +4,18 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from node.health.hosts import HostState
-from node.health.service import alias_target
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.responses.times import format_time
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
-from node.state.state import ServiceState, State, entry_time_ms, published_addresses
+from node.state.state import (
+    Publisher,
+    ServiceState,
+    State,
+    entry_time_ms,
+    iter_publishers,
+    published_addresses,
+)
 from node.util.times import is_in_future
 from node.zone.name import plain
 
@@ -25,12 +31,12 @@ class HostUse(NamedTuple):
     fqdn: str
     name: str
     host: HostState
-    stored: ServiceState
+    stored: Publisher
 
 
 def iter_hosts(state: State) -> Iterator[HostUse]:
     """Yield the host names of all services and ALIAS records, in any order."""
-    for fqdn, stored in state.services.items():
+    for fqdn, stored in iter_publishers(state):
         for name, host in stored.hosts.items():
             yield HostUse(plain(fqdn), name, host, stored)
 
@@ -58,20 +64,20 @@ def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[Statu
         not host.unresolved_ms and now_ms - since_ms < PENDING_MS_MAX and not is_in_future(since_ms, now_ms)
     )
     # A service from the configuration file has no first lookup, so its clients get no address at first.
-    if is_new and (stored.service.answer == "cname" or published_addresses(stored)):
+    if is_new and (stored.definition.answer == "cname" or published_addresses(stored)):
         return
-    if stored.maintenance is not None and stored.maintenance.active:
+    if isinstance(stored, ServiceState) and stored.maintenance is not None and stored.maintenance.active:
         return
     since_at = format_time(since_ms)
     text = f"{fqdn}: {name} {describe_host(name, host)}"
     code = "host_unresolved" if host.unresolved_ms else "host_pending"
     yield problem_row(code, "warning", text, "qdns explain", fqdn, since_at=since_at)
-    if stored.service.answer == "cname":  # kept addresses do not help: clients look the name up themselves
+    if stored.definition.answer == "cname":  # kept addresses do not help: clients look the name up themselves
         is_empty = bool(host.unresolved_ms) and stored.published == (name,)
     else:
         failing = (key for key, other in stored.hosts.items() if host_status(other) != "resolved")
         is_empty = name == next(failing) and not published_addresses(stored)  # once for each service
-    has_own_problem = stored.is_down and alias_target(stored.service) is None  # service_down
+    has_own_problem = stored.is_down and isinstance(stored, ServiceState)  # service_down
     if is_empty and not is_new and not has_own_problem:
         text = f"{fqdn} has no address for its clients, because {name} has none"
         yield problem_row("no_address", "critical", text, "qdns explain", fqdn, since_at=since_at)

@@ -17,7 +17,10 @@ from node.dns.tree_walk import NAME_STARTS, NameStatus, locate, targets_of
 from node.monitoring.last_query_cache import References
 from node.monitoring.traffic import Traffic, ask_nodes
 from node.responses.stats import LastQueried
-from node.state.state import State
+from node.state.state import (
+    State,
+    iter_publishers,
+)
 from node.stats.database import NAME_DAYS
 from node.stats.reader import Question
 from node.stats.samples import DAY_S, name_bit, transfer_mark
@@ -114,8 +117,8 @@ def _find_sources(zone: Zone, references: References, name: Name) -> list[Name]:
 def _find_unseen_uses(state: State, zone: Zone) -> set[str]:
     """Return the names in the zone that the cluster reads without a query, and those that classes lead to."""
     names: set[str] = set()
-    for service_state in state.whole.services.values():
-        for host_name, host in service_state.hosts.items():
+    for _, publisher in iter_publishers(state.whole):
+        for host_name, host in publisher.hosts.items():
             names.add(host_name.removesuffix("."))
             for name in host.names:
                 if is_within(name, zone.name):

@@ -20,7 +20,7 @@ from node.responses.builders.services import service_row
 from node.responses.field_types import Row
 from node.responses.services import ServiceSummary
 from node.state.host_explanation import host_status, is_outvoted
-from node.state.state import ServiceState, State, listed_services
+from node.state.state import ServiceState, State
 from node.zone.name import Name, plain, sort_key
 
 if TYPE_CHECKING:
@@ -260,7 +260,7 @@ def _request_seconds(answers: Mapping[str, Any]) -> Metric:
 def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     """Yield what this node has applied."""
     state = context.state()
-    listed = listed_services(state)
+    listed = state.services
     services, pushes = _first_services(listed), target_rows(state, context.pushes())
     shown = sum(len(service.endpoints) for service in services)
     count = sum(len(stored.endpoints) for stored in listed.values())

@@ -3,14 +3,19 @@
 from collections.abc import Iterator
 
 from node.health.combinations import find_idle_settings
-from node.health.service import Endpoint, alias_target
+from node.health.service import Endpoint
 from node.health.verdict import evaluate_votes
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
-from node.state.state import EndpointState, ServiceState, State, entry_time_ms
+from node.state.state import (
+    EndpointState,
+    ServiceState,
+    State,
+    entry_time_ms,
+)
 from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
 from node.zone.zone import sort_names
@@ -40,8 +45,6 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
         )
         or any(find_idle_settings(stored.service, len(state.members)))
     ]
-    # An ALIAS has only the problems of its host name, and those of the service that it points at.
-    names = [fqdn for fqdn in names if alias_target(state.services[fqdn].service) is None]
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
 
 

@@ -103,7 +103,7 @@ class ClusterView:
     """This node speaks only of itself: it is a replica, has halted, or cannot know what the leader has sent."""
     index: int = 0
     services: Collection[str] = ()
-    """The subjects that are services."""
+    """The subjects that are services or ALIAS records. Receivers select both by ``services``."""
 
 
 @dataclass(slots=True)

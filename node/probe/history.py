@@ -13,7 +13,10 @@ from typing import Literal
 from msgspec import Struct
 
 from node.probe.rings import Ring, Span, Tracks
-from node.state.state import ServiceState, State, is_alias
+from node.state.state import (
+    ServiceState,
+    State,
+)
 from node.zone.name import Name
 
 LATENCY_SPANS = {"1h": Span(60, 60), "24h": Span(96, 900), "7d": Span(84, 7200), "30d": Span(90, 28_800)}
@@ -145,7 +148,7 @@ class History:
         is_redefined = self._services is None or len(before) != len(state.services)
         for fqdn, stored in state.services.items():
             previous = before.get(fqdn)
-            if stored is previous or is_alias(state, fqdn):
+            if stored is previous:
                 continue
             is_redefined = is_redefined or previous is None or previous.index != stored.index
             for address, counter in _present_counters(stored):
@@ -181,7 +184,7 @@ class History:
         self._periods[fqdn, address] = counter, seen_s
 
     def _forget_removed(self, state: State) -> None:
-        present = {(fqdn, "") for fqdn in state.services if not is_alias(state, fqdn)}
+        present = {(fqdn, "") for fqdn in state.services}
         for fqdn, _ in list(present):
             present.update((fqdn, address) for address, _ in state.services[fqdn].endpoints)
         for fqdn, address in self._periods.keys() - present:

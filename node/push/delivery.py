@@ -22,7 +22,10 @@ import msgspec
 from node.push.desired_rrsets import RRSETS_MAX, DesiredRRset, Key, ZonePlan, desired_rrsets, too_large
 from node.push.errors import PushError
 from node.state.model.command_types import Target
-from node.state.state import State
+from node.state.state import (
+    State,
+    count_publishers,
+)
 from node.zone.name import BadName, Name, from_labels, iter_ancestors, iter_labels, to_text
 from node.zone.rrset import CNAME, DNAME, NS, TXT, A, RRset, lowercase_names, make_rrset, type_to_text
 from node.zone.zone import Zone
@@ -537,7 +540,7 @@ async def plan_zones(
 ) -> tuple[ZonePlan, ...]:
     """Return the desired RRsets by zone; large states are processed in a thread."""
     size = sum(zone.rrset_count for zone in state.zones.values()) if target.records == "all" else 0
-    if size + len(state.services) > _LARGE:
+    if size + count_publishers(state) > _LARGE:
         return await asyncio.to_thread(desired_rrsets, state, target, since, again)
     return desired_rrsets(state, target, since, again)
 

@@ -15,7 +15,15 @@ from node.health import selection
 from node.state.apply.health_evaluation import owned_values
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
-from node.state.state import Delivery, ServiceState, State, is_catalog, record_values
+from node.state.state import (
+    Delivery,
+    Publisher,
+    ServiceState,
+    State,
+    is_catalog,
+    iter_publishers,
+    record_values,
+)
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import ALIAS, NS, RRset, served_rrset
@@ -54,20 +62,20 @@ def latest_change_index(state: State, target: Target) -> int:
     delivery = state.deliveries.get(target.name, Delivery())
     indexes = [delivery.applied_index, delivery.refresh_index, TARGET.index_of(state, target.name)]
     indexes += [record.index for record in delivery.removed_records]
-    indexes += [service_change_index(service_state) for service_state in _services(state, target)]
+    indexes += [publisher_change_index(publisher) for publisher in _publishers(state, target)]
     indexes += [zone_change_index(zone) for zone in _whole_zones(state, target)]
     return max(indexes)
 
 
-def service_change_index(service_state: ServiceState) -> int:
-    """Return the log index of the latest change that may affect the service's RRsets."""
-    verdicts = (endpoint.index for _, endpoint in service_state.endpoints)
-    return max(service_state.index, service_state.published_index, *verdicts, 0)
+def publisher_change_index(publisher: Publisher) -> int:
+    """Return the log index of the latest change that may affect the RRsets of a service or ALIAS."""
+    endpoints = publisher.endpoints if isinstance(publisher, ServiceState) else ()
+    return max(publisher.index, publisher.published_index, *(endpoint.index for _, endpoint in endpoints))
 
 
 def zones_of(state: State, target: Target) -> tuple[Name, ...]:
     """Return the zones in which the target has, or may still have, records of ours."""
-    zones = {service_state.service.zone for service_state in _services(state, target)}
+    zones = {publisher.zone for publisher in _publishers(state, target)}
     zones.update(zone.name for zone in _whole_zones(state, target))
     zones.update(record.zone for record in state.deliveries.get(target.name, Delivery()).removed_records)
     return tuple(sorted(zones))
@@ -92,7 +100,7 @@ def desired_rrsets(
             removed.setdefault(record.zone, {}).setdefault((record.name, record.type), set()).add(record.rdata)
         if record.index > since:
             names.add(record.name)
-    # Three sources fill the plan, and a later one wins: removed records, whole zones, services.
+    # Three sources fill the plan, and a later one wins: removed records, whole zones, publishers.
     rrsets: dict[Name, dict[Key, DesiredRRset]] = {}
     for apex, keys in removed.items():
         zone = state.zones.get(apex) if target.records == "all" or target.ownership == "name" else None
@@ -102,10 +110,10 @@ def desired_rrsets(
     for zone in _whole_zones(state, target):
         if zone.rrset_count <= RRSETS_MAX:
             rrsets.setdefault(zone.name, {}).update(_zone_rrsets(state, target, zone, since, names))
-    for service_state in _services(state, target):
-        if service_change_index(service_state) > since or service_state.service.fqdn in names:
-            of_service = {desired.key: desired for desired in _service_rrsets(service_state, target)}
-            rrsets.setdefault(service_state.service.zone, {}).update(of_service)
+    for publisher in _publishers(state, target):
+        if publisher_change_index(publisher) > since or publisher.definition.fqdn in names:
+            published = {desired.key: desired for desired in _publisher_rrsets(publisher, target)}
+            rrsets.setdefault(publisher.zone, {}).update(published)
     plans = []
     for apex, by_key in sorted(rrsets.items()):
         removed_in_zone = removed.get(apex, {})
@@ -121,28 +129,28 @@ def _with_removed(desired: DesiredRRset, removed: set[bytes] | None) -> DesiredR
     return msgspec.structs.replace(desired, owned=tuple(sorted(removed.union(desired.owned))))
 
 
-# --- services -------------------------------------------------------------------------------------
+# --- services and ALIAS records -------------------------------------------------------------------
 
 
-def _services(state: State, target: Target) -> Iterator[ServiceState]:
-    for service_state in state.services.values():
-        if target.covers(service_state.service.zone):
-            yield service_state
+def _publishers(state: State, target: Target) -> Iterator[Publisher]:
+    for _, publisher in iter_publishers(state):
+        if target.covers(publisher.zone):
+            yield publisher
 
 
-def _service_rrsets(service_state: ServiceState, target: Target) -> Iterator[DesiredRRset]:
-    service = service_state.service
+def _publisher_rrsets(publisher: Publisher, target: Target) -> Iterator[DesiredRRset]:
+    definition = publisher.definition
     rrsets = {
         rrset.type: rrset.rdatas
-        for rrset in selection.address_rrsets(service, record_values(service_state), service_state.ttl)
+        for rrset in selection.address_rrsets(definition, record_values(publisher), publisher.ttl)
     }
     owned: dict[int, list[bytes]] = {}
     if target.ownership == "name":
-        owned = {type_: [] for type_ in selection.managed_types(service)}
-    for type_, rdata in sorted(map(selection.record_of, owned_values(service_state))):
+        owned = {type_: [] for type_ in selection.managed_types(definition)}
+    for type_, rdata in sorted(map(selection.record_of, owned_values(publisher))):
         owned.setdefault(type_, []).append(rdata)
     for type_, rdatas in owned.items():
-        yield DesiredRRset(service.fqdn, type_, service_state.ttl, rrsets.get(type_, ()), tuple(rdatas))
+        yield DesiredRRset(definition.fqdn, type_, publisher.ttl, rrsets.get(type_, ()), tuple(rdatas))
 
 
 # --- whole zones ----------------------------------------------------------------------------------

@@ -105,15 +105,15 @@ class Pusher:
             self._remove_target(name)
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    def state_changed(self, services: Iterable[Name] | None = None) -> None:
-        """Process a new State in which these services may have changed; None means any.
+    def state_changed(self, fqdns: Iterable[Name] | None = None) -> None:
+        """Process a new State in which these services and ALIAS records may have changed; None means any.
 
         Call it in the event loop after every change.
         """
         if not self._running:
             return
         self._seen = self._state()
-        self._withdrawals.observe(self._seen, services, _now())
+        self._withdrawals.observe(self._seen, fqdns, _now())
         targets = self._seen.targets
         for name in [name for name in self._schedules if name not in targets]:
             self._remove_target(name)

@@ -9,7 +9,13 @@ from dataclasses import dataclass, field
 
 from node.health import selection
 from node.state.model.command_types import Target
-from node.state.state import Delivery, ServiceState, State
+from node.state.state import (
+    Delivery,
+    Publisher,
+    State,
+    find_publisher,
+    has_publisher,
+)
 from node.zone.name import Name
 
 WINDOW_S = 60.0
@@ -47,19 +53,19 @@ class Withdrawals:
         self._zones: dict[Name, _Zone] = {}
         self._index = 0
 
-    def observe(self, state: State, services: Iterable[Name] | None, now_s: float) -> None:
-        """Process a State in which these services may have changed; None means any."""
+    def observe(self, state: State, fqdns: Iterable[Name] | None, now_s: float) -> None:
+        """Process a State in which these services and ALIAS records may have changed; None means any."""
         self._index = state.index
-        names = self._service_names(state) if services is None else services
+        names = self._publisher_names(state) if fqdns is None else fqdns
         for fqdn in names:
-            service_state = state.services.get(fqdn)
-            own_zone = None if service_state is None else service_state.service.zone
+            publisher = find_publisher(state, fqdn)
+            own_zone = None if publisher is None else publisher.zone
             # A service that was deleted, or moved to another zone, withdraws all its records where it was.
             for zone in self._zones_with(fqdn):
                 if zone != own_zone:
                     self._update(zone, fqdn, frozenset(), now_s)
-            if service_state is not None:
-                self._update(service_state.service.zone, fqdn, _published_records(service_state), now_s)
+            if publisher is not None:
+                self._update(publisher.zone, fqdn, _published_records(publisher), now_s)
 
     def check_zone(self, zone: Name, percent_max: int, since_index: int, now_s: float) -> MassWithdrawal | None:
         """Return the zone's withdrawals after ``since_index`` if they exceed the share, else None."""
@@ -87,12 +93,12 @@ class Withdrawals:
                 return withdrawal
         return None
 
-    def _service_names(self, state: State) -> list[Name]:
-        """Return the services of the State, and those that had records and are gone."""
+    def _publisher_names(self, state: State) -> list[Name]:
+        """Return the publishers of the State, and those that had records and are gone."""
         deleted: set[Name] = set()
         for zone in self._zones.values():
-            deleted.update(fqdn for fqdn in zone.published if fqdn not in state.services)
-        return [*state.services, *deleted]
+            deleted.update(fqdn for fqdn in zone.published if not has_publisher(state, fqdn))
+        return [*state.services, *state.aliases, *deleted]
 
     def _zones_with(self, fqdn: Name) -> list[Name]:
         return [name for name, zone in self._zones.items() if fqdn in zone.published]
@@ -112,9 +118,9 @@ class Withdrawals:
         _forget(zone.withdrawn, now_s)
 
 
-def _published_records(service_state: ServiceState) -> frozenset[Record]:
+def _published_records(publisher: Publisher) -> frozenset[Record]:
     """Return one record for each published endpoint: a host name that gets other addresses is not withdrawn."""
-    return frozenset((service_state.service.fqdn, *selection.record_of(key)) for key in service_state.published)
+    return frozenset((publisher.definition.fqdn, *selection.record_of(key)) for key in publisher.published)
 
 
 def _forget(withdrawn: dict[Record, tuple[float, int]], now_s: float) -> None:

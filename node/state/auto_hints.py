@@ -5,7 +5,15 @@ from collections.abc import Iterator
 
 import msgspec
 
-from node.state.state import State, addresses_of, answering_service
+from node.state.state import (
+    ServiceState,
+    State,
+    addresses_of,
+    answering_publisher,
+    find_publisher,
+    get_publisher,
+    possible_values,
+)
 from node.zone.address_hints import SVCB_TYPES, auto_targets, effective_target, filled_rdata, iter_literal_hints
 from node.zone.budget import charge, scan
 from node.zone.dnssec.signatures import Finding
@@ -59,34 +67,34 @@ def answers_vary(state: State, zone: Name, name: Name) -> bool:
     for row in scan(state.class_rrsets.get(name, ())):
         if row.zone == zone and row.rrset.type in (A, AAAA, CNAME):
             return True
-    service_state = state.services.get(name)
-    if service_state is None or service_state.service.zone != zone:
+    publisher = find_publisher(state, name)
+    if publisher is None or publisher.zone != zone:
         return False
-    service = answering_service(state, service_state).service
-    if service.selection != "all" or service.prefer != "none":
+    answering = answering_publisher(state, publisher)
+    if isinstance(answering, ServiceState) and answering.service.chooses_endpoints:
         return True
     # An ALIAS also gets the addresses that classes have at its service.
-    inherited = () if service.fqdn == name else state.whole.class_rrsets.get(service.fqdn, ())
+    inherited = () if answering is publisher else state.whole.class_rrsets.get(answering.definition.fqdn, ())
     return any(row.rrset.type in (A, AAAA) for row in scan(inherited))
 
 
 def count_followers(state: State, fqdn: Name) -> int:
-    """Return how many RRsets with automatic hints change with the addresses of a service."""
-    service_state = state.services.get(fqdn)
-    zone = None if service_state is None else state.zones.get(service_state.service.zone)
+    """Return how many RRsets with automatic hints change with the addresses of a service or ALIAS."""
+    publisher = find_publisher(state, fqdn)
+    zone = None if publisher is None else state.zones.get(publisher.zone)
     return 0 if zone is None else len(zone.hint_followers.get(fqdn, ()))
 
 
 def key_weight(state: State, fqdn: Name) -> int:
-    """Return how many names each name counts as that changes with a service; more than 1 in a zone with slow keys."""
-    service_state = state.services.get(fqdn)
-    signing = None if service_state is None else state.signing.get(service_state.service.zone)
+    """Return how many names each name counts as that changes with a publisher; more than 1 in a zone with slow keys."""
+    publisher = find_publisher(state, fqdn)
+    signing = None if publisher is None else state.signing.get(publisher.zone)
     return 1 if signing is None else signing.name_weight
 
 
 def evaluation_cost(state: State, fqdn: Name, index: int) -> int:
-    """Return how many services this one counts as after the entry at ``index`` has evaluated it."""
-    if state.services[fqdn].published_index != index:
+    """Return how many publishers this one counts as after the entry at ``index`` has evaluated it."""
+    if get_publisher(state, fqdn).published_index != index:
         return 1
     return (1 + count_followers(state, fqdn)) * key_weight(state, fqdn)
 
@@ -121,11 +129,12 @@ def _iter_hint_warnings(state: State, zone: Zone, rrset: RRset) -> Iterator[str]
     yield from iter_hint_omissions(state, zone.name, rrset)
     for rdata in rrset.rdatas:
         target = effective_target(rrset.name, rdata)
-        service_state = state.services.get(target)
-        if service_state is None:
+        publisher = find_publisher(state, target)
+        if publisher is None:
             continue
-        keys = (*(key for key, _ in service_state.endpoints), *service_state.service.fallback)
-        addresses = {address for key in keys for address in addresses_of(service_state, key)}
+        addresses = {
+            address for value in possible_values(publisher) for address in addresses_of(publisher, value)
+        }
         for key, packed in iter_literal_hints(rdata):
             address = str(ipaddress.ip_address(packed))
             if address in addresses:

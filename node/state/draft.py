@@ -4,7 +4,7 @@ Each entry has its own ``Draft``, which is dropped if the command is refused. So
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 from math import inf
@@ -21,6 +21,7 @@ from node.state.model.command import BatchCommand, ChangeZone, CommitImport, Ent
 from node.state.state import (
     EVENTS_MAX,
     Accepted,
+    AliasState,
     Applied,
     Changed,
     Delivery,
@@ -32,7 +33,7 @@ from node.state.state import (
     StagedImport,
     State,
     describe_owner,
-    is_alias,
+    find_publisher,
     is_automatic,
     is_catalog,
     is_read_only,
@@ -109,7 +110,7 @@ class Draft:
         """Catalogs that this entry put or deleted, and whether by force."""
         self.changed_delegations: set[Name] = set()
         """Signed zones in which somebody may have removed NS records."""
-        self.changed_aliases: dict[tuple[Name, Name], tuple[RRset | None, RRset | None]] = {}
+        self.changed_alias_records: dict[tuple[Name, Name], tuple[RRset | None, RRset | None]] = {}
         """The enabled ALIAS records before and after the present command, by zone and name, if they differ."""
         self.writable: set[Name] = set()
         """Zones that only the cluster writes, while it does so."""
@@ -117,18 +118,19 @@ class Draft:
         """For each zone the names at which its RRsets may differ; None for any."""
         self.grown_zones: set[Name] = set()
         """Zones whose ``State.usage`` grew; known after the command."""
-        self.defined_services: dict[Name, None] = {}
-        """Services that this entry created or changed, if any service has host names."""
-        self.stale_services: set[Name] = set()
-        """Services whose host names ``follow_changes`` must evaluate again."""
+        self.defined_publishers: dict[Name, None] = {}
+        """Services and ALIAS records that this entry created or changed, if any has host names."""
+        self.stale_publishers: set[Name] = set()
+        """Publishers whose host names ``follow_changes`` must evaluate again."""
         self.followed_zones: set[str] = set()
-        """Zones that changed only because their services follow a host name; known after ``following``."""
+        """Zones that changed only because their publishers follow a host name; known after ``following``."""
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
         self._digests: list[tuple[Name, int]] = []
         self._services: dict[Name, None] = {}
+        self._aliases: dict[Name, None] = {}
         self._leases: dict[LeaseKey, None] = {}
-        self._touched: dict[str, dict[Any, None]] = {"services": self._services}
+        self._touched: dict[str, dict[Any, None]] = {"services": self._services, "aliases": self._aliases}
         """The keys that were written, by table. A dict keeps their order, which a set would not."""
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
         self._hint_targets: dict[tuple[Name, Name], None] = {}
@@ -142,6 +144,11 @@ class Draft:
         return self._services.keys()
 
     @property
+    def changed_publishers(self) -> Collection[Name]:
+        """The services and ALIAS records that changed so far."""
+        return self._services | self._aliases if self._aliases else self._services.keys()
+
+    @property
     def changed_leases(self) -> Collection[LeaseKey]:
         """The leases that were granted, renewed or ended so far."""
         return self._leases.keys()
@@ -150,11 +157,6 @@ class Draft:
     def has_touched_rows(self) -> bool:
         """Whether any table has ``touched_keys``."""
         return any(self._touched.values())
-
-    @property
-    def event_count(self) -> int:
-        """The number of events so far."""
-        return len(self._events)
 
     def update(self, **fields: Any) -> None:
         """Replace fields of the State. The audit log misses rows that change this way: use ``put_row`` for them."""
@@ -191,17 +193,10 @@ class Draft:
             )
         )
 
-    def drop_events(self, first: int, is_dropped: Callable[[Event], bool]) -> None:
-        """Remove some of the events from the number ``first`` on."""
-        kept = [event for event in self._events[first:] if not is_dropped(event)]
-        self._events[first:] = [
-            msgspec.structs.replace(event, number=number) for number, event in enumerate(kept, first)
-        ]
-
     def _zone_of_service(self, text: str) -> str:
         fqdn = from_text(text)
-        service_state = self.state.services.get(fqdn) or self.base.services.get(fqdn)
-        return "" if service_state is None else to_text(service_state.service.zone)
+        publisher = find_publisher(self.state, fqdn) or find_publisher(self.base, fqdn)
+        return "" if publisher is None else to_text(publisher.zone)
 
     @contextmanager
     def following(self) -> Iterator[None]:
@@ -225,25 +220,34 @@ class Draft:
         if new is not None and (old is None or old.service is not new.service):
             self.refresh_hints(new.service.zone, fqdn)
 
+    def put_alias(self, alias: AliasState) -> None:
+        """Put an ALIAS into the State, and record that it changed."""
+        self.put_row("aliases", alias.definition.fqdn, alias)
+        if alias.index == self.index:
+            self.refresh_hints(alias.zone, alias.definition.fqdn)
+
+    def mark_publisher(self, fqdn: Name) -> None:
+        """Record that the answers of a service or ALIAS may have changed, although its row did not."""
+        if fqdn in self.state.aliases:
+            self._aliases[fqdn] = None
+        else:
+            self.mark_service(fqdn)
+
     def put_zone(self, zone: Zone, touched: Collection[Name] | None = None) -> None:
         """Put a zone version in which only RRsets at the names ``touched`` may differ, None for any.
 
-        Refuses the entry if the zone is read-only and has a service, whose addresses could not change.
+        Refuses the entry if the zone is read-only and has a service or ALIAS, whose addresses could not change.
         """
         charge(_ZONE_VERSION_STEPS)
         is_generated = is_automatic(self.state, zone.name)
         is_frozen = is_generated or is_signed_elsewhere(self.state, zone)
-        service_name = min(services_in(self, zone.name), default=None) if is_frozen else None
-        if service_name is not None:
-            why = f"{describe_owner(self.state, service_name)} changes its records"
+        fqdn = min(publishers_in(self, zone.name), default=None) if is_frozen else None
+        if fqdn is not None:
+            why = f"{describe_owner(self.state, fqdn)} changes its records"
             read_only_as = why_read_only(self.state, zone.name)
             detail = f"{to_text(zone.name)} cannot be {read_only_as}: {why}"
-            hint = (
-                "qdns record remove {} ALIAS"
-                if is_alias(self.state, service_name)
-                else "qdns service delete {}"
-            )
-            self._refusal = self.refused("conflict", detail, hint.format(to_text(service_name)))
+            hint = "qdns record remove {} ALIAS" if fqdn in self.state.aliases else "qdns service delete {}"
+            self._refusal = self.refused("conflict", detail, hint.format(to_text(fqdn)))
         if is_generated and zone.name not in self.writable:
             self._refusal = self.refuse_read_only(zone.name)
         before = self.state.zones.get(zone.name)
@@ -264,14 +268,14 @@ class Draft:
             self._follow_change(before, zone, touched)
 
     def note_aliases(self, before: Zone, after: Zone, touched: Collection[Name] | None = None) -> None:
-        """Add to ``changed_aliases`` what differs between two versions of a zone at the names ``touched``."""
+        """Add to ``changed_alias_records`` what differs between two versions of a zone at the names ``touched``."""
         # The copy of an import shares its map with the zone only until a snapshot, and all nodes must charge the same.
         if touched is not None and before.aliases is after.aliases:
             return
         for name in scan({*before.aliases, *after.aliases} if touched is None else touched):
             old, new = before.aliases.get(name), after.aliases.get(name)
             if old != new:
-                self.changed_aliases[after.name, name] = old, new
+                self.changed_alias_records[after.name, name] = old, new
 
     def _follow_change(self, before: Zone, zone: Zone, touched: Collection[Name] | None) -> None:
         """Update what depends on a zone's records: delegations, signals, and what push targets must remove."""
@@ -579,6 +583,7 @@ class Draft:
             names=tuple(self._names),
             zones=tuple(self.changed_zones),
             services=tuple(self._services),
+            aliases=tuple(self._aliases),
             events=tuple(self._events),
             leases=tuple(self._leases),
             imports=self.state.imports is not self.base.imports,
@@ -640,11 +645,22 @@ def _name_servers(zone: Zone) -> set[Name]:
 def services_in(draft: Draft, zone: Name) -> list[Name]:
     """Return the names of the services in a zone, in any order. If it had none, only this entry can have added some."""
     services = draft.state.services
-    before = draft.base.zones.get(zone)
-    had_any = (zone, "services") in draft.base.usage or (before is not None and bool(before.aliases))
-    fqdns = services if had_any else draft.changed_services
+    fqdns = services if (zone, "services") in draft.base.usage else draft.changed_services
     candidates = filter(None, map(services.get, scan(fqdns)))
     return [candidate.service.fqdn for candidate in candidates if candidate.service.zone == zone]
+
+
+def publishers_in(draft: Draft, zone: Name) -> list[Name]:
+    """Return the names of the services and ALIAS records in a zone, in any order.
+
+    ``State.aliases`` follows at the end of a command, so these are the ALIAS records from before the present one.
+    """
+    aliases, before = draft.state.aliases, draft.base.zones.get(zone)
+    fqdns = scan({*draft.touched_keys("aliases"), *(() if before is None else before.aliases)})
+    return [
+        *services_in(draft, zone),
+        *(fqdn for fqdn in fqdns if fqdn in aliases and aliases[fqdn].zone == zone),
+    ]
 
 
 def _is_comparable(zone: Zone) -> bool:

@@ -22,7 +22,7 @@ def describe_host(name: str, host: HostState) -> str:
     if status == "pending":
         return "waiting for a majority of the nodes to look it up"
     if not host.lookup:
-        return "from this cluster's zones" if host.service is None else "from a service of this cluster"
+        return "from this cluster's zones" if host.publisher is None else "from a service of this cluster"
     if host.basis == "differing":
         source = "the nodes disagree, so the addresses that most of them found are used, or else those of the first node"
     elif host.basis != "majority":

@@ -12,8 +12,8 @@ from immutables import Map
 from msgspec.structs import replace
 
 from node.health.hosts import FAMILY_ADDRESSES_MAX, NO_ADDRESS, HostState, limit_addresses
-from node.health.service import Service, host_names
-from node.state.state import ServiceState, State, Watch, is_served
+from node.health.service import Alias, Service, host_names
+from node.state.state import AliasState, Publisher, State, Watch, find_publisher, is_served, iter_publishers
 from node.zone.budget import charge
 from node.zone.name import (
     NAME_BYTES_MAX,
@@ -41,22 +41,22 @@ class HostTarget(NamedTuple):
     names: tuple[Name, ...] = ()
     """The names that were read in our zones."""
     addresses: tuple[str, ...] = ()
-    service: Name | None = None
+    publisher: Name | None = None
     lookup: str = ""
     """A name that other servers answer."""
     problem: str = ""
 
 
-def readable_zones(service: Service, host: str, own_zones: tuple[Name, ...] | None) -> tuple[Name, ...] | None:
-    """Return ``HostState.zones`` for a new host name; ``own_zones`` is that of the ``Entry``.
+def readable_zones(zone: Name, host: str, own_zones: tuple[Name, ...] | None) -> tuple[Name, ...] | None:
+    """Return ``HostState.zones`` for a new host name of a publisher in ``zone``; ``own_zones`` is that of the ``Entry``.
 
     A client does not read the zones of other tenants from the State. It would learn addresses that its lookups must
-    not reveal, and each of their writes would have to follow up its services.
+    not reveal, and each of their writes would have to follow up its host names.
     """
     if own_zones is None:
         return None
     above_host = (name for name in iter_ancestors(from_text(host)) if name in own_zones)
-    return tuple(sorted({service.zone, *above_host}))
+    return tuple(sorted({zone, *above_host}))
 
 
 def find_target(state: State, host: str, zones: Collection[Name] | None) -> HostTarget:
@@ -65,9 +65,9 @@ def find_target(state: State, host: str, zones: Collection[Name] | None) -> Host
     names: list[Name] = []
     while len(names) <= CNAMES_MAX and name not in names:
         charge(20 + len(name))
-        service_state = state.services.get(name)
-        if service_state is not None and (zones is None or service_state.service.zone in zones):
-            return HostTarget((*names, name), service=name)
+        publisher = find_publisher(state, name)
+        if publisher is not None and (zones is None or publisher.zone in zones):
+            return HostTarget((*names, name), publisher=name)
         apex = next((above for above in iter_ancestors(name) if above in state.zones), None)
         if apex is None or (zones is not None and apex not in zones):
             return HostTarget(tuple(names), lookup=plain(name))
@@ -92,11 +92,11 @@ def _read_zone(state: State, zone: Zone, name: Name) -> HostTarget | Name:
             return renamed if len(renamed) <= NAME_BYTES_MAX else HostTarget(problem=NO_ADDRESS)
     # A wildcard answers only below the closest name that exists (RFC 4592 section 3.3.1).
     encloser = next(
-        (above for above in path if _is_visible(zone, above) or _is_kept_by_service(state, zone, above)), name
+        (above for above in path if _is_visible(zone, above) or _is_kept_by_publisher(state, zone, above)), name
     )
     owner = name if encloser == name else Name(b"\x01*" + encloser)
-    if _has_service(state, zone, owner):
-        return HostTarget(service=owner)
+    if _has_publisher(state, zone, owner):
+        return HostTarget(publisher=owner)
     if targets := _rdatas(zone, owner, CNAME):
         return Name(targets[0].lower())
     # Records are sorted, so the first ones are those that ``limit_addresses`` keeps.
@@ -120,55 +120,61 @@ def _is_visible(zone: Zone, name: Name) -> bool:
     return (zone.node(name) or NO_NODE).is_visible
 
 
-def _has_service(state: State, zone: Zone, name: Name) -> bool:
-    service_state = state.services.get(name)
-    return service_state is not None and service_state.service.zone == zone.name
+def _has_publisher(state: State, zone: Zone, name: Name) -> bool:
+    publisher = find_publisher(state, name)
+    return publisher is not None and publisher.zone == zone.name
 
 
-def _is_kept_by_service(state: State, zone: Zone, name: Name) -> bool:
-    """Return whether a service is at or below a name, which then exists also while nothing is published."""
-    return _has_service(state, zone, name) or (zone.name, name) in state.service_ancestors
+def _is_kept_by_publisher(state: State, zone: Zone, name: Name) -> bool:
+    """Return whether a publisher is at or below a name, which then exists also while nothing is published."""
+    return _has_publisher(state, zone, name) or (zone.name, name) in state.publisher_ancestors
 
 
-def _ancestor_keys(service_state: ServiceState | None) -> list[tuple[Name, Name]]:
-    """Return the keys of ``State.service_ancestors`` that count a service."""
-    if service_state is None:
+def _ancestor_keys(publisher: Publisher | None) -> list[tuple[Name, Name]]:
+    """Return the keys of ``State.publisher_ancestors`` that count a publisher."""
+    if publisher is None:
         return []
-    fqdn, zone = service_state.service.fqdn, service_state.service.zone
+    fqdn, zone = publisher.definition.fqdn, publisher.zone
     return [(zone, above) for above in iter_ancestors(fqdn) if len(zone) < len(above) < len(fqdn)]
 
 
-def with_ancestors(state: State, old: ServiceState | None, new: ServiceState | None) -> State:
-    """Return the State whose ``service_ancestors`` count the service ``new``, and no longer ``old``."""
+def with_ancestors(state: State, old: Publisher | None, new: Publisher | None) -> State:
+    """Return the State whose ``publisher_ancestors`` count the publisher ``new``, and no longer ``old``."""
     old_keys, new_keys = _ancestor_keys(old), _ancestor_keys(new)
     if old_keys == new_keys:
         return state
     charge(3 * (len(old_keys) + len(new_keys)))
-    counts = state.service_ancestors.mutate()
+    counts = state.publisher_ancestors.mutate()
     for key in old_keys:
         if others := counts.pop(key, 1) - 1:
             counts[key] = others
     for key in new_keys:
         counts[key] = counts.get(key, 0) + 1
-    return replace(state, service_ancestors=counts.finish())
+    return replace(state, publisher_ancestors=counts.finish())
 
 
-def names_to_look_up(state: State, service: Service, own_zones: tuple[Name, ...] | None) -> tuple[str, ...]:
-    """Return the names for ``PutService.first_addresses``; ``own_zones`` is that of the ``Entry``."""
-    old = state.whole.services.get(service.fqdn)
-    kept = old.hosts if old is not None and old.service.family == service.family else {}
-    new_hosts = (host for host in host_names(service) if host not in kept)
-    targets = (find_target(state.whole, host, readable_zones(service, host, own_zones)) for host in new_hosts)
+def names_to_look_up(
+    state: State, definition: Service | Alias, own_zones: tuple[Name, ...] | None
+) -> tuple[str, ...]:
+    """Return the names for the ``first_addresses`` of a command; ``own_zones`` is that of the ``Entry``."""
+    # A service that replaces an ALIAS starts without its addresses, also if it has the same host name.
+    table = state.whole.aliases if isinstance(definition, Alias) else state.whole.services
+    old = table.get(definition.fqdn)
+    kept = old.hosts if old is not None and old.definition.family == definition.family else {}
+    new_hosts = (host for host in host_names(definition) if host not in kept)
+    targets = (
+        find_target(state.whole, host, readable_zones(definition.zone, host, own_zones)) for host in new_hosts
+    )
     return tuple(dict.fromkeys(target.lookup for target in targets if target.lookup))
 
 
 # --- watches --------------------------------------------------------------------------------------
 
 
-def watches_of(service_state: ServiceState | None) -> set[Watch]:
-    """Return the changes that can affect the host names of a service."""
+def watches_of(publisher: Publisher | None) -> set[Watch]:
+    """Return the changes that can affect the host names of a publisher."""
     watches: set[Watch] = set()
-    for host in () if service_state is None else service_state.hosts.values():
+    for host in () if publisher is None else publisher.hosts.values():
         charge(5 + len(host.lookup) + sum(map(len, host.names)))
         for watch in _iter_watches(host):
             if host.zones is None or any(is_within(watch[0], zone) for zone in host.zones):
@@ -180,8 +186,8 @@ def _iter_watches(host: HostState) -> Iterator[Watch]:
     for name in host.names:
         yield name, "name"
         yield from ((above, "below") for above in iter_ancestors(name))
-    if host.service is not None:
-        yield host.service, "name"
+    if host.publisher is not None:
+        yield host.publisher, "name"
     if host.lookup:
         name = from_text(host.lookup)
         yield name, "name"
@@ -189,7 +195,7 @@ def _iter_watches(host: HostState) -> Iterator[Watch]:
 
 
 def with_watches(state: State, fqdn: Name, before: set[Watch], after: set[Watch]) -> State:
-    """Return the State in which a service has the watches ``after``, and no longer ``before``."""
+    """Return the State in which a publisher has the watches ``after``, and no longer ``before``."""
     if before == after:
         return state
     charge(3 * len(before ^ after))
@@ -205,12 +211,12 @@ def with_watches(state: State, fqdn: Name, before: set[Watch], after: set[Watch]
 
 
 def with_watchers(state: State) -> State:
-    """Return a State from a snapshot or backup with its ``watchers`` and ``service_ancestors``."""
-    counts = Counter(key for service_state in state.services.values() for key in _ancestor_keys(service_state))
-    state = replace(state, service_ancestors=Map(counts))
-    for fqdn, service_state in state.services.items():
-        if service_state.hosts:
-            state = with_watches(state, fqdn, set(), watches_of(service_state))
+    """Return a State from a snapshot or backup with its ``watchers`` and ``publisher_ancestors``."""
+    counts = Counter(key for _, publisher in iter_publishers(state) for key in _ancestor_keys(publisher))
+    state = replace(state, publisher_ancestors=Map(counts))
+    for fqdn, publisher in iter_publishers(state):
+        if publisher.hosts:
+            state = with_watches(state, fqdn, set(), watches_of(publisher))
     return state
 
 
@@ -230,7 +236,7 @@ def zone_changes(before: State, after: State, apex: Name, names: Collection[Name
             continue
         if _differ(old, new, name, (DNAME,) if name == apex else (DNAME, NS)):
             yield name, "below"
-        if not _has_service(after, new, name) and _differ(old, new, name, (A, AAAA, CNAME)):
+        if not _has_publisher(after, new, name) and _differ(old, new, name, (A, AAAA, CNAME)):
             yield name, "name"
             if is_wildcard(name):
                 yield parent(name), "below"
@@ -238,7 +244,7 @@ def zone_changes(before: State, after: State, apex: Name, names: Collection[Name
         for above in iter_ancestors(name):
             if _is_visible(old, above) == _is_visible(new, above):
                 break
-            if not _is_kept_by_service(after, new, above):
+            if not _is_kept_by_publisher(after, new, above):
                 yield above, "below"
 
 
@@ -247,31 +253,37 @@ def _differ(old: Zone, new: Zone, name: Name, types: tuple[int, ...]) -> bool:
 
 
 def ancestor_changes(before: State, after: State, fqdn: Name) -> Iterator[Watch]:
-    """Yield the names above a service that came or went with it. They decide where wildcards apply."""
-    if before.service_ancestors is after.service_ancestors:
+    """Yield the names above a publisher that came or went with it. They decide where wildcards apply."""
+    if before.publisher_ancestors is after.publisher_ancestors:
         return
-    for zone, name in (*_ancestor_keys(before.services.get(fqdn)), *_ancestor_keys(after.services.get(fqdn))):
-        if ((zone, name) in before.service_ancestors) != ((zone, name) in after.service_ancestors):
+    for zone, name in (
+        *_ancestor_keys(find_publisher(before, fqdn)),
+        *_ancestor_keys(find_publisher(after, fqdn)),
+    ):
+        if ((zone, name) in before.publisher_ancestors) != ((zone, name) in after.publisher_ancestors):
             yield name, "below"
 
 
-def service_changes(fqdn: Name, old: ServiceState | None, new: ServiceState | None) -> Iterator[Watch]:
-    """Yield what changed between two versions of a service. Most votes change nothing."""
-    if old is None or new is None or old.service.zone != new.service.zone:
+def publisher_changes(fqdn: Name, old: Publisher | None, new: Publisher | None) -> Iterator[Watch]:
+    """Yield what changed between two versions of a publisher. Most votes change nothing."""
+    if old is None or new is None or old.zone != new.zone:
         yield fqdn, "name"
         yield parent(fqdn) if is_wildcard(fqdn) else fqdn, "below"
     elif _answer_inputs(old) != _answer_inputs(new):
         yield fqdn, "name"
 
 
-def _answer_inputs(service_state: ServiceState) -> tuple[object, ...]:
-    """Return all that the answers of a service depend on, also those by class and weight."""
+def _answer_inputs(publisher: Publisher) -> tuple[object, ...]:
+    """Return all that the answers of a publisher depend on, also those by class and weight."""
+    hosts = [(host.addresses, host.publisher, host.levels, host.problem) for host in publisher.hosts.values()]
+    if isinstance(publisher, AliasState):
+        return publisher.definition, publisher.is_down, hosts
     return (
-        service_state.service,
-        service_state.published,
-        service_state.is_down,
-        service_state.overrides,
-        service_state.maintenance,
-        [endpoint.verdict for _, endpoint in service_state.endpoints],
-        [(host.addresses, host.service, host.levels, host.problem) for host in service_state.hosts.values()],
+        publisher.service,
+        publisher.published,
+        publisher.is_down,
+        publisher.overrides,
+        publisher.maintenance,
+        [endpoint.verdict for _, endpoint in publisher.endpoints],
+        hosts,
     )

@@ -7,7 +7,7 @@ import msgspec
 
 from node.health.fail_open import write_fail_open
 from node.health.selection import Reason, Selection, family_service, split_families
-from node.health.service import Endpoint, Maintenance, Override, Service, alias_target
+from node.health.service import Endpoint, Maintenance, Override, Service
 from node.health.verdict import evaluate_votes
 from node.state.apply.health_evaluation import ISOLATED, current_selection
 from node.state.apply.overrides import OVERRIDE_TEXTS
@@ -19,9 +19,11 @@ from node.state.state import (
     EndpointState,
     Event,
     MissingVote,
+    Publisher,
     ServiceState,
     State,
     addresses_of,
+    get_publisher,
     iter_events_after,
 )
 from node.util.text import pluralize
@@ -74,13 +76,17 @@ class Explanation(msgspec.Struct, frozen=True):
     """The TTL of each record of an answer."""
 
 
+def explain_publisher(state: State, publisher: Publisher) -> tuple[EndpointExplanation, ...]:
+    """Explain the endpoints of a service, or the target of an ALIAS."""
+    if isinstance(publisher, ServiceState):
+        return explain_service(state, publisher)
+    target, has_addresses = publisher.definition.target, bool(publisher.published)
+    lines = (Line(0, f"it is an ALIAS of {target}"), *_host_lines(state, publisher, target))
+    return (EndpointExplanation(target, has_addresses, "up" if has_addresses else "down", lines),)
+
+
 def explain_service(state: State, service_state: ServiceState) -> tuple[EndpointExplanation, ...]:
     """Explain every endpoint of a service, in the service's order."""
-    target = alias_target(service_state.service)
-    if target is not None:
-        alias_lines = (Line(0, f"it is an ALIAS of {target}"), *_host_lines(state, service_state, target))
-        has_addresses = bool(addresses_of(service_state, target))
-        return (EndpointExplanation(target, has_addresses, "up" if has_addresses else "down", alias_lines),)
     reasons = dict(current_selection(service_state).reasons)
     states = dict(service_state.endpoints)
     votes = sum(len(endpoint_state.votes) for _, endpoint_state in service_state.endpoints)
@@ -127,10 +133,11 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
         place = f"is in DNS at {pluralize(len(names_with_address), 'name')}{more}"
     lines = [Line(0, f"{address} {place}")]
     endpoints = []
-    for fqdn in sorted(state.services, key=sort_key):
-        service_state = state.services[fqdn]
-        keys = {key for key, _ in service_state.endpoints if address in addresses_of(service_state, key)}
-        for endpoint in explain_service(state, service_state) if keys else ():
+    for fqdn in sorted((*state.services, *state.aliases), key=sort_key):
+        publisher = get_publisher(state, fqdn)
+        candidates = dict(publisher.endpoints) if isinstance(publisher, ServiceState) else publisher.hosts
+        keys = {key for key in candidates if address in addresses_of(publisher, key)}
+        for endpoint in explain_publisher(state, publisher) if keys else ():
             if endpoint.address in keys:
                 first = Line(0, f"{plain(fqdn)}: {endpoint.lines[0].text}")
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
@@ -171,9 +178,9 @@ _HEADLINES: Mapping[Reason, str] = {
 }
 
 
-def _host_lines(state: State, service_state: ServiceState, name: str) -> Iterator[Line]:
+def _host_lines(state: State, publisher: Publisher, name: str) -> Iterator[Line]:
     """Explain the addresses of an endpoint or fallback if it is a host name."""
-    host = service_state.hosts.get(name)
+    host = publisher.hosts.get(name)
     if host is None:
         return
     since = f" (since {format_time(host.unresolved_ms)})" if host.unresolved_ms else ""
@@ -383,7 +390,7 @@ def _change_lines(
         yield Line(1, "it is published earlier if no better endpoint is left")
     elif service.check.kind == "none":
         host = service_state.hosts.get(address)
-        if host is not None and host.service is not None:
+        if host is not None and host.publisher is not None:
             yield Line(1, "it is a service, and is down while all of its own endpoints are")
     elif service.check.kind == "push":
         yield Line(1, _report_text(service, endpoint.verdict))

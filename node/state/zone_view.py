@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import find_entry
-from node.state.state import AuditEntry, AuditLog, Event, ServiceState, State, ZoneView
+from node.state.state import AnyPublisher, AuditEntry, AuditLog, Event, State, ZoneView, with_hosts
 from node.zone.name import Name, to_text
 
 T = TypeVar("T")
@@ -28,13 +28,8 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     old, zones, services, leases = view.source, view.readable, view.services, view.leases
     texts = {to_text(zone) for zone in zones}
     if state.services is not old.services:
-        services = Map(
-            {
-                fqdn: _hide_lookups(service_state)
-                for fqdn, service_state in state.services.items()
-                if service_state.service.zone in zones
-            }
-        )
+        services = _select_publishers(state.services, zones)
+    aliases = view.aliases if state.aliases is old.aliases else _select_publishers(state.aliases, zones)
     if state.leases is not old.leases:
         leases = Map({key: lease for key, lease in state.leases.items() if key.zone in zones})
     objects: dict[str, Any] = {}
@@ -69,6 +64,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         serial_policies=_select(state.serial_policies, zones),
         zone_metadata=_select(state.zone_metadata, zones),
         services=services,
+        aliases=aliases,
         leases=leases,
         class_rrsets=class_rrsets,
         events=events,
@@ -77,20 +73,24 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     )
 
 
-def _hide_lookups(service_state: ServiceState) -> ServiceState:
+def _select_publishers(table: "Map[Name, AnyPublisher]", zones: frozenset[Name]) -> "Map[Name, AnyPublisher]":
+    return Map({fqdn: _hide_lookups(publisher) for fqdn, publisher in table.items() if publisher.zone in zones})
+
+
+def _hide_lookups(publisher: AnyPublisher) -> AnyPublisher:
     """Keep only the agreed addresses of host names that an administrator chose.
 
     Their look-ups have no limits, so the details may name other clients' zones and what internal resolvers say.
     """
-    if all(host.is_limited for host in service_state.hosts.values()):
-        return service_state
+    if all(host.is_limited for host in publisher.hosts.values()):
+        return publisher
     hosts = {
         name: host
         if host.is_limited
         else replace(host, reports=(), problem="", lookup=host.lookup and name, names=())
-        for name, host in service_state.hosts.items()
+        for name, host in publisher.hosts.items()
     }
-    return replace(service_state, hosts=hosts)
+    return with_hosts(publisher, hosts)
 
 
 def readable_audit(state: State) -> AuditLog:

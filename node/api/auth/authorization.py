@@ -30,7 +30,10 @@ from node.state.model.command_types import (
     RevokeUserTokens,
 )
 from node.state.model.token_scopes import Need, allows
-from node.state.state import State
+from node.state.state import (
+    State,
+    find_publisher,
+)
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import KEY_TYPES
@@ -105,14 +108,14 @@ def _affected_zones(command: Command, state: State) -> list[Name | None]:
     if isinstance(command, ZoneCommand | StageImport):
         return [command.zone]
     if isinstance(command, PutService):
-        zone, present = command.service.zone, state.services.get(command.service.fqdn)
-        return [zone] if present is None else [zone, present.service.zone]
+        zone, present = command.service.zone, find_publisher(state, command.service.fqdn)
+        return [zone] if present is None else [zone, present.zone]
     return [_zone_of(state, fqdn) for fqdn in command.own_services()] or [None]
 
 
 def _zone_of(state: State, fqdn: Name) -> Name | None:
-    if fqdn in state.services:
-        return state.services[fqdn].service.zone
+    if publisher := find_publisher(state, fqdn):
+        return publisher.zone
     return next((name for name in iter_ancestors(fqdn) if name in state.zones), None)
 
 

@@ -25,7 +25,7 @@ from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.history import HistoryUnavailable, state_at
 from node.state.model.command import Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
-from node.state.state import Accepted, State, listed_services
+from node.state.state import Accepted, State
 from node.util.cancellation import until_cancelled
 from node.util.validation import Require
 from node.zone.name import Name, plain
@@ -113,7 +113,7 @@ class FailoverBody(TimedBody, kw_only=True):
 def find_endpoints(state: State, patterns: list[str]) -> tuple[EndpointKey, ...]:
     """Return the endpoints that match any pattern, in order. Raises ``Problem``."""
     endpoints: dict[EndpointKey, None] = {}
-    services = [state.services[fqdn].service for fqdn in sort_names(listed_services(state))]
+    services = [state.services[fqdn].service for fqdn in sort_names(state.services)]
     for pattern in dict.fromkeys(patterns):
         before = len(endpoints)
         matching = list(_matching(services, pattern))

@@ -23,7 +23,7 @@ from node.responses.records import RecordLease, RRsetRow, RRsetWritten
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
-from node.state.state import State, is_alias, is_service
+from node.state.state import State
 from node.state.zone_defaults import default_ttl
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
@@ -99,7 +99,7 @@ def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
         comment=rrset.comment,
         disabled=rrset.disabled,
         disabled_rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.disabled_rdatas] or UNSET,
-        managed_by=plain(rrset.name) if rrset.type in SERVICE_TYPES and is_service(state, rrset.name) else None,
+        managed_by=plain(rrset.name) if rrset.type in SERVICE_TYPES and rrset.name in state.services else None,
         index=index,
     )
 
@@ -330,7 +330,7 @@ def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int
 
 def alias_addresses(state: State, zone: Zone, name: Name) -> list[str]:
     """Return the addresses that an ALIAS at this name has in answers now."""
-    rrsets = [zone.get(name, type_) for type_ in (A, AAAA)] if is_alias(state, name) else []
+    rrsets = [zone.get(name, type_) for type_ in (A, AAAA)] if name in state.aliases else []
     return [rdata_to_text(rrset.type, rdata) for rrset in rrsets if rrset is not None for rdata in rrset.rdatas]
 
 

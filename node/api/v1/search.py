@@ -24,7 +24,12 @@ from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
-from node.state.state import ServiceState, State, addresses_of, listed_services
+from node.state.state import (
+    ServiceState,
+    State,
+    addresses_of,
+    has_publisher,
+)
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX
@@ -203,7 +208,7 @@ def _reverse_address(name: Name) -> Network | None:
 def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
     """Yield matching endpoints, zones and records, each in the order of their names."""
     state = context.state()
-    for fqdn in sorted(listed_services(state), key=sort_key):
+    for fqdn in sorted(state.services, key=sort_key):
         yield from _service_rows(state.services[fqdn], query)
     zones = [state.zones[name] for name in sort_names(until_cancelled(state.zones))]
     if query.network is None and query.type is None:
@@ -253,7 +258,9 @@ def _record_rows(context: ApiContext, state: State, zone: Zone, query: SearchQue
         names = (name for name in candidates if query.may_match(name, zone.nodes.get(name, NO_NODE)))
     for name in names:
         for rrset in own_rrsets(state, zone, name):
-            if query.type not in (None, rrset.type) or (rrset.type in SERVICE_TYPES and name in state.services):
+            if query.type not in (None, rrset.type) or (
+                rrset.type in SERVICE_TYPES and has_publisher(state, name)
+            ):
                 continue  # endpoints of services are found on their own
             yield from _rrset_rows(zone.name, rrset, query, "disabled" if rrset.disabled else "")
 

@@ -44,7 +44,6 @@ from node.state.state import (
     Accepted,
     Refused,
     State,
-    is_alias,
     is_served,
 )
 from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
@@ -115,7 +114,7 @@ def _flatten(state: State, zone: Zone, rrsets: Iterator[RRset]) -> Iterator[RRse
             yield served_rrset(rrset)
             continue
         yield msgspec.structs.replace(rrset, disabled=True)
-        if is_alias(state, rrset.name):
+        if rrset.name in state.aliases:
             yield from filter(None, (zone.get(rrset.name, type_) for type_ in (A, AAAA)))
 
 
@@ -152,7 +151,7 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
 
 def _iter_empty_aliases(state: State, zone: Zone) -> Iterator[Finding]:
     for name in sorted(zone.aliases):
-        if not is_alias(state, name):
+        if name not in state.aliases:
             yield Finding(
                 "warning", name, ALIAS, "has no effect in a secondary zone: let the primary send addresses"
             )

@@ -26,7 +26,11 @@ from node.responses.zones import ZoneDetails, ZoneRow, ZoneWritten
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.state import Accepted, State
+from node.state.state import (
+    Accepted,
+    State,
+    has_publisher,
+)
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.lease import without_record
 from node.zone.name import BadName, Name, from_text, plain, relative_text
@@ -152,7 +156,7 @@ def _iter_copied(state: State, template: Zone) -> Iterator[RRset]:
     leases = [key for key in state.leases if key.zone == template.name]
     for rrset in template.iter_rrsets():
         is_own = rrset.name == template.name and rrset.type in (SOA, NS)
-        is_managed = rrset.type in SERVICE_TYPES and rrset.name in state.services
+        is_managed = rrset.type in SERVICE_TYPES and has_publisher(state, rrset.name)
         kept: RRset | None = None if is_own or is_managed or rrset.type in SIGNING_TYPES else rrset
         for key in leases:
             if key.covers(template.name, rrset.name, rrset.type):

@@ -15,7 +15,7 @@ from node.compat.etcd.keys import plain_comment
 from node.compat.powerdns.contents import record_content
 from node.health.service import Service
 from node.state.apply.signing import own_rrsets
-from node.state.state import ServiceState, State, is_service, listed_services
+from node.state.state import ServiceState, State
 from node.zone.files.zone_file import COMMENT_CHARACTERS_MAX
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import AAAA, A, RRset, WrittenComment, WrittenForm, split_records, type_to_text
@@ -43,7 +43,7 @@ def iter_rrset_rows(state: State, order: NameOrder, zone: Zone) -> Iterator[Row]
     """Show every RRset of a zone in canonical order, those of services with all their endpoints."""
     services: set[Name] = set()
     if (zone.name, "services") in state.whole.usage:  # else a search would read all services for each zone
-        services = {name for name, stored in listed_services(state).items() if stored.service.zone == zone.name}
+        services = {name for name, stored in state.services.items() if stored.service.zone == zone.name}
     for name in order.after(zone, None):
         services.discard(name)
         yield from name_rows(state, zone, name)
@@ -54,7 +54,7 @@ def iter_rrset_rows(state: State, order: NameOrder, zone: Zone) -> Iterator[Row]
 
 def shows_endpoints(state: State, name: Name) -> bool:
     """Return whether the records at a name stand for endpoints. Host names cannot, so their records are read-only."""
-    return is_service(state, name) and not state.services[name].hosts
+    return name in state.services and not state.services[name].hosts
 
 
 def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:

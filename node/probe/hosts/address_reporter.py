@@ -13,7 +13,10 @@ from node.health.hosts import HostState
 from node.probe.hosts.host_lookups import HostResult
 from node.state.auto_hints import count_followers
 from node.state.model.command import AddressReport, Command, ReportAddresses
-from node.state.state import State
+from node.state.state import (
+    State,
+    find_publisher,
+)
 from node.zone.name import Name
 from raft.proposal import Committed, Outcome
 
@@ -26,7 +29,7 @@ WITHDRAW_AFTER_S = 180.0
 WITHDRAW_CONTRADICTED_AFTER_S = 15.0
 """The same if a voter does. One lost packet must not end it: that changes a CDN's addresses, or lets a liar decide."""
 _COMPARED_MAX = 250
-"""Number of services that are compared before other tasks get a turn."""
+"""Number of publishers that are compared before other tasks get a turn."""
 
 logger = structlog.get_logger()
 
@@ -51,7 +54,7 @@ class AddressReporter:
         self._wake = asyncio.Event()
 
     def compare(self, fqdns: Iterable[Name]) -> None:
-        """Compare the results for these services with the State soon, and propose those that differ."""
+        """Compare the results for these services and ALIAS records with the State soon, and propose those that differ."""
         self._pending.update(dict.fromkeys(fqdns))
         self._wake.set()
 
@@ -91,18 +94,19 @@ class AddressReporter:
         return True
 
     def _pending_in_turns(self) -> list[Name]:
-        """Return the pending services with their zones taking turns, so that a busy zone does not hold up others."""
-        services = self._state().services
+        """Return the pending publishers with their zones taking turns, so that a busy zone does not hold up others."""
+        state = self._state()
         counts: Counter[Name | None] = Counter()
         turns = {}
         for fqdn in self._pending:
-            zone = services[fqdn].service.zone if fqdn in services else None
+            publisher = find_publisher(state, fqdn)
+            zone = None if publisher is None else publisher.zone
             counts[zone] += 1
             turns[fqdn] = counts[zone]
         return sorted(turns, key=turns.__getitem__)
 
     def _iter_new_reports(self, fqdn: Name) -> Iterator[AddressReport]:
-        stored = self._state().services.get(fqdn)
+        stored = find_publisher(self._state(), fqdn)
         if stored is None:
             return
         for name, host in {host.lookup: host for host in stored.hosts.values() if host.lookup}.items():

@@ -1,7 +1,7 @@
-"""Looks up the host names of all services, each name once and again after its TTL. Only voters do.
+"""Looks up the host names of all services and ALIAS records, each name once and again after its TTL. Only voters do.
 
-What a name gives one service is derived from the answers when it is needed: a limited client's service gets only the
-addresses that it may reach, and a name that leads back to the service gives it none.
+What a name gives one of these publishers is derived from the answers when it is needed: that of a limited client gets
+only the addresses that it may reach, and a name that leads back to the publisher gives it none.
 """
 
 import asyncio
@@ -17,7 +17,12 @@ from node.health.hosts import Family, HostState, in_family, limit_addresses
 from node.probe.hosts.resolver import Answer, Resolver
 from node.probe.hosts.rotation import RotationFilter
 from node.state.host_targets import find_target
-from node.state.state import State
+from node.state.state import (
+    State,
+    find_publisher,
+    get_publisher,
+    has_publisher,
+)
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
 from node.zone.name import Name, from_text, plain
@@ -46,7 +51,7 @@ logger = structlog.get_logger()
 
 
 class HostResult(NamedTuple):
-    """What a host name gives one service."""
+    """What a host name gives one publisher."""
 
     addresses: tuple[str, ...] | None
     """As ``limit_addresses`` returns them; empty if the name has none, None if this node does not know."""
@@ -69,10 +74,10 @@ class HostLookup:
 
     name: Name
     zone: Name
-    """The zone whose share of the lookups it uses: that of its first service."""
+    """The zone whose share of the lookups it uses: that of its first publisher."""
     is_limited: bool = False
     """Whether only limited clients have asked for it."""
-    services: set[Name] = field(default_factory=set)
+    publishers: set[Name] = field(default_factory=set)
     families: dict[int, RotationFilter] = field(default_factory=dict)
     """By record type. A family is missing until it has had a result."""
     cnames: tuple[Name, ...] = ()
@@ -143,7 +148,7 @@ class HostLookups:
         clock_s: Callable[[], float],
         on_result: Callable[[Iterable[Name]], None],
     ) -> None:
-        """``on_result`` gets the services of a name whose results may have changed."""
+        """``on_result`` gets the publishers of a name whose results may have changed."""
         self.resolver = resolver
         self._node = node
         self._state = state
@@ -154,7 +159,7 @@ class HostLookups:
         self._hosts: dict[str, HostLookup] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._names: dict[Name, set[str]] = {}
-        """The keys of ``_hosts`` that each service uses."""
+        """The keys of ``_hosts`` that each publisher uses."""
         self._failing: dict[str, None] = {}
         """Names whose last two lookups failed; a single failure is no problem of the node."""
         self._slots: WeakValueDictionary[tuple[_Queue, bool, Name | None], asyncio.Semaphore] = (
@@ -175,20 +180,20 @@ class HostLookups:
         faults.end("lookup_failed")
 
     def refresh(self, fqdns: Iterable[Name] | None = None) -> None:
-        """Start and end the lookups for these services, or for all."""
+        """Start and end the lookups for these publishers, or for all."""
         state = self._state()
         was_voter, self._is_voter = self._is_voter, any(member.name == self._node for member in state.members)
         if fqdns is None or was_voter != self._is_voter:
-            fqdns = (*self._names, *state.services)
+            fqdns = (*self._names, *state.services, *state.aliases)
         for fqdn in fqdns:
-            stored = state.services.get(fqdn)
+            stored = find_publisher(state, fqdn)
             before = self._names.pop(fqdn, set())
             names = set()
             if stored is not None and stored.hosts and self._is_voter:
                 names = self._names[fqdn] = {host.lookup for host in stored.hosts.values() if host.lookup}
                 for host in stored.hosts.values():
                     if host.lookup:
-                        self._add(host.lookup, fqdn, stored.service.zone, is_limited=host.is_limited)
+                        self._add(host.lookup, fqdn, stored.zone, is_limited=host.is_limited)
                 self._on_result((fqdn,))
             for name in before - names:
                 self._remove(name, fqdn)
@@ -205,15 +210,15 @@ class HostLookups:
         faults.begin(Fault("lookup_failed", "warning", text))
 
     def result(self, fqdn: Name, stored: HostState) -> HostResult:
-        """Return what this node has found for a host name of a service."""
+        """Return what this node has found for a host name of a publisher."""
         host = self._hosts.get(stored.lookup)
         if host is None:
             return HostResult(None)
         # After a restart, a family that fails at once has the addresses that this node or the cluster had before.
         own_report = dict(stored.reports).get(self._node)
         former = stored.addresses if own_report is None else own_report.addresses
-        service_state = self._state().services.get(fqdn)
-        family = "both" if service_state is None else service_state.service.family
+        publisher = find_publisher(self._state(), fqdn)
+        family = "both" if publisher is None else publisher.definition.family
         result = self.derive_result(
             host, fqdn, former, family=family, is_limited=stored.is_limited, is_redirected=bool(stored.names)
         )
@@ -227,12 +232,12 @@ class HostLookups:
         if name not in self._hosts:
             self._hosts[name] = HostLookup(from_text(name), zone, is_limited)
             self._tasks[name] = asyncio.create_task(self._follow(name, self._hosts[name]))
-        self._hosts[name].services.add(fqdn)
+        self._hosts[name].publishers.add(fqdn)
         self._hosts[name].is_limited &= is_limited
 
     def _remove(self, name: str, fqdn: Name) -> None:
-        self._hosts[name].services.remove(fqdn)
-        if not self._hosts[name].services:
+        self._hosts[name].publishers.remove(fqdn)
+        if not self._hosts[name].publishers:
             del self._hosts[name]
             self._failing.pop(name, None)
             self._tasks.pop(name).cancel()
@@ -254,15 +259,16 @@ class HostLookups:
                 logger.warning("lookup.failed", host=name, detail=host.error)
             if host.error or host.findings != findings_before or self._clock_s() >= compare_at_s:
                 compare_at_s = self._clock_s() + _COMPARE_S
-                self._on_result(host.services)
+                self._on_result(host.publishers)
             # Lookups that start at the same full second share the turns of the event loop, which saves time.
             await asyncio.sleep(round(next_s) - self._clock_s())
 
     def _may_show_failure(self, name: str) -> bool:
         """Return whether the status may name a failing lookup. Limited clients can read the status, too."""
-        services = self._state().services
-        for fqdn in self._hosts[name].services:
-            hosts = services[fqdn].hosts.values() if fqdn in services else ()
+        state = self._state()
+        for fqdn in self._hosts[name].publishers:
+            publisher = find_publisher(state, fqdn)
+            hosts = () if publisher is None else publisher.hosts.values()
             if any(stored.lookup == name and not _hides_failures(stored) for stored in hosts):
                 return True
         return False
@@ -312,7 +318,7 @@ class HostLookups:
         is_limited: bool,
         is_redirected: bool,
     ) -> HostResult:
-        """Return what a name gives a service. ``former`` has the addresses for a family that has had no result.
+        """Return what a name gives a publisher. ``former`` has the addresses for a family that has had no result.
 
         ``is_redirected``: a CNAME, DNAME or delegation of our zones led to the name. A limited client may have set that.
         """
@@ -340,19 +346,19 @@ class HostLookups:
         return result._replace(error=outage.error, failing_s=self._clock_s() - outage.since_s)
 
     def _leads_back(self, host: HostLookup, fqdn: Name) -> bool:
-        """Return whether a name gets its addresses from the service itself, perhaps through other services.
+        """Return whether a name gets its addresses from the publisher itself, perhaps through others.
 
-        A resolver sees no loop there, as the service answers with addresses. These would confirm themselves forever.
+        A resolver sees no loop there, as the publisher answers with addresses. These would confirm themselves forever.
         """
         state = self._state()
         names = list(dict.fromkeys((host.name, *host.cnames)))
         for name in islice(names, _LOOP_NAMES_MAX):  # the list grows
-            service = name if name in state.services else find_target(state, plain(name), None).service
-            if fqdn in (name, service):
+            publisher = name if has_publisher(state, name) else find_target(state, plain(name), None).publisher
+            if fqdn in (name, publisher):
                 return True
-            if service is None:
+            if publisher is None:
                 continue
-            for inner in state.services[service].hosts.values():
+            for inner in get_publisher(state, publisher).hosts.values():
                 if len(names) >= _LOOP_NAMES_MAX:
                     break
                 names += [further for further in self._next_names(inner) if further not in names]
@@ -360,7 +366,7 @@ class HostLookups:
 
     def _next_names(self, stored: HostState) -> tuple[Name, ...]:
         """Return the names from which a host name gets its addresses."""
-        if stored.service is not None:
-            return (stored.service,)
+        if stored.publisher is not None:
+            return (stored.publisher,)
         host = self._hosts.get(stored.lookup)
         return () if host is None else tuple(dict.fromkeys((host.name, *host.cnames)))

@@ -1,9 +1,9 @@
-"""Keep a service behind each ALIAS record.
+"""Keep ``State.aliases`` equal to the enabled ALIAS records.
 
 To clients an ALIAS is a record like any other. The zone stores it, so rights, conditions, zone files, plans, the audit
-log and undo work as for all records. DNS never shows it. After each command, ``update_services`` gives every enabled
-ALIAS a service with the target as its only endpoint. That service has the target looked up, and writes the A and AAAA
-records. Clients see neither the service nor these records: see ``is_alias``.
+log and undo work as for all records. DNS never shows it. After each command, ``update_aliases`` gives every enabled
+ALIAS a row with the state of its target. ``node.state.apply.hosts`` follows the target and writes the A and AAAA
+records, which clients do not see as records of the zone.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,32 +11,36 @@ from typing import NamedTuple
 
 import msgspec
 
-from node.health.service import Service, canonical_endpoint, is_host_name, make_alias
-from node.state.apply import quotas, services
-from node.state.apply.health_evaluation import format_some
+from node.health.service import TTL_MAX, Alias, canonical_endpoint, is_host_name
+from node.state.apply import hosts, quotas, services
+from node.state.apply.health_evaluation import (
+    format_some,
+    owned_values,
+    remember_removed,
+    with_retired,
+    write_rrsets,
+)
 from node.state.draft import Draft
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import (
     ChangeZone,
     Command,
     CommitImport,
-    DeleteService,
-    PutService,
     PutZone,
     RecordsCommand,
 )
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.model.secondary_types import PromoteZone
-from node.state.state import Accepted, Refused, Result, State, is_alias
+from node.state.state import Accepted, AliasState, Refused, Result, State, find_publisher
 from node.zone.budget import charge, scan
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import AAAA, ALIAS, CNAME, A, RRset
+from node.zone.rrset import ALIAS, RRset
 from node.zone.zone import Replacement
 
 LIMITED_ALIASES_MAX = 400
 """Maximum ALIAS records that one change of a client with a small budget adds or changes. More would exceed it."""
-_DELETION_STEPS = 60
-"""Steps to delete an ALIAS, in addition to those that its service charges."""
+_PUT_STEPS = 230
+_DELETION_STEPS = 115
 
 
 class _Author(NamedTuple):
@@ -52,13 +56,13 @@ def target_of(alias: RRset) -> str:
     return plain(Name(alias.rdatas[0].lower()))
 
 
-def alias_service(zone: Name, alias: RRset) -> Service | None:
-    """Return the service for an ALIAS; None if its target is not a host name."""
+def read_alias(zone: Name, rrset: RRset) -> Alias | None:
+    """Return what an ALIAS record defines; None if its target is not a host name."""
     try:
-        target = canonical_endpoint(target_of(alias))
+        target = canonical_endpoint(target_of(rrset))
     except ValueError:
         return None
-    return make_alias(alias.name, zone, target, alias.ttl) if is_host_name(target) else None
+    return Alias(rrset.name, zone, target, rrset.ttl) if is_host_name(target) else None
 
 
 def iter_written_aliases(state: State, command: RecordsCommand) -> Iterator[RRset]:
@@ -79,41 +83,38 @@ def iter_written_aliases(state: State, command: RecordsCommand) -> Iterator[RRse
 
 
 def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
-    """Refuse a client's command for the service of an ALIAS: only its record decides about it."""
+    """Refuse a client's command for a service at the name of an ALIAS."""
     if command.is_automatic:
         return None
     for fqdn in command.own_services():
-        if is_alias(draft.state, fqdn):
+        if fqdn in draft.state.aliases:
             hint = f"change it with qdns record set, or replace it: qdns service create {plain(fqdn)} --replace"
             return draft.refused("conflict", f"{to_text(fqdn)} is an ALIAS record, not a service", hint)
     return None
 
 
-def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
-    """Create, change and delete the services of the ALIAS records that a command changed; return its final result."""
-    changes, draft.changed_aliases = draft.changed_aliases, {}
+def update_aliases(draft: Draft, command: Command, result: Accepted) -> Result:
+    """Create, change and delete the rows of the ALIAS records that a command changed; return its final result."""
+    changes, draft.changed_alias_records = draft.changed_alias_records, {}
     refusal = quotas.refuse_many_aliases(draft, sorted({zone for zone, _ in changes}))
     if refusal is not None:
         return refusal
-    first_event, author = draft.event_count, _read_author(command, changes)
+    author = _read_author(command, changes)
     unusable: dict[Name, list[RRset]] = {}
     # Deletions come first, so that no new ALIAS takes its addresses from one that goes.
     for zone, name in sorted(changes, key=lambda key: (changes[key][1] is not None, key)):
         before, after = changes[zone, name]
         if after is None:
-            refusal = _delete_service(draft, zone, name)
-        else:
-            refusal = _put_service(draft, author, zone, before, after)
-            if isinstance(command, PromoteZone):
-                # Nobody can correct a secondary zone whose primary is lost, so no ALIAS may prevent its promotion.
-                _allow_loop(draft, name)
-                if refusal is not None:
-                    unusable.setdefault(zone, []).append(after)
-                continue
-        if refusal is not None:
+            _delete_alias(draft, zone, name)
+            continue
+        refusal = _put_alias(draft, author, zone, before, after)
+        if isinstance(command, PromoteZone):
+            # Nobody can correct a secondary zone whose primary is lost, so no ALIAS may prevent its promotion.
+            _allow_loop(draft, name)
+            if refusal is not None:
+                unusable.setdefault(zone, []).append(after)
+        elif refusal is not None:
             return refusal
-    # The event of the zone tells what happened.
-    draft.drop_events(first_event, lambda event: not event.kind.startswith("endpoint."))
     for zone, aliases in unusable.items():
         _disable(draft, zone, aliases)
     draft.make_later_changes()
@@ -131,13 +132,13 @@ def _read_author(command: Command, changes: Iterable[tuple[Name, Name]]) -> _Aut
 
 
 def _allow_loop(draft: Draft, name: Name) -> None:
-    """Let the service of an ALIAS report a loop as an unresolved name, instead of refusing the entry."""
-    draft.defined_services.pop(name, None)
-    draft.stale_services.add(name)
+    """Let an ALIAS report a loop as an unresolved name, instead of refusing the entry."""
+    draft.defined_publishers.pop(name, None)
+    draft.stale_publishers.add(name)
 
 
 def _disable(draft: Draft, apex: Name, aliases: list[RRset]) -> None:
-    """Disable ALIAS records that have no service. No answer changes, so the serial and its signature stay."""
+    """Disable ALIAS records that cannot work. No answer changes, so the serial and its signature stay."""
     zone = draft.state.zones[apex]
     disabled = [
         Replacement(alias.name, ALIAS, msgspec.structs.replace(alias, disabled=True)) for alias in aliases
@@ -146,49 +147,70 @@ def _disable(draft: Draft, apex: Name, aliases: list[RRset]) -> None:
     draft.put_zone(
         draft.with_serial(after, zone.serial, tuple(zone.history)), {alias.name for alias in aliases}
     )
-    draft.changed_aliases.clear()
+    draft.changed_alias_records.clear()
     text, names = to_text(apex), format_some([plain(alias.name) for alias in aliases])
     draft.add_event(
         "zone.aliases_disabled", text, f"{names}: enable each ALIAS to see why it cannot work", zone=text
     )
 
 
-def _delete_service(draft: Draft, apex: Name, name: Name) -> Refused | None:
-    present = draft.state.services.get(name)
-    if present is None or present.service.zone != apex:
-        return None  # the ALIAS was in a secondary zone
+def _delete_alias(draft: Draft, apex: Name, name: Name) -> None:
+    """Forget an ALIAS. The command has removed its addresses already."""
+    old = draft.state.aliases.get(name)
+    if old is None or old.zone != apex:
+        return  # the ALIAS was in a secondary zone
     charge(_DELETION_STEPS)
-    zone = draft.state.zones.get(apex)
-    result = services.delete_service(draft, DeleteService(name))
-    # The command has removed the addresses of the ALIAS already. What is there now has replaced them, and stays.
-    if zone is not None:
-        for type_ in (A, AAAA, CNAME):
-            draft.change_later(apex, Replacement(name, type_, zone.get(name, type_)))
-    return result if isinstance(result, Refused) else None
+    draft.put_row("aliases", name, None)
+    hosts.update_watches(draft, name, old)
+    hosts.report_removed_hosts(draft, old, ())
+    draft.refresh_hints(apex, name)
+    remember_removed(draft, old.definition, owned_values(old))
 
 
-def _put_service(
-    draft: Draft, author: _Author, zone: Name, before: RRset | None, alias: RRset
-) -> Refused | None:
-    text, target = to_text(alias.name), target_of(alias)
-    service = alias_service(zone, alias)
-    if service is None:
+def _put_alias(draft: Draft, author: _Author, zone: Name, before: RRset | None, rrset: RRset) -> Refused | None:
+    fqdn, text, target = rrset.name, to_text(rrset.name), target_of(rrset)
+    alias = read_alias(zone, rrset)
+    if alias is None:
         hint = "give a name such as lb.example.net, without scheme or port; for an address, use A or AAAA"
         return draft.refused("invalid", f"{text} ALIAS: {target} is not a host name", hint)
-    present = draft.state.services.get(alias.name)
-    if present is not None and before is None:
-        hint = f"qdns endpoint add {plain(alias.name)}/{target}"
+    if before is None and find_publisher(draft.state, fqdn) is not None:
+        hint = f"qdns endpoint add {plain(fqdn)}/{target}"
         return draft.refused("conflict", f"{text} is a service, and cannot have an ALIAS", hint)
-    if present is not None and before is not None and target_of(before) != target:
-        # The author of the new target decides whether it is limited, not the author of the former one.
-        draft.put_row("services", alias.name, msgspec.structs.replace(present, has_limited_check=False))
-    # A command can have thousands of ALIAS records, and each service gets only its own addresses.
-    lookups = names_to_look_up(draft.state, service, draft.entry.own_zones)
-    put = PutService(
-        service,
-        is_limited=author.is_limited,
-        limited=(target,) if alias.name in author.limited else (),
-        first_addresses=tuple((name, author.addresses[name]) for name in lookups if name in author.addresses),
-    )
-    result = services.put_service(draft, put)
-    return result if isinstance(result, Refused) else None
+    charge(_PUT_STEPS + (len(fqdn) + len(target)) // 2)
+    if not 1 <= alias.ttl <= TTL_MAX:
+        return draft.refused("invalid", f"{text} ALIAS: the TTL must be 1 to {TTL_MAX}, not {alias.ttl}")
+    if refusal := services.name_problem(draft, alias):
+        return refusal
+    # A command can have thousands of ALIAS records, and each checks only its own addresses.
+    for name in names_to_look_up(draft.state, alias, draft.entry.own_zones):
+        if problem := hosts.addresses_problem(author.addresses.get(name, ())):
+            return draft.refused("invalid", f"{name}: {problem}")
+    old = draft.state.aliases.get(fqdn)
+    if old is None or old.definition != alias:
+        _define(draft, author, old, alias)
+    return None
+
+
+def _define(draft: Draft, author: _Author, old: AliasState | None, alias: Alias) -> None:
+    """Store a new or changed ALIAS, and write its addresses. The event of the zone tells what happened."""
+    if old is not None and old.definition.target == alias.target:
+        new = msgspec.structs.replace(old, definition=alias, index=draft.index)
+    else:
+        is_restored = alias.fqdn in author.limited
+        host = hosts.new_host(
+            draft,
+            old,
+            alias,
+            alias.target,
+            author.addresses,
+            is_limited=author.is_limited,
+            is_restored=is_restored,
+        )
+        new = AliasState(alias, host, draft.index, draft.index)
+    if old is not None:
+        new = with_retired(draft, old, new)
+        hosts.report_removed_hosts(draft, old, new.hosts)
+    draft.put_alias(new)
+    hosts.update_watches(draft, alias.fqdn, old)
+    draft.defined_publishers[alias.fqdn] = None
+    write_rrsets(draft, new)

@@ -21,7 +21,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import Delete, Put
 from node.state.model.secondary_types import FollowCatalog, PromoteZone
-from node.state.state import Refused, State, zone_above
+from node.state.state import Refused, State, find_publisher, zone_above
 from node.zone.name import Name, is_within, iter_ancestors, parent, plain
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import CDNSKEY, CDS, DS, GENERATED_TYPES, NS, type_to_text
@@ -66,8 +66,8 @@ def _iter_own_zones(draft: Draft, command: Command) -> Iterator[Name]:
         yield name
     yield from command.own_zones()
     # These are the zones from before the entry. A batch names those of its new services itself.
-    services = draft.base.services
-    yield from (services[fqdn].service.zone for fqdn in command.own_services() if fqdn in services)
+    publishers = (find_publisher(draft.base, fqdn) for fqdn in command.own_services())
+    yield from (publisher.zone for publisher in publishers if publisher is not None)
 
 
 def _is_member(draft: Draft, catalog: Name, name: Name) -> bool:

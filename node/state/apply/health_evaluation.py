@@ -19,10 +19,20 @@ from node.health import flap_damping
 from node.health.check import Check, describe_check
 from node.health.flap_damping import Hold
 from node.health.selection import Selection, address_rrsets, managed_types, record_of, select
-from node.health.service import Endpoint, Service, alias_target
+from node.health.service import Alias, Endpoint, Service
 from node.health.verdict import HealthVerdict, Rule, evaluate_votes, write_rule
 from node.state.draft import Draft
-from node.state.state import EndpointState, ServiceState, State, possible_values, record_values
+from node.state.state import (
+    AliasState,
+    AnyPublisher,
+    EndpointState,
+    Publisher,
+    ServiceState,
+    State,
+    iter_publishers,
+    possible_values,
+    record_values,
+)
 from node.zone.budget import charge, scan
 from node.zone.name import Name, plain, to_text
 from node.zone.zone import Replacement
@@ -108,25 +118,32 @@ def current_selection(service_state: ServiceState) -> Selection:
 
 
 def endpoint_event(
-    draft: Draft, kind: str, service: Service, address: str, text: str, *, hold: str = "", cause: str = ""
+    draft: Draft,
+    kind: str,
+    service: Service | Alias,
+    address: str,
+    text: str,
+    *,
+    hold: str = "",
+    cause: str = "",
 ) -> None:
-    """Add an event about an endpoint; ``cause`` is what ended a hold: time or operator."""
+    """Add an event about an endpoint, or the target of an ALIAS; ``cause`` is what ended a hold: time or operator."""
     fqdn = to_text(service.fqdn)
     draft.add_event(kind, f"{fqdn} {address}", text, service=fqdn, endpoint=address, hold=hold, cause=cause)
 
 
-def report_published(draft: Draft, before: ServiceState, after: ServiceState) -> None:
+def report_published(draft: Draft, before: Publisher, after: Publisher) -> None:
     """Add an event with the withdrawn and published addresses, the reasons, and a changed TTL."""
     withdrawn = [address for address in before.published if address not in after.published]
     published = [address for address in after.published if address not in before.published]
-    reasons: dict[str, str] = dict(current_selection(after).reasons) if after.service.endpoints else {}
+    reasons = _selection_reasons(after)
     parts = [
         _format_moved(withdrawn, "out", reasons, "no longer an endpoint"),
         _format_moved(published, "in", reasons, "fallback"),
         f"ttl {before.ttl} -> {after.ttl}" if before.ttl != after.ttl else "",
         _format_records(after),
     ]
-    fqdn = to_text(after.service.fqdn)
+    fqdn = to_text(after.definition.fqdn)
     draft.add_event(
         "service.records_changed",
         fqdn,
@@ -138,39 +155,47 @@ def report_published(draft: Draft, before: ServiceState, after: ServiceState) ->
     )
 
 
+def _selection_reasons(publisher: Publisher) -> dict[str, str]:
+    """Return for each endpoint, or the target of an ALIAS, why it is published or not."""
+    if isinstance(publisher, AliasState):
+        reason = "kept" if publisher.is_down else "up"
+        return {publisher.definition.target: reason if publisher.published else "unresolved"}
+    return dict(current_selection(publisher).reasons) if publisher.service.endpoints else {}
+
+
 def _format_moved(addresses: list[str], where: str, reasons: Mapping[str, str], other: str) -> str:
     """Write ``192.0.2.1 out (down)``; ``other`` is the reason for addresses that are no endpoints."""
     return format_some([f"{address} {where} ({reasons.get(address, other)})" for address in addresses])
 
 
-def _format_records(service_state: ServiceState) -> str:
-    values = record_values(service_state)
-    if service_state.service.answer == "cname":
+def _format_records(publisher: Publisher) -> str:
+    values = record_values(publisher)
+    if publisher.definition.answer == "cname":
         return f"the CNAME points to {values[0]}" if values else "no CNAME is in DNS"
     count = "1 address is in DNS" if len(values) == 1 else f"{len(values) or 'no'} addresses are in DNS"
-    return f"{count}: {format_some(list(values))}" if values and service_state.hosts else count
+    return f"{count}: {format_some(list(values))}" if values and publisher.hosts else count
 
 
-def with_retired(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:
+def with_retired(draft: Draft, before: Publisher, after: AnyPublisher) -> AnyPublisher:
     """Return ``after`` with the values that it no longer has, so that pushes can remove them from the targets."""
     present = set(possible_values(after))
     retired = tuple(value for value in scan(owned_values(before)) if value not in present)
     # A CDN can retire dozens of addresses at once, while a push target is behind.
     if before.hosts:
-        remember_removed(draft, before.service, retired[:-RETIRED_MAX])
+        remember_removed(draft, before.definition, retired[:-RETIRED_MAX])
     return msgspec.structs.replace(after, retired=retired[-RETIRED_MAX:])
 
 
-def owned_values(service_state: ServiceState) -> tuple[str, ...]:
-    """Return all present and former addresses or CNAME targets of a service, the latest ones last."""
-    return tuple(dict.fromkeys((*service_state.retired, *possible_values(service_state))))
+def owned_values(publisher: Publisher) -> tuple[str, ...]:
+    """Return all present and former addresses or CNAME targets, the latest ones last."""
+    return tuple(dict.fromkeys((*publisher.retired, *possible_values(publisher))))
 
 
-def remember_removed(draft: Draft, service: Service, values: tuple[str, ...]) -> None:
+def remember_removed(draft: Draft, definition: Service | Alias, values: tuple[str, ...]) -> None:
     """Let push targets remove the records of these addresses or CNAME targets."""
     if values:
-        records = [(service.fqdn, *record_of(value)) for value in scan(values, 10)]
-        draft.remember_removed(draft.index, service.zone, records)
+        records = [(definition.fqdn, *record_of(value)) for value in scan(values, 10)]
+        draft.remember_removed(draft.index, definition.zone, records)
 
 
 def store_service(draft: Draft, service_state: ServiceState) -> None:
@@ -218,8 +243,7 @@ def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[str, ...] | 
         after = msgspec.structs.replace(
             after,
             published=selection.published,
-            # An ALIAS only repeats what its target publishes.
-            fail_open=selection.fail_open and alias_target(after.service) is None,
+            fail_open=selection.fail_open,
             is_unsettled=_is_unsettled(after),
             # The service is down if at least one endpoint counts and all that count are down.
             is_down=0 < selection.down == selection.counted,
@@ -270,9 +294,7 @@ def _update_verdict(
     if verdict == state.verdict:
         return state
     after = msgspec.structs.replace(state, verdict=verdict, index=draft.index, at_ms=draft.entry.at_ms)
-    if service.check.kind == "none" and (
-        alias_target(service) or (state.verdict, verdict) == ("undecided", "up")
-    ):
+    if service.check.kind == "none" and (state.verdict, verdict) == ("undecided", "up"):
         return after  # nothing was checked, so there is nothing to report
     agreeing = [vote for name, vote in state.votes if name in sites and vote.up == (verdict == "up")]
     # The event names the failure that most nodes saw.
@@ -383,8 +405,6 @@ def without_holds(service_state: ServiceState, addresses: Collection[str]) -> Se
 
 def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> None:
     """Add events about fail-open and about the service as a whole."""
-    if alias_target(after.service) is not None:
-        return  # the problem no_address reports an ALIAS, and ends however the record is corrected
     text = to_text(after.service.fqdn)
     if before.fail_open != after.fail_open:
         if after.fail_open:
@@ -408,26 +428,24 @@ def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> 
             draft.add_event("service.up", text, "an endpoint is up again", service=text)
 
 
-def write_rrsets(draft: Draft, service_state: ServiceState) -> None:
-    """Update the service's RRsets in our zone at the end of the command; a zone that is not ours is only pushed to."""
-    values = record_values(service_state)
+def write_rrsets(draft: Draft, publisher: Publisher) -> None:
+    """Update the RRsets in our zone at the end of the command; a zone that is not ours is only pushed to."""
+    definition, values = publisher.definition, record_values(publisher)
     charge(15 + 5 * len(values))
-    rrsets = {rrset.type: rrset for rrset in address_rrsets(service_state.service, values, service_state.ttl)}
-    for type_ in managed_types(service_state.service):
-        draft.change_later(
-            service_state.service.zone, Replacement(service_state.service.fqdn, type_, rrsets.get(type_))
-        )
+    rrsets = {rrset.type: rrset for rrset in address_rrsets(definition, values, publisher.ttl)}
+    for type_ in managed_types(definition):
+        draft.change_later(definition.zone, Replacement(definition.fqdn, type_, rrsets.get(type_)))
 
 
 def names_without_records(state: State) -> dict[Name, set[Name]]:
-    """Return the names of services without published records, by zone.
+    """Return the names of services and ALIAS records that publish nothing, by zone.
 
     These names exist, so the response is NODATA. NXDOMAIN would hold for all names below them too (RFC 8020).
     """
     names: dict[Name, set[Name]] = {}
-    for fqdn, service_state in state.services.items():
-        if not record_values(service_state) and service_state.service.zone in state.zones:
-            names.setdefault(service_state.service.zone, set()).add(fqdn)
+    for fqdn, publisher in iter_publishers(state):
+        if not record_values(publisher) and publisher.zone in state.zones:
+            names.setdefault(publisher.zone, set()).add(fqdn)
     return names
 
 

@@ -1,7 +1,7 @@
-"""Apply what host names stand for: the reports of voters, and changes of our own zones and services.
+"""Apply what host names stand for: the reports of voters, and changes of our own zones, services and ALIAS records.
 
-At the end of each entry, ``follow_changes`` updates the services whose host names it affected. They may belong to
-others, so this never refuses the entry and takes a limited number of steps. The rest waits in ``State.stale_services``.
+At the end of each entry, ``follow_changes`` updates the publishers whose host names it affected. They may belong to
+others, so this never refuses the entry and takes a limited number of steps. The rest waits in ``State.stale_publishers``.
 """
 
 import heapq
@@ -25,13 +25,15 @@ from node.health.hosts import (
     unresolved,
     wait_end_ms,
 )
-from node.health.service import alias_target, canonical_address, host_names
+from node.health.service import Alias, Service, canonical_address, host_names, mirrored_host
 from node.state.apply.health_evaluation import (
     endpoint_event,
     evaluate_service,
     format_some,
+    report_published,
     store_service,
     with_retired,
+    write_rrsets,
 )
 from node.state.auto_hints import count_followers, key_weight
 from node.state.draft import Draft
@@ -39,8 +41,8 @@ from node.state.host_targets import (
     CNAME_LOOP,
     ancestor_changes,
     find_target,
+    publisher_changes,
     readable_zones,
-    service_changes,
     watches_of,
     with_ancestors,
     with_watchers,
@@ -50,14 +52,19 @@ from node.state.host_targets import (
 from node.state.model.command import AddressReport, PutService, ReportAddresses
 from node.state.model.command_base import applies
 from node.state.state import (
+    AliasState,
+    Publisher,
     Refused,
     Result,
     ServiceState,
     State,
     Watch,
     addresses_of,
+    find_publisher,
+    get_publisher,
     published_addresses,
     record_values,
+    with_hosts,
 )
 from node.util.times import is_in_future
 from node.zone.budget import LIMITED_STEPS_MAX, Budget, can_afford, charge, scan, try_charge
@@ -66,11 +73,12 @@ from node.zone.name import Name, plain
 REPORTS_MAX = 10_000
 PROBLEM_CHARACTERS_MAX = 200
 FOLLOW_STEPS_MAX = LIMITED_STEPS_MAX // 2
-"""Steps after which an entry leaves the remaining services to ``ApplySchedule``."""
+"""Steps after which an entry leaves the remaining publishers to ``ApplySchedule``."""
+_ALIAS_STEPS = 50
 _WRITE_STEPS = 100
 _HINT_STEPS = 150
 _SIGNED_WRITE_STEPS = 800
-"""Estimated steps to write the records of one service. They are written together, after the evaluations."""
+"""Estimated steps to write the records of one publisher. They are written together, after the evaluations."""
 TOO_DEEP = f"it leads into a loop, or through more than {LEVELS_MAX} levels of services and ALIAS records"
 
 
@@ -82,23 +90,47 @@ def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) ->
     service, hosts = command.service, {}
     first_addresses = dict(scan(command.first_addresses))
     for key in host_names(service):
-        if old is not None and key in old.hosts:
+        if old is None or key not in old.hosts:
+            hosts[key] = new_host(
+                draft,
+                old,
+                service,
+                key,
+                first_addresses,
+                is_limited=command.is_limited,
+                is_restored=key in command.limited,
+            )
+        elif old.service.family != service.family:
+            hosts[key] = _read_host(draft, key, _with_new_family(old.hosts[key], command), service.family)
+        else:
             hosts[key] = old.hosts[key]
-            if old.service.family != service.family:
-                hosts[key] = _read_host(draft, key, _with_new_family(hosts[key], command), service.family)
-            continue
-        # Undo brings back what a limited client defined, also if an administrator asks.
-        is_restored = key in command.limited
-        zones = readable_zones(service, key, () if is_restored else draft.entry.own_zones)
-        host = HostState(is_limited=command.is_limited or is_restored, zones=zones)
-        host = _read_host(draft, key, host, service.family)
-        if host.lookup:
-            # An ALIAS with a new target keeps its answer until the target is known.
-            former = published_addresses(old) if old is not None and alias_target(service) else ()
-            addresses = in_family(first_addresses.get(host.lookup) or former, service.family)
-            host = replace(host, addresses=limit_addresses(addresses))
-        hosts[key] = host
     return hosts
+
+
+def new_host(
+    draft: Draft,
+    old: Publisher | None,
+    definition: Service | Alias,
+    key: str,
+    first_addresses: Mapping[str, tuple[str, ...]],
+    *,
+    is_limited: bool,
+    is_restored: bool,
+) -> HostState:
+    """Return the first state of a host name that a definition adds.
+
+    ``is_restored``: undo brings back what a limited client defined. It stays limited, also if an administrator asks.
+    """
+    zones = readable_zones(definition.zone, key, () if is_restored else draft.entry.own_zones)
+    host = _read_host(
+        draft, key, HostState(is_limited=is_limited or is_restored, zones=zones), definition.family
+    )
+    if not host.lookup:
+        return host
+    # An ALIAS with a new target keeps its answer until the target is known.
+    former = published_addresses(old) if old is not None and mirrored_host(definition) else ()
+    addresses = in_family(first_addresses.get(host.lookup) or former, definition.family)
+    return replace(host, addresses=limit_addresses(addresses))
 
 
 def _with_new_family(host: HostState, command: PutService) -> HostState:
@@ -124,17 +156,17 @@ def addresses_problem(addresses: tuple[str, ...]) -> str | None:
     return None
 
 
-def update_watches(draft: Draft, fqdn: Name, old: ServiceState | None) -> None:
-    """Update ``State.watchers`` and ``State.service_ancestors`` for a service that was ``old``."""
-    new = draft.state.services.get(fqdn)
+def update_watches(draft: Draft, fqdn: Name, old: Publisher | None) -> None:
+    """Update ``State.watchers`` and ``State.publisher_ancestors`` for a publisher that was ``old``."""
+    new = find_publisher(draft.state, fqdn)
     draft.state = with_watches(draft.state, fqdn, watches_of(old), watches_of(new))
     draft.state = with_ancestors(draft.state, old, new)
 
 
 def refuse_loops(draft: Draft) -> Refused | None:
     """Refuse an entry whose new host names lead into a loop or too long a chain."""
-    for fqdn in draft.defined_services:
-        old, new = draft.base.services.get(fqdn), draft.state.services.get(fqdn)
+    for fqdn in draft.defined_publishers:
+        old, new = find_publisher(draft.base, fqdn), find_publisher(draft.state, fqdn)
         for key, host in () if new is None else new.hosts.items():
             problem = None if old is not None and key in old.hosts else _chain_problem(draft, fqdn, key, host)
             if problem is not None:
@@ -144,74 +176,90 @@ def refuse_loops(draft: Draft) -> Refused | None:
 
 
 def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str | None:
-    """Read the chain from the zones: the services on it have not followed this entry yet."""
+    """Read the chain from the zones: the publishers on it have not followed this entry yet."""
     state = draft.state
     target = find_target(state, key, host.zones)
     if target.problem == CNAME_LOOP:
         return CNAME_LOOP
-    level = [] if target.service is None else [target.service]
+    level = [] if target.publisher is None else [target.publisher]
     for _ in range(LEVELS_MAX):
         if fqdn in level:
             return f"that would create a loop back to {plain(fqdn)}"
         if not level:
             return None
-        hosts = (row for name in level for row in state.services[name].hosts.items())
+        hosts = (row for name in level for row in get_publisher(state, name).hosts.items())
         targets = (find_target(state, inner_key, inner.zones) for inner_key, inner in hosts)
-        level = sorted({target.service for target in targets if target.service is not None})
+        level = sorted({target.publisher for target in targets if target.publisher is not None})
     return f"that would create more than {LEVELS_MAX} levels of services and ALIAS records"
 
 
 def _refuse_longer_chains(draft: Draft) -> Refused | None:
-    """Refuse a definition that makes a chain too long for a service above it, if that is the author's, too."""
-    if not draft.defined_services:
+    """Refuse a definition that makes a chain too long for a publisher above it, if that is the author's, too."""
+    if not draft.defined_publishers:
         return None
     own_zones = draft.entry.own_zones
     for fqdn, key, old, new in _iter_changed_hosts(draft):
-        is_own = own_zones is None or draft.state.services[fqdn].service.zone in own_zones
+        is_own = own_zones is None or get_publisher(draft.state, fqdn).zone in own_zones
         if is_own and new.problem == TOO_DEEP != old.problem:
             detail = f"{plain(fqdn)} points to {key}, and then {TOO_DEEP}"
             return draft.refused("invalid", detail, "point to a name at the end of the chain")
     return None
 
 
-# --- one service ----------------------------------------------------------------------------------
+# --- one publisher --------------------------------------------------------------------------------
 
 
 def refresh_hosts(draft: Draft, fqdn: Name, now_ms: int = 0) -> None:
-    """Update the host names of a service from our zones and the reports, and then its records.
+    """Update the host names of a publisher from our zones and the reports, and then its records.
 
     Only the leader's schedule has ``now_ms``, a time that a majority confirms. Without it, nothing expires.
     """
-    service_state = draft.state.services[fqdn]
-    family = service_state.service.family
-    hosts = {key: _read_host(draft, key, host, family) for key, host in service_state.hosts.items()}
+    publisher = get_publisher(draft.state, fqdn)
+    family = publisher.definition.family
+    hosts = {key: _read_host(draft, key, host, family) for key, host in publisher.hosts.items()}
     if now_ms:
         hosts = {key: _at_time(draft, host, now_ms) for key, host in hosts.items()}
-    if hosts != service_state.hosts:
-        _put_hosts(draft, service_state, hosts)
-        update_watches(draft, fqdn, service_state)
+    if hosts != publisher.hosts:
+        _put_hosts(draft, publisher, hosts)
+        update_watches(draft, fqdn, publisher)
 
 
-def _put_hosts(draft: Draft, before: ServiceState, hosts: dict[str, HostState]) -> None:
-    store_service(draft, with_retired(draft, before, replace(before, hosts=hosts)))
-    evaluate_service(draft, before.service.fqdn, record_values(before))
+def store_publisher(draft: Draft, publisher: Publisher) -> None:
+    """Put a service or ALIAS into the State, without a change of its records."""
+    if isinstance(publisher, AliasState):
+        draft.put_alias(publisher)
+    else:
+        store_service(draft, publisher)
+
+
+def _put_hosts(draft: Draft, before: Publisher, hosts: dict[str, HostState]) -> None:
+    after = with_retired(draft, before, with_hosts(before, hosts))
+    store_publisher(draft, after)
+    if isinstance(after, ServiceState):
+        evaluate_service(draft, after.service.fqdn, record_values(before))
+        return
+    charge(_ALIAS_STEPS)
+    if after.host.addresses != record_values(before):
+        draft.put_alias(replace(after, published_index=draft.index))
+        report_published(draft, before, after)
+        write_rrsets(draft, after)
 
 
 def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostState:
     """Return the host name with what our zones, or else the voters, say about it now."""
     target, at_ms = find_target(draft.state, key, host.zones), draft.entry.at_ms
-    host = replace(host, names=target.names, service=target.service, levels=0, is_down=False)
+    host = replace(host, names=target.names, publisher=target.publisher, levels=0, is_down=False)
     if target.lookup != host.lookup:
         host = replace(host, lookup=target.lookup, reports=(), disputed_ms=0, basis="first")
     if target.lookup:
         return _agree(draft, host)
     if target.problem:
         return unresolved(host, target.problem, "own", at_ms)
-    if target.service is None:
+    if target.publisher is None:
         addresses = in_family(target.addresses, family)
         return resolved(host, addresses, "own") if addresses else unresolved(host, NO_ADDRESS, "own", at_ms)
-    inner = draft.state.services[target.service]
-    # In a loop, each service is one level above the next. So all of them count up to the limit and stop there.
+    inner = get_publisher(draft.state, target.publisher)
+    # In a loop, each publisher is one level above the next. So all of them count up to the limit and stop there.
     levels = 1 + max((inner_host.levels for inner_host in scan(inner.hosts).values()), default=0)
     if levels >= LEVELS_MAX:
         return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
@@ -243,9 +291,9 @@ def began_in_future(host: HostState, now_ms: int) -> bool:
     return is_in_future(max(host.disputed_ms, host.unresolved_ms), now_ms)
 
 
-def iter_due_times(service_state: ServiceState) -> Iterator[int]:
-    """Yield the times at which the host names of a service need ``refresh_hosts``."""
-    for host in service_state.hosts.values():
+def iter_due_times(publisher: Publisher) -> Iterator[int]:
+    """Yield the times at which the host names of a publisher need ``refresh_hosts``."""
+    for host in publisher.hosts.values():
         yield from filter(None, (wait_end_ms(host), expiry_ms(host)))
 
 
@@ -259,24 +307,24 @@ def report_addresses(draft: Draft, command: ReportAddresses) -> Result:
         return draft.refused("forbidden", f"{command.node} is not a node of the cluster")
     if len(command.reports) > REPORTS_MAX:
         return draft.refused("invalid", f"one entry can hold at most {REPORTS_MAX} reports")
-    by_service: dict[Name, dict[str, AddressReport]] = {}
+    by_publisher: dict[Name, dict[str, AddressReport]] = {}
     for report in command.reports:
         problem = addresses_problem(report.addresses or ())
         if problem is not None:
             return draft.refused("invalid", f"{report.host[:255]}: {problem}")
-        by_service.setdefault(report.fqdn, {})[report.host] = report
-    for fqdn, reports in by_service.items():
-        service_state = draft.state.services.get(fqdn)
-        if service_state is None:
+        by_publisher.setdefault(report.fqdn, {})[report.host] = report
+    for fqdn, reports in by_publisher.items():
+        publisher = find_publisher(draft.state, fqdn)
+        if publisher is None:
             continue
-        family = service_state.service.family
+        family = publisher.definition.family
         hosts = {
             key: _with_report(draft, host, command.node, reports, family)
-            for key, host in service_state.hosts.items()
+            for key, host in publisher.hosts.items()
         }
-        if hosts != service_state.hosts:
-            store_service(draft, replace(service_state, hosts=hosts))
-            draft.stale_services.add(fqdn)
+        if hosts != publisher.hosts:
+            store_publisher(draft, with_hosts(publisher, hosts))
+            draft.stale_publishers.add(fqdn)
     return draft.accepted()
 
 
@@ -307,26 +355,26 @@ def without_report(host: HostState, node: str) -> HostState:
 
 
 def follow_changes(draft: Draft) -> Refused | None:
-    """Update the services whose host names the entry affected, and add the events about host names.
+    """Update the publishers whose host names the entry affected, and add the events about host names.
 
     Call it once, after all checks of the command's own effects.
     """
     if draft.base.restored != draft.state.restored:
         draft.state = with_watchers(draft.state)
-    if not draft.state.watchers and not draft.stale_services and not draft.defined_services:
+    if not draft.state.watchers and not draft.stale_publishers and not draft.defined_publishers:
         return None
     with Budget(FOLLOW_STEPS_MAX, is_enforced=False) as budget, draft.following():
-        # Defined services are read again: a later step of a batch may have taken back what they saw.
-        stale = {*draft.stale_services, *draft.defined_services}
+        # Defined publishers are read again: a later step of a batch may have taken back what they saw.
+        stale = {*draft.stale_publishers, *draft.defined_publishers}
         stale |= _find_watchers(draft.state, _iter_changes(draft))
         if stale and can_afford(0):
-            stale = _refresh_services(draft, stale)
+            stale = _refresh_publishers(draft, stale)
             draft.make_later_changes()
-        waiting = draft.state.stale_services
+        waiting = draft.state.stale_publishers
         if postponed := {fqdn: draft.index for fqdn in scan(stale) if fqdn not in waiting}:
-            draft.update(stale_services=waiting.update(postponed))
+            draft.update(stale_publishers=waiting.update(postponed))
         for fqdn, key, old, new in list(_iter_changed_hosts(draft)):
-            _report_host(draft, draft.state.services[fqdn], key, old, new)
+            _report_host(draft, get_publisher(draft.state, fqdn), key, old, new)
     try_charge(budget.steps)
     return _refuse_longer_chains(draft)
 
@@ -338,8 +386,8 @@ def _iter_changes(draft: Draft) -> Iterator[Watch]:
     for apex, names in (zones | draft.changed_zones).items():
         yield from zone_changes(before, after, apex, names)
     yield from ((name, "name") for name in draft.touched_keys("class_rrsets"))
-    for fqdn in draft.changed_services:
-        yield from service_changes(fqdn, before.services.get(fqdn), after.services.get(fqdn))
+    for fqdn in draft.changed_publishers:
+        yield from publisher_changes(fqdn, find_publisher(before, fqdn), find_publisher(after, fqdn))
         yield from ancestor_changes(before, after, fqdn)
 
 
@@ -351,30 +399,30 @@ def _find_watchers(state: State, changes: Iterable[Watch]) -> set[Name]:
     return fqdns
 
 
-def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
-    """Refresh services and those that they affect, inner ones first. Return those that the budget leaves over."""
+def _refresh_publishers(draft: Draft, fqdns: set[Name]) -> set[Name]:
+    """Refresh publishers and those that they affect, inner ones first. Return those that the budget leaves over."""
     waiting = set(fqdns)
     queue = sorted(_queue_item(draft, fqdn) for fqdn in waiting)
     write_steps = 0
     while queue and can_afford(write_steps):
         _, _, fqdn = heapq.heappop(queue)
         waiting.remove(fqdn)
-        if fqdn in draft.state.stale_services:
-            draft.update(stale_services=draft.state.stale_services.delete(fqdn))
-        old = draft.state.services.get(fqdn)
+        if fqdn in draft.state.stale_publishers:
+            draft.update(stale_publishers=draft.state.stale_publishers.delete(fqdn))
+        old = find_publisher(draft.state, fqdn)
         if old is None:
             continue
         refresh_hosts(draft, fqdn)
-        new = draft.state.services[fqdn]
+        new = get_publisher(draft.state, fqdn)
         if new.published_index == draft.index:
-            signing = draft.state.signing.get(new.service.zone)
+            signing = draft.state.signing.get(new.zone)
             write_steps += _WRITE_STEPS if signing is None else _SIGNED_WRITE_STEPS * signing.name_weight
         if new.published_index == draft.index or _shares_answers(new) or _shares_answers(old):
-            draft.refresh_hints(new.service.zone, fqdn)
+            draft.refresh_hints(new.zone, fqdn)
             write_steps += _HINT_STEPS * count_followers(draft.state, fqdn) * key_weight(draft.state, fqdn)
-        changes = list(service_changes(fqdn, old, new))
+        changes = list(publisher_changes(fqdn, old, new))
         if _shares_answers(new):
-            draft.mark_service(fqdn)
+            draft.mark_publisher(fqdn)
             changes.append((fqdn, "name"))
         for watcher in _find_watchers(draft.state, changes) - waiting:
             waiting.add(watcher)
@@ -383,24 +431,25 @@ def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
 
 
 def _queue_item(draft: Draft, fqdn: Name) -> tuple[int, int, Name]:
-    """Those that have waited longest come first: a target that keeps changing must not hold up other services."""
+    """Those that have waited longest come first: a target that keeps changing must not hold up others."""
     state = draft.state
-    hosts = state.services[fqdn].hosts if fqdn in state.services else {}
+    publisher = find_publisher(state, fqdn)
+    hosts = {} if publisher is None else publisher.hosts
     levels = max((host.levels for host in hosts.values()), default=0)
-    return state.stale_services.get(fqdn, draft.index), levels, fqdn
+    return state.stale_publishers.get(fqdn, draft.index), levels, fqdn
 
 
-def _shares_answers(service_state: ServiceState) -> bool:
-    """Return whether this is an ALIAS to a service: its answers by class and weight can change while its records stay."""
-    target = alias_target(service_state.service)
-    host = None if target is None else service_state.hosts[target]
-    return host is not None and host.service is not None and not host.unresolved_ms
+def _shares_answers(publisher: Publisher) -> bool:
+    """Return whether it mirrors another publisher: its answers by class and weight can change while its records stay."""
+    target = mirrored_host(publisher.definition)
+    host = None if target is None else publisher.hosts[target]
+    return host is not None and host.publisher is not None and not host.unresolved_ms
 
 
 def _iter_changed_hosts(draft: Draft) -> Iterator[tuple[Name, str, HostState, HostState]]:
-    """Yield service, host name, and its state before and after the entry."""
-    for fqdn in draft.changed_services:
-        old, new = draft.base.services.get(fqdn), draft.state.services.get(fqdn)
+    """Yield publisher, host name, and its state before and after the entry."""
+    for fqdn in draft.changed_publishers:
+        old, new = find_publisher(draft.base, fqdn), find_publisher(draft.state, fqdn)
         if new is None or (old is not None and old.hosts is new.hosts):
             continue
         for key, host in new.hosts.items():
@@ -410,23 +459,21 @@ def _iter_changed_hosts(draft: Draft) -> Iterator[tuple[Name, str, HostState, Ho
 _NEW_HOST = HostState()
 
 
-def report_removed_hosts(draft: Draft, old: ServiceState, remaining: Container[str]) -> None:
-    """End the problems of unresolved host names that a service no longer has, so that receivers close them."""
+def report_removed_hosts(draft: Draft, old: Publisher, remaining: Container[str]) -> None:
+    """End the problems of unresolved host names that a publisher no longer has, so that receivers close them."""
     for key, host in old.hosts.items():
         if host.unresolved_ms and key not in remaining:
-            endpoint_event(draft, "endpoint.resolved", old.service, key, "it is no longer used")
+            endpoint_event(draft, "endpoint.resolved", old.definition, key, "it is no longer used")
 
 
-def _report_host(draft: Draft, service_state: ServiceState, key: str, old: HostState, new: HostState) -> None:
-    service = service_state.service
+def _report_host(draft: Draft, publisher: Publisher, key: str, old: HostState, new: HostState) -> None:
+    definition = publisher.definition
     addresses = format_some(list(new.addresses)) or "no address"
     if new.unresolved_ms and not old.unresolved_ms:
         kept = f"; its last addresses stay for {KEEP_MS // 60_000} minutes" if new.addresses else ""
-        endpoint_event(draft, "endpoint.unresolved", service, key, f"{new.problem}{kept}")
+        endpoint_event(draft, "endpoint.unresolved", definition, key, f"{new.problem}{kept}")
     elif old.unresolved_ms and not new.unresolved_ms:
-        endpoint_event(draft, "endpoint.resolved", service, key, f"it resolves again: {addresses}")
-    elif (
-        old is not _NEW_HOST and old.addresses != new.addresses and service_state.published_index != draft.index
-    ):
+        endpoint_event(draft, "endpoint.resolved", definition, key, f"it resolves again: {addresses}")
+    elif old is not _NEW_HOST and old.addresses != new.addresses and publisher.published_index != draft.index:
         # A change of the records has its own event.
-        endpoint_event(draft, "endpoint.addresses_changed", service, key, addresses)
+        endpoint_event(draft, "endpoint.addresses_changed", definition, key, addresses)

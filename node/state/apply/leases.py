@@ -11,12 +11,12 @@ from itertools import groupby
 
 import msgspec
 
-from node.state.draft import Draft
+from node.state.draft import Draft, publishers_in
 from node.state.model.command import ChangeZone, ExpireLeases, LeasePeriod
 from node.state.model.command_base import applies
 from node.state.model.command_types import AddRdatas, LeaseRequest, Prerequisite, PutRRset
 from node.state.shares import fits_share
-from node.state.state import Lease, Refused, Result, describe_owner, is_alias, is_read_only
+from node.state.state import Lease, Refused, Result, describe_owner, has_publisher, is_read_only
 from node.zone.budget import can_afford, charge, scan
 from node.zone.dnssec.signer import signed_names
 from node.zone.lease import SUBTREE, LeaseKey, without_record
@@ -205,7 +205,7 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
         return draft.refused(
             "invalid", f"{describe_lease(key)}: an ALIAS cannot be leased", "leave out the lease"
         )
-    service_name = _find_service(draft, key)
+    service_name = _find_publisher(draft, key)
     if service_name is not None:
         detail = (
             f"{describe_lease(key)} cannot be leased because of {describe_owner(draft.state, service_name)}"
@@ -219,18 +219,14 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
     return None
 
 
-def _find_service(draft: Draft, key: LeaseKey) -> Name | None:
-    """Return a service whose records the lease would remove, or None."""
+def _find_publisher(draft: Draft, key: LeaseKey) -> Name | None:
+    """Return a service or ALIAS whose records the lease would remove, or None."""
     if key.type != SUBTREE:
-        if (key.zone, key.name) in draft.changed_aliases and not is_alias(draft.state, key.name):
-            return None  # this command deletes the ALIAS, and its service follows
-        return key.name if key.name in draft.state.services and key.type in _MANAGED else None
-    services = (
-        fqdn
-        for fqdn, service_state in scan(draft.state.services).items()
-        if service_state.service.zone == key.zone and is_within(fqdn, key.name)
-    )
-    return min(services, default=None)
+        change = draft.changed_alias_records.get((key.zone, key.name))
+        if change is not None and change[1] is None:
+            return None  # this command deletes the ALIAS, and its row follows
+        return key.name if has_publisher(draft.state, key.name) and key.type in _MANAGED else None
+    return min((fqdn for fqdn in publishers_in(draft, key.zone) if is_within(fqdn, key.name)), default=None)
 
 
 def subtree_above(draft: Draft, zone: Name, name: Name) -> LeaseKey | None:
@@ -360,7 +356,7 @@ def _leased_rrsets(draft: Draft, zone: Zone, key: LeaseKey) -> Iterator[tuple[Na
         return
     # The longest names first: without an NS, the names below it would need signatures.
     for name in _iter_longest_first(zone, key.name):
-        kept: Collection[int] = _MANAGED if name in draft.state.services else ()
+        kept: Collection[int] = _MANAGED if has_publisher(draft.state, name) else ()
         if name != zone.name and name in draft.state.zones and zone.name in draft.state.signing:
             kept = (*kept, NS, DS)  # else resolvers would reject that zone
         for rrset in zone.nodes[name].rrsets:

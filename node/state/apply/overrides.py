@@ -8,6 +8,7 @@ of two simultaneous drains of the last two endpoints succeeds.
 """
 
 import heapq
+from itertools import chain
 from typing import TypeVar
 
 import msgspec
@@ -32,7 +33,7 @@ from node.state.model.command_types import (
     SetMaintenance,
     SetOverrides,
 )
-from node.state.state import Refused, Result, ServiceState, State
+from node.state.state import AliasState, Refused, Result, ServiceState, State
 from node.util.times import is_in_future
 from node.zone.budget import LIMITED_STEPS_MAX, can_afford, charge, scan
 from node.zone.name import Name, to_text
@@ -187,27 +188,32 @@ def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
     if draft.state.evaluate_from is not None:
         update_voters(draft, draft.state.evaluate_from)
         return draft.accepted()
-    stale = draft.state.stale_services
-    draft.stale_services.update(heapq.nsmallest(SCHEDULED_MAX, stale, key=lambda fqdn: (stale[fqdn], fqdn)))
+    stale = draft.state.stale_publishers
+    draft.stale_publishers.update(heapq.nsmallest(SCHEDULED_MAX, stale, key=lambda fqdn: (stale[fqdn], fqdn)))
     correct_future_tokens(draft, command.now_ms)
     cost = 0
-    for fqdn in due_services(draft.state, command.now_ms):
-        _correct_future_times(draft, fqdn, command.now_ms)
-        service_state = draft.state.services[fqdn]
-        ended: dict[str, Override | None] = {
-            address: None
-            for address, override in service_state.overrides
-            if 0 < override.until_ms <= command.now_ms
-        }
-        if ended:
-            _put_overrides(draft, fqdn, ended, allow_empty=True)
-        _update_maintenance(draft, draft.state.services[fqdn], command.now_ms)
-        _update_holds(draft, fqdn, command.now_ms)
+    for fqdn in due_publishers(draft.state, command.now_ms):
+        if fqdn in draft.state.services:
+            _update_timers(draft, fqdn, command.now_ms)
         refresh_hosts(draft, fqdn, command.now_ms)
         cost += evaluation_cost(draft.state, fqdn, draft.index)
         if cost >= SCHEDULED_MAX or not can_afford(_SCHEDULE_RESERVE_STEPS):
             break  # the others are still due
     return draft.accepted()
+
+
+def _update_timers(draft: Draft, fqdn: Name, now_ms: int) -> None:
+    """Start and end the overrides, the maintenance and the holds of a service that are due."""
+    _correct_future_times(draft, fqdn, now_ms)
+    ended: dict[str, Override | None] = {
+        address: None
+        for address, override in draft.state.services[fqdn].overrides
+        if 0 < override.until_ms <= now_ms
+    }
+    if ended:
+        _put_overrides(draft, fqdn, ended, allow_empty=True)
+    _update_maintenance(draft, draft.state.services[fqdn], now_ms)
+    _update_holds(draft, fqdn, now_ms)
 
 
 def _has_future_times(service_state: ServiceState, now_ms: int) -> bool:
@@ -278,10 +284,16 @@ def next_due_ms(service_state: ServiceState) -> int | None:
     return min(times, default=None)
 
 
-def due_services(state: State, now_ms: int) -> list[Name]:
-    """Return the next services that ``ApplySchedule`` changes at this time."""
-    due = (fqdn for fqdn, service_state in state.services.items() if _is_due(service_state, now_ms))
-    return heapq.nsmallest(SCHEDULED_MAX, due)
+def due_publishers(state: State, now_ms: int) -> list[Name]:
+    """Return the next services and ALIAS records that ``ApplySchedule`` changes at this time."""
+    services = (fqdn for fqdn, service_state in state.services.items() if _is_due(service_state, now_ms))
+    aliases = (fqdn for fqdn, alias in state.aliases.items() if _is_alias_due(alias, now_ms))
+    return heapq.nsmallest(SCHEDULED_MAX, chain(services, aliases))
+
+
+def _is_alias_due(alias: AliasState, now_ms: int) -> bool:
+    due_ms = min(iter_due_times(alias), default=None)
+    return due_ms is not None and (due_ms <= now_ms or began_in_future(alias.host, now_ms))
 
 
 def _is_due(service_state: ServiceState, now_ms: int) -> bool:

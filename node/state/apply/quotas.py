@@ -16,7 +16,7 @@ from node.state.kinds import Edit, Kind, store
 from node.state.model.command import BatchCommand
 from node.state.model.command_types import SignZone
 from node.state.model.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota
-from node.state.state import Refused, State, is_alias
+from node.state.state import Refused, State
 from node.state.terms import QuotaKind
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, plain
@@ -176,8 +176,6 @@ def _iter_amounts(
 ) -> Iterator[Amount]:
     """Yield what these services, leases, records of classes and secondary zones use, if they exist."""
     for service_state in filter(None, map(state.services.get, fqdns)):
-        if is_alias(state, service_state.service.fqdn):
-            continue  # ``zone_size`` counts its record
         yield service_state.service.zone, "services", 1
         yield service_state.service.zone, "endpoints", len(service_state.endpoints)
     for key in leases:
@@ -232,7 +230,7 @@ def refuse_large_copy(draft: Draft, copy: Zone) -> Refused | None:
 
 
 def refuse_many_aliases(draft: Draft, zones: Iterable[Name]) -> Refused | None:
-    """Refuse too many ALIAS records before their services are made, which takes most of their time."""
+    """Refuse too many ALIAS records before their rows are made, which takes most of their time."""
     if not draft.entry.command.has_quota:
         return None
     for zone in zones:

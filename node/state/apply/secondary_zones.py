@@ -6,6 +6,7 @@ first transfer a zone has a placeholder SOA and is not served.
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
 
 from immutables import Map
 from msgspec.structs import replace
@@ -28,7 +29,7 @@ from node.state.model.secondary_types import (
 )
 from node.state.model.zone_settings import zone_settings
 from node.state.shares import fits_share
-from node.state.state import Refused, Result, State, is_catalog, zone_above
+from node.state.state import Refused, Result, State, count_publishers, is_catalog, zone_above
 from node.util.addresses import is_server
 from node.util.text import one_line
 from node.util.times import is_in_future
@@ -454,7 +455,8 @@ def member_problem(
         return f"it contains {plain(enclosing[name])}"
     if any(name in row.spec.zones for row in state.targets.values()):
         return "it is pushed to a push target"
-    homes = (row.service.zone for fqdn, row in scan(state.services).items() if is_within(fqdn, name))
+    publishers = chain(scan(state.services).items(), scan(state.aliases).items())
+    homes = (publisher.zone for fqdn, publisher in publishers if is_within(fqdn, name))
     return "it has a service" if any(len(home) <= len(name) for home in homes) else None
 
 
@@ -481,7 +483,7 @@ def _member_steps(state: State, name: Name, *, is_deleted: bool) -> int:
     """Estimate the work for a member: it is compared with much of the State, and push targets remember its records."""
     scanned = len(state.zones) + len(state.leases) + len(state.class_rrsets)
     scanned += sum(len(delivery.removed_records) for delivery in state.deliveries.values())
-    steps = _MEMBER_STEPS + len(state.services) + scanned // 4
+    steps = _MEMBER_STEPS + count_publishers(state) + scanned // 4
     zone = state.zones.get(name)
     if is_deleted and zone is not None and state.targets:
         removed = min(zone.record_count, REMOVED_RECORDS_MAX)

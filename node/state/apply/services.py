@@ -6,7 +6,7 @@ from collections.abc import Collection
 import msgspec
 
 from node.health.selection import managed_types
-from node.health.service import Endpoint, Service, find_endpoint, redefined_endpoints, service_problem
+from node.health.service import Alias, Endpoint, Service, find_endpoint, redefined_endpoints, service_problem
 from node.state.apply import health_evaluation, hosts
 from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
@@ -31,7 +31,9 @@ from node.state.state import (
     Result,
     ServiceState,
     Vote,
+    find_publisher,
     is_read_only,
+    iter_publishers,
     record_values,
 )
 from node.util import stable_msgpack
@@ -108,7 +110,7 @@ def put_service(draft: Draft, command: PutService) -> Result:
     health_evaluation.store_service(draft, after)
     hosts.update_watches(draft, service.fqdn, old)
     if draft.state.watchers or after.hosts:
-        draft.defined_services[service.fqdn] = None
+        draft.defined_publishers[service.fqdn] = None
     text = to_text(service.fqdn)
     if old is None:
         draft.add_event("service.created", text, pluralize(len(endpoints), "endpoint"), service=text)
@@ -232,10 +234,16 @@ def clear_votes(draft: Draft, command: ClearVotes) -> Result:
             key: hosts.without_report(host, command.node) for key, host in service_state.hosts.items()
         }
         if host_states != service_state.hosts:
-            draft.stale_services.add(fqdn)
+            draft.stale_publishers.add(fqdn)
         if (endpoints, host_states) != (service_state.endpoints, service_state.hosts):
             services[fqdn] = msgspec.structs.replace(service_state, endpoints=endpoints, hosts=host_states)
             draft.mark_service(fqdn)
+            cleared += 1
+    for fqdn, alias in sorted(draft.state.aliases.items()):
+        host = hosts.without_report(alias.host, command.node)
+        if host != alias.host:
+            draft.put_alias(msgspec.structs.replace(alias, host=host))
+            draft.stale_publishers.add(fqdn)
             cleared += 1
     if not cleared:
         return draft.accepted()
@@ -255,11 +263,11 @@ def publish_zone(draft: Draft, zone: Name) -> None:
 
 
 def update_voters(draft: Draft, begin: Name) -> None:
-    """The members changed: remove the votes of former ones, and evaluate the services again.
+    """The members changed: remove the votes and reports of former ones, and evaluate the publishers again.
 
-    One entry does this for some services from the name ``begin`` on, and ``ApplySchedule`` for the next ones.
+    One entry does this for some of them from the name ``begin`` on, and ``ApplySchedule`` for the next ones.
     """
-    later = (fqdn for fqdn in draft.state.services if fqdn >= begin)
+    later = (fqdn for fqdn, _ in iter_publishers(draft.state) if fqdn >= begin)
     fqdns = heapq.nsmallest(EVALUATED_MAX + 1, later)
     draft.update(evaluate_from=None)
     cost = 0
@@ -267,18 +275,22 @@ def update_voters(draft: Draft, begin: Name) -> None:
         if cost >= EVALUATED_MAX:
             draft.update(evaluate_from=fqdn)
             break
-        service_state = draft.state.services[fqdn]
-        endpoints = tuple(
-            (address, _keep_votes_of(state, health_evaluation.endpoint_voters(draft, endpoint)))
-            for endpoint, (address, state) in zip(
-                service_state.service.endpoints, service_state.endpoints, strict=True
-            )
-        )
-        if endpoints != service_state.endpoints:
-            health_evaluation.store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
-        health_evaluation.evaluate_service(draft, fqdn)
+        if fqdn in draft.state.services:
+            _drop_former_voters(draft, draft.state.services[fqdn])
+            health_evaluation.evaluate_service(draft, fqdn)
         hosts.refresh_hosts(draft, fqdn)
         cost += evaluation_cost(draft.state, fqdn, draft.index)
+
+
+def _drop_former_voters(draft: Draft, service_state: ServiceState) -> None:
+    endpoints = tuple(
+        (address, _keep_votes_of(state, health_evaluation.endpoint_voters(draft, endpoint)))
+        for endpoint, (address, state) in zip(
+            service_state.service.endpoints, service_state.endpoints, strict=True
+        )
+    )
+    if endpoints != service_state.endpoints:
+        health_evaluation.store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
 
 
 # --- definitions ----------------------------------------------------------------------------------
@@ -315,55 +327,61 @@ def _limited_addresses(old: ServiceState | None, command: PutService) -> tuple[s
 
 
 def _service_problem(draft: Draft, service: Service) -> Refused | None:
-    text = to_text(service.fqdn)
     sentence = service_problem(service) or _probe_from_problem(draft, service)
     if sentence:
-        return draft.refused("invalid", f"{text}: {sentence}")
-    zone = closest_zone(draft, service.fqdn)
-    if zone is None or _is_in_foreign_zone(draft, zone, service):
+        return draft.refused("invalid", f"{to_text(service.fqdn)}: {sentence}")
+    return name_problem(draft, service)
+
+
+def name_problem(draft: Draft, definition: Service | Alias) -> Refused | None:
+    """Refuse a service or ALIAS at a name where it cannot publish addresses."""
+    text = to_text(definition.fqdn)
+    zone = closest_zone(draft, definition.fqdn)
+    if zone is None or _is_in_foreign_zone(draft, zone, definition):
         return None  # the service is only pushed to other servers
-    if zone.name != service.zone:
+    if zone.name != definition.zone:
         return draft.refused(
-            "invalid", f"{text} belongs to the zone {to_text(zone.name)}, not {to_text(service.zone)}"
+            "invalid", f"{text} belongs to the zone {to_text(zone.name)}, not {to_text(definition.zone)}"
         )
     if is_read_only(draft.state, zone):
         return draft.refuse_read_only(zone.name)
-    hidden_by = find_hiding_rrset(zone, service.fqdn)
+    hidden_by = find_hiding_rrset(zone, definition.fqdn)
     if hidden_by is not None:
         what = f"{to_text(hidden_by.name)} {type_to_text(hidden_by.type)}"
-        return draft.refused("conflict", f"{what} would hide the service {text}")
-    lease = subtree_above(draft, zone.name, service.fqdn)
+        noun = "ALIAS" if isinstance(definition, Alias) else "service"
+        return draft.refused("conflict", f"{what} would hide the {noun} {text}")
+    lease = subtree_above(draft, zone.name, definition.fqdn)
     if lease is not None:
         what = f"{text} would be deleted when the lease on {describe_lease(lease)} expires"
         return draft.refused("conflict", what, "choose a name outside the lease")
-    return _records_problem(draft, zone, service)
+    return _records_problem(draft, zone, definition)
 
 
-def _records_problem(draft: Draft, zone: Zone, service: Service) -> Refused | None:
-    """Refuse a service at a name whose records cannot be beside its own."""
-    text, old = to_text(service.fqdn), draft.state.services.get(service.fqdn)
-    node = zone.node(service.fqdn)
+def _records_problem(draft: Draft, zone: Zone, definition: Service | Alias) -> Refused | None:
+    """Refuse a name whose records cannot be beside those that the definition publishes."""
+    text, old = to_text(definition.fqdn), find_publisher(draft.state, definition.fqdn)
+    node = zone.node(definition.fqdn)
     types = set() if node is None else {rrset.type for rrset in scan(node.plain)}
     if old is not None:
-        types -= set(managed_types(old.service))
+        types -= set(managed_types(old.definition))
     for type_ in (A, AAAA, CNAME):
         if old is None and type_ in types:
             what = f"{text} already has a record of type {type_to_text(type_)}"
             return draft.refused("conflict", what, "let the service replace it: qdns service create --replace")
-    if service.answer == "cname" and not types <= BESIDE_CNAME:
+    if definition.answer == "cname" and not types <= BESIDE_CNAME:
         others = ", ".join(map(type_to_text, sorted(types - BESIDE_CNAME)))
         hint = "remove these records, or remove answer = cname to publish addresses"
         return draft.refused("conflict", f"{text} cannot have a CNAME beside {others}", hint)
     return None
 
 
-def _is_in_foreign_zone(draft: Draft, above: Zone, service: Service) -> bool:
+def _is_in_foreign_zone(draft: Draft, above: Zone, definition: Service | Alias) -> bool:
     """Return whether the service's zone is below ours and not ours: delegated, or older than our zone."""
-    if above.name == service.zone or not is_within(service.zone, above.name):
+    if above.name == definition.zone or not is_within(definition.zone, above.name):
         return False
-    service_state = draft.state.services.get(service.fqdn)
-    is_known = service_state is not None and service_state.service.zone == service.zone
-    return is_known or find_hiding_rrset(above, service.zone) is not None
+    service_state = draft.state.services.get(definition.fqdn)
+    is_known = service_state is not None and service_state.zone == definition.zone
+    return is_known or find_hiding_rrset(above, definition.zone) is not None
 
 
 def _probe_from_problem(draft: Draft, service: Service) -> str | None:

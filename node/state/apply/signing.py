@@ -43,7 +43,6 @@ from node.state.state import (
     Result,
     State,
     ZoneSigning,
-    is_alias,
     is_automatic,
     is_read_only,
     parent_zone,
@@ -115,11 +114,7 @@ _BOTH_ALGORITHMS_STEPS = ("publish", "replace-ds", "withdraw-ds", "unsign")
 
 def own_rrset(state: State, zone: Name, rrset: RRset) -> RRset | None:
     """Return an RRset without the records that the cluster made for signing or an ALIAS; None if nothing is left."""
-    if (
-        rrset.type in (A, AAAA)
-        and is_alias(state, rrset.name)
-        and state.services[rrset.name].service.zone == zone
-    ):
+    if rrset.type in (A, AAAA) and rrset.name in state.aliases and state.aliases[rrset.name].zone == zone:
         return None
     signing = state.signing.get(zone)
     if signing is None:

@@ -11,11 +11,11 @@ from node.health.selection import managed_types
 from node.state.apply import leases, quotas, zones
 from node.state.apply.signing import PASS_STEPS
 from node.state.auto_hints import with_hints
-from node.state.draft import Draft, services_in
+from node.state.draft import Draft, publishers_in
 from node.state.model.command import ChangeZone, CommitImport, ExpireImports, StageImport
 from node.state.model.command_base import applies
 from node.state.model.zone_settings import apex_rrsets
-from node.state.state import Refused, Result, StagedImport, describe_owner, is_signed_elsewhere
+from node.state.state import Refused, Result, StagedImport, describe_owner, find_publisher, is_signed_elsewhere
 from node.util.text import pluralize
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge, scan
@@ -140,7 +140,7 @@ def _replace(draft: Draft, command: CommitImport, zone: Zone, copy: Zone) -> Res
     # With the same serial on both sides, equal digests mean that the import changes no records.
     if not raises_serial and draft.with_serial(copy, zone.serial, ()).digest == zone.digest:
         return draft.accepted(zone.serial)
-    for fqdn in sorted(services_in(draft, zone.name)):
+    for fqdn in sorted(publishers_in(draft, zone.name)):
         hidden_by = zones.find_hiding_rrset(copy, fqdn)
         if hidden_by is not None and (fqdn in copy.aliases or fqdn not in zone.aliases):
             what = f"{to_text(hidden_by.name)} {type_to_text(hidden_by.type)}"
@@ -225,8 +225,9 @@ def _deltas_since(zone: Zone, serial: int) -> tuple[Delta, ...] | None:
 
 
 def _is_managed(draft: Draft, name: Name, type_: int) -> bool:
-    """Return whether health checks write the RRset."""
-    return name in draft.state.services and type_ in managed_types(draft.state.services[name].service)
+    """Return whether a service or ALIAS writes the RRset."""
+    publisher = find_publisher(draft.state, name)
+    return publisher is not None and type_ in managed_types(publisher.definition)
 
 
 @applies(ExpireImports)

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterator
-from itertools import islice
+from itertools import chain, islice
 
 import msgspec
 from immutables import Map
@@ -10,7 +10,7 @@ from immutables import Map
 from node.state.apply import leases
 from node.state.apply.rrset_edits import RRsetEdit
 from node.state.auto_hints import with_hints
-from node.state.draft import Draft, is_own_delegation, services_in
+from node.state.draft import Draft, is_own_delegation, publishers_in, services_in
 from node.state.model.command import ChangeZone, DeleteZone, PutZone, SetZoneMetadata, ZoneSettings
 from node.state.model.command_base import applies
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset
@@ -20,10 +20,8 @@ from node.state.state import (
     Result,
     ServiceState,
     describe_owner,
-    is_alias,
     is_automatic,
     is_read_only,
-    is_service,
     parent_zone,
 )
 from node.zone.address_hints import SVCB_TYPES, auto_targets
@@ -172,8 +170,6 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
     service_state = draft.state.services.get(name)
     if service_state is None or service_state.service.zone != zone.name:
         return None  # a service of the zone below has no say about glue
-    if is_alias(draft.state, name):
-        return None
     for type_, rrset in changes.items():
         if type_ in (*_MANAGED, CNAME, ALIAS) and rrset != zone.get(name, type_):
             text = to_text(name)
@@ -270,16 +266,16 @@ def _types_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRse
 
 
 def _hiding_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
-    """Refuse a delegation or DNAME that would hide a service of this zone."""
+    """Refuse a delegation or DNAME that would hide a service or ALIAS of this zone."""
     new: dict[Name, list[RRset]] = {}
     for (_, type_), rrset in overlay.items():
         if type_ in _HIDING_TYPES and rrset is not None and hides(zone, rrset):
             new.setdefault(rrset.name, []).append(rrset)
     if not new:
         return None
-    fqdns = services_in(draft, zone.name)
+    fqdns = publishers_in(draft, zone.name)
     charge(sum(map(len, fqdns)) // 4)
-    staying = [fqdn for fqdn in fqdns if is_service(draft.state, fqdn) or _keeps_alias(zone, overlay, fqdn)]
+    staying = [fqdn for fqdn in fqdns if fqdn in draft.state.services or _keeps_alias(zone, overlay, fqdn)]
     hidden = [fqdn for fqdn in staying if _find_hider(new, fqdn) is not None]
     if not hidden:
         return None
@@ -354,7 +350,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     error = check_index(draft, "zone", command.if_index, settings_index(zone))
     if error:
         return error
-    tenants = sorted(to_text(fqdn) for fqdn in services_in(draft, command.zone) if fqdn not in zone.aliases)
+    tenants = sorted(map(to_text, services_in(draft, command.zone)))
     if tenants:
         return draft.refused("conflict", f"the service {tenants[0]} is still in the zone", "delete it first")
     draft.drop_zone(command.zone)
@@ -464,11 +460,12 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
 
 
 def shadow_problem(draft: Draft, name: Name) -> Refused | None:
-    """Refuse a new zone that would contain a service of a zone above it."""
+    """Refuse a new zone that would contain a service or ALIAS of a zone above it."""
+    publishers = chain(scan(draft.state.services).items(), scan(draft.state.aliases).items())
     shadowed = [
-        (fqdn, service_state.service.zone)
-        for fqdn, service_state in scan(draft.state.services).items()
-        if is_within(fqdn, name) and len(service_state.service.zone) < len(name)
+        (fqdn, publisher.zone)
+        for fqdn, publisher in publishers
+        if is_within(fqdn, name) and len(publisher.zone) < len(name)
     ]
     if not shadowed:
         return None

@@ -3,7 +3,7 @@
 It has an entry for each log entry that somebody asked for. Votes, leases that end, pushes, signatures and log-ins are left
 out, so they cannot push out older entries. ``node.state.changes.audit_log`` keeps the entries.
 
-An entry holds the changed objects before and after. Address records of a service count as absent: the service decides them.
+An entry holds the changed objects before and after. Address records of a service or ALIAS count as absent.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -31,6 +31,8 @@ from node.state.state import (
     Changed,
     Result,
     State,
+    find_publisher,
+    has_publisher,
     is_automatic,
 )
 from node.util import stable_msgpack
@@ -95,7 +97,7 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     """The names of the changed maps. A few versions of a map's contents would push out all other entries."""
     objects: tuple[_EncodedChange, ...] = ()
     limited: tuple[tuple[Name, bool, tuple[str, ...]], ...] = ()
-    """The former ``has_limited_check`` and ``limited`` of changed services that had any."""
+    """The former ``has_limited_check`` and ``limited`` of changed services that had any, and limited targets of ALIAS records."""
     metadata: tuple[tuple[Name, str, Values, Values], ...] = ()
     """Zone, key, and the values before and after. New zones are left out: undo deletes them as a whole."""
 
@@ -250,6 +252,10 @@ def _find_limited(draft: Draft) -> Iterator[tuple[Name, bool, tuple[str, ...]]]:
         limited = (*old.limited, *fallbacks)
         if old.has_limited_check or limited:
             yield fqdn, old.has_limited_check, limited
+    for fqdn in sorted(draft.touched_keys("aliases")):
+        alias = draft.base.aliases.get(fqdn)
+        if alias is not None and alias.host.is_limited:
+            yield fqdn, False, (alias.definition.target,)
 
 
 def _find_class_rrsets(draft: Draft) -> Iterator[tuple[ClassRRsetKey, RRset | None, RRset | None]]:
@@ -301,12 +307,12 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
         return (), TOO_LARGE
     for apex, name in changed.names:
         names.setdefault(apex, set()).add(name)
-    for fqdn in changed.services:  # the same addresses may be ordinary records on one side
-        for service_state in (before.services.get(fqdn), after.services.get(fqdn)):
-            if service_state is not None and (fqdn in before.services) != (fqdn in after.services):
-                names.setdefault(service_state.service.zone, set()).add(fqdn)
+    for fqdn in changed.publishers:  # the same addresses may be ordinary records on one side
+        for publisher in (find_publisher(before, fqdn), find_publisher(after, fqdn)):
+            if publisher is not None and has_publisher(before, fqdn) != has_publisher(after, fqdn):
+                names.setdefault(publisher.zone, set()).add(fqdn)
     pairs: list[RecordPair] = []
-    services = set(changed.services)
+    fqdns = set(changed.publishers)
     size = 0
     for apex in sorted({*changed.zones, *names}):
         if is_automatic(before, apex) or is_automatic(after, apex):
@@ -318,7 +324,7 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
         steps = 20 + _NAME_STEPS * len(touched)
         if not can_afford(steps) or not try_charge(steps + sum(map(len, touched)) // 8):
             return (), TOO_LARGE
-        edited = [name for name in touched if name in services or not _has_same_index(old, new, name)]
+        edited = [name for name in touched if name in fqdns or not _has_same_index(old, new, name)]
         for name in sorted(edited, key=sort_key) if len(edited) > 1 else edited:
             is_signed_below = name in before.signing or name in after.signing
             former, present = _own_rrsets(before, old, name), _own_rrsets(after, new, name)
@@ -389,10 +395,11 @@ def _touched_names(old: Zone | None, new: Zone | None, names: Collection[Name]) 
 
 
 def _own_rrsets(state: State, zone: Zone | None, name: Name) -> dict[int, RRset]:
-    """Return the RRsets at a name by type, without those that a service or a signer decides."""
+    """Return the RRsets at a name by type, without those that a service, an ALIAS or a signer decides."""
     node = None if zone is None else zone.nodes.get(name)
     if zone is None or node is None:
         return {}
-    is_service = name in state.services and state.services[name].service.zone == zone.name
-    hidden = SIGNING_TYPES.union(managed_types(state.services[name].service)) if is_service else SIGNING_TYPES
+    publisher, hidden = find_publisher(state, name), SIGNING_TYPES
+    if publisher is not None and publisher.zone == zone.name:
+        hidden = hidden.union(managed_types(publisher.definition))
     return {rrset.type: written_rrset(rrset) for rrset in node.plain if rrset.type not in hidden}

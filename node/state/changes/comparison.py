@@ -16,7 +16,7 @@ from node.state.apply.classes import describe_key, iter_class_rrsets
 from node.state.changes.plan_difference import change_word
 from node.state.model.class_types import ClassMap
 from node.state.snapshot import ZoneHead, decode_value, split_piece
-from node.state.state import State, listed_services
+from node.state.state import State
 from node.zone.name import Name, sort_key, to_text
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, iter_record_texts, type_to_text
 from node.zone.zone import soa_with_serial
@@ -47,11 +47,11 @@ def compare(
 ) -> Iterator[Difference]:
     """Yield the differences between two States, each given with its sorted pieces.
 
-    Addresses of services, serials, signatures, leases and sessions are not compared.
+    Addresses of services and ALIAS records, serials, signatures, leases and sessions are not compared.
     Raises ``msgspec.DecodeError`` for invalid pieces.
     """
-    rows_before = _zone_rows(pieces_before, before.services)
-    rows_after = _zone_rows(pieces_after, after.services)
+    rows_before = _zone_rows(pieces_before, {*before.services, *before.aliases})
+    rows_after = _zone_rows(pieces_after, {*after.services, *after.aliases})
     yield from _compare_zones(rows_before, rows_after)
     yield from _compare_tables("zone", _serial_policies(before), _serial_policies(after), str)
     yield from _compare_tables("zone", _metadata(before), _metadata(after), str)
@@ -99,7 +99,7 @@ def _serial_policies(state: State) -> dict[str, str]:
 
 
 def _services(state: State) -> dict[str, Service]:
-    return {to_text(fqdn): service_state.service for fqdn, service_state in listed_services(state).items()}
+    return {to_text(fqdn): service_state.service for fqdn, service_state in state.services.items()}
 
 
 def _class_rrsets(state: State) -> dict[str, RRset]:
@@ -155,7 +155,7 @@ def _compare_zones(olds: Iterator[_ZoneRow], news: Iterator[_ZoneRow]) -> Iterat
             old, new = next(olds, None), next(news, None)
 
 
-def _zone_rows(pieces: Iterable[bytes], service_names: Collection[Name]) -> Iterator[_ZoneRow]:
+def _zone_rows(pieces: Iterable[bytes], publishers: Collection[Name]) -> Iterator[_ZoneRow]:
     zone = b""
     for piece in pieces:
         kind, value = split_piece(piece)
@@ -165,8 +165,8 @@ def _zone_rows(pieces: Iterable[bytes], service_names: Collection[Name]) -> Iter
             yield _ZoneRow((zone,), to_text(head.name))
         elif kind == "rrsets":
             for _, rrset in decode_value(value, list[tuple[int, RRset]]):
-                is_of_service = rrset.type in SERVICE_TYPES and rrset.name in service_names
-                if not is_of_service and rrset.type not in GENERATED_TYPES:
+                is_published = rrset.type in SERVICE_TYPES and rrset.name in publishers
+                if not is_published and rrset.type not in GENERATED_TYPES:
                     yield _rrset_row(zone, rrset)
 
 

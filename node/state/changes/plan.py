@@ -46,9 +46,8 @@ from node.state.model.command_types import (
 from node.state.model.zone_settings import apex_rrsets, settings_of, zone_settings
 from node.state.state import (
     State,
-    is_alias,
+    has_publisher,
     is_signed_elsewhere,
-    listed_services,
 )
 from node.util.text import pluralize
 from node.zone.lease import SUBTREE
@@ -250,8 +249,8 @@ class PlanBuilder:
                 continue
             texts = [_rrset_text(version) for version in (before, after) if version is not None]
             self.add("record", name, before, after, " -> ".join(texts))
-            if rrset.type not in (A, AAAA) or not is_alias(
-                self.state, rrset.name
+            if (
+                rrset.type not in (A, AAAA) or rrset.name not in self.state.aliases
             ):  # else the ALIAS is compared
                 required.append(_require_unchanged(rrset, before))
         if changes:
@@ -347,7 +346,7 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
     for (name, type_), rrset in given.items():
         builder.pause()
         # A service that the file replaces by records is deleted first, with its addresses. So is an ALIAS.
-        is_pruned = builder.prune and name in builder.state.services
+        is_pruned = builder.prune and has_publisher(builder.state, name)
         is_replaced = type_ in SERVICE_TYPES and (is_pruned or name in zone.aliases)
         present = None if is_replaced else zone.get(name, type_)
         after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
@@ -391,7 +390,7 @@ def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
     """Return whether a file decides about this RRset, so that it is deleted if the file lacks it."""
     if rrset.type == SOA or (rrset.type == NS and rrset.name == zone):
         return False
-    if rrset.type in SERVICE_TYPES and rrset.name in builder.state.services:
+    if rrset.type in SERVICE_TYPES and has_publisher(builder.state, rrset.name):
         return False
     if own_rrset(builder.state, zone, rrset) is None or is_kept(builder.state, zone, rrset):
         return False
@@ -416,7 +415,7 @@ def _plan_unnamed_zones(builder: PlanBuilder, secondary_zones: Iterable[Name]) -
 def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
     """Add the services that the file does not name; return the steps that delete them, which come first."""
     named = {service.fqdn for service in builder.desired.services}
-    services = listed_services(builder.state)
+    services = builder.state.services
     return [
         DeleteService(fqdn, services[fqdn].index)
         for fqdn in sorted(services, key=sort_key)

@@ -8,7 +8,7 @@ import msgspec
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import is_kept
 from node.state.changes.plan import Plan, PlanBuilder, record_name
-from node.state.state import State, is_read_only, listed_services, why_read_only
+from node.state.state import State, is_read_only, why_read_only
 from node.util.text import Glob
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, plain, sort_key
@@ -34,8 +34,8 @@ class RecordPlanBuilder(PlanBuilder):
 
     def __init__(self, state: State, pause: Callable[[], None]) -> None:
         super().__init__(state, pause)
-        self.managed: Container[Name] = state.services
-        """Names whose addresses a service decides."""
+        self.managed: Container[Name] = {*state.services, *state.aliases}
+        """Names whose addresses a service or ALIAS decides."""
 
     def add_zone(self, zone: Zone, pairs: Sequence[Pair]) -> None:
         """Add the changes of a zone, without the records that others decide about."""
@@ -115,7 +115,7 @@ def _keep_services(builder: PlanBuilder, selected: Selection, is_named: Callable
         return
     rdata, type_ = selected.rdata, selected.type or A
     address = None if rdata is None else rdata_to_text(type_, rdata)
-    for fqdn in sorted(listed_services(builder.state), key=sort_key):
+    for fqdn in sorted(builder.state.services, key=sort_key):
         service = builder.state.services[fqdn].service
         has_address = address is None or any(endpoint.address == address for endpoint in service.endpoints)
         if has_address and selected.zone in (None, service.zone) and is_named(fqdn):

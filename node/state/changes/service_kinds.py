@@ -14,7 +14,7 @@ from node.state.changes.plan_difference import PlanDifference, make_difference
 from node.state.kinds import BaseKind, Change
 from node.state.model.command import DeleteService, PutService, SetServiceDefaults, Step
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetMaintenance, SetOverrides
-from node.state.state import State, is_service
+from node.state.state import State
 from node.util.text import pluralize
 from node.zone.name import Name, plain
 
@@ -41,10 +41,10 @@ class _DefaultsKind(BaseKind[ServiceDefaults]):
 
 class _ServiceKind(BaseKind[Service]):
     def find(self, state: State, fqdn: Name, /) -> Service | None:
-        return state.services[fqdn].service if is_service(state, fqdn) else None
+        return state.services[fqdn].service if fqdn in state.services else None
 
     def command(self, change: Change[Service], state: State, /) -> Step:
-        index = self.index_of(state, change.key) if is_service(state, change.key) else 0
+        index = self.index_of(state, change.key) if change.key in state.services else 0
         return DeleteService(change.key, index) if change.after is None else PutService(change.after, index)
 
     def differences(self, change: Change[Service]) -> Iterator[PlanDifference]:

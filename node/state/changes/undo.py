@@ -55,7 +55,7 @@ from node.state.model.command_types import (
     Put,
     SetOverrides,
 )
-from node.state.state import AuditEntry, State, listed_services
+from node.state.state import AuditEntry, State, has_publisher
 from node.util.text import pluralize
 from node.zone.name import Name, plain, sort_key
 from node.zone.rrset import (
@@ -210,7 +210,7 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     objects = object_changes(changes)
     # Services come first: the addresses at their names are not undone as records, and a zone with a service must stay.
     services = _undo_services(builder, objects, changes)
-    builder.managed = services.keys() & listed_services(state).keys()
+    builder.managed = {fqdn for fqdn in services if fqdn in state.services}
     _undo_zones(builder, changes, entry.index, {service.zone for service in services.values()})
     _undo_plain_objects(builder, [change for change in objects if change.kind.name in KINDS])
     _undo_class_rrsets(builder, changes)
@@ -377,7 +377,7 @@ def _undo_services(
     builder: _ChangeBuilder, objects: list[Change[Any]], audited: AuditedChanges
 ) -> dict[Name, Service]:
     """Undo the changes of services, their overrides and their maintenance; return all services as they will be."""
-    services = {fqdn: service_state.service for fqdn, service_state in listed_services(builder.state).items()}
+    services = {fqdn: service_state.service for fqdn, service_state in builder.state.services.items()}
     marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in audited.limited}
     # An entry lists services before overrides and maintenance, so those find their service as it will be.
     for change in objects:
@@ -438,7 +438,7 @@ def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: l
         builder.pause()
         if node.index <= index:
             continue
-        types = {A, AAAA, SOA, *GENERATED_TYPES} if name in builder.state.services else ()
+        types = {A, AAAA, SOA, *GENERATED_TYPES} if has_publisher(builder.state, name) else ()
         if not types or any(
             rrset.type not in types and written_rrset(rrset) not in first for rrset in node.plain
         ):
@@ -464,7 +464,7 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair]) -> N
         if any(rrset is not None and is_kept(builder.state, zone.name, rrset) for rrset in (before, after)):
             continue  # the cluster updates it with the zone that it is for
         name, type_ = _key((before, after))
-        is_managed = type_ in SERVICE_TYPES and name in builder.state.services
+        is_managed = type_ in SERVICE_TYPES and has_publisher(builder.state, name)
         present = None if is_managed else zone.get(name, type_)
         present = present and written_rrset(present)
         undone = _undone_rrset(before, after, present)

@@ -336,7 +336,7 @@ class AddressReport(msgspec.Struct, frozen=True, omit_defaults=True):
 
     fqdn: Name
     host: str
-    """The name that was looked up; see ``node.state.state.lookup_name``."""
+    """The name that was looked up; see ``HostState.lookup``."""
     addresses: tuple[str, ...] | None
     """As ``limit_addresses`` returns them; empty for NXDOMAIN or no address.
 

@@ -9,7 +9,7 @@ from node.imports.zone_file import SINGLE_ENTRY_CHANGES_MAX
 from node.probe.hosts.host_lookups import HostLookups
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
-from node.state.state import State, is_alias
+from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
@@ -158,7 +158,7 @@ def test_external_dns_does_not_exit_for_a_target_without_addresses(api: Api) -> 
 @pytest.mark.parametrize("key", ["?recursive=true", "/ALIAS", "/A"])
 def test_etcd_cannot_delete_it(api: Api, key: str) -> None:
     assert 400 <= api.call("DELETE", f"/v2/keys/helix/org/example/shop{key}").status_code < 500
-    assert is_alias(api.cluster.state, SHOP)
+    assert SHOP in api.cluster.state.aliases
     assert ["198.51.100.1"] == api.get(f"{RRSETS}/shop.example.org/ALIAS").json()["addresses"]
 
 

@@ -77,7 +77,7 @@ def test_endless_schedule_does_not_keep_the_votes_of_an_unreachable_node(clock: 
         async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
             assert len(self.proposed) < 100
             await super().propose(command)
-            self.state = msgspec.structs.replace(self.state, stale_services=Map({WWW: self.state.index}))
+            self.state = msgspec.structs.replace(self.state, stale_publishers=Map({WWW: self.state.index}))
             clock.now_s += 1
             return Committed(self.state.index, Accepted(self.state.index, changed=True))
 

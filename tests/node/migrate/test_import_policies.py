@@ -13,7 +13,6 @@ from node.migrate.sources.route53 import read_listing
 from node.probe.hosts.resolver import Answer
 from node.state.apply.classes import healthy_sites, match_client
 from node.state.model.command import AddressReport, CastVotes, HealthVote, ReportAddresses
-from node.state.state import is_service
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, rdata_to_text, type_from_text
 from tests.node.api.conftest import FakeCluster
@@ -457,7 +456,7 @@ def test_apex_alias(run_commands: RunCommands, cluster: FakeCluster, file: str, 
     stored = zone.get(apex, ALIAS)
     assert stored is not None
     assert (ttl, (from_text("lb.cloudfront.net"),)) == (stored.ttl, stored.rdatas)
-    assert (None, False) == (zone.get(apex, CNAME), is_service(cluster.state, apex))
+    assert (None, False) == (zone.get(apex, CNAME), apex in cluster.state.services)
 
 
 SIX = "2001:db8::1"

@@ -14,7 +14,6 @@ from node.migrate.sources.source import SourceService, SourceZone
 from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import ClientClass
-from node.state.state import is_service
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, SOA, TXT, A, rdata_to_text
 from tests.node.api.conftest import FakeCluster
@@ -66,7 +65,7 @@ def test_records_become_services_and_back(
         assert [12, 0, 0] == [preview.code, done.code, again.code], (text, tables, done, again)
         assert "www.shop.test" in preview.out
         assert "warning" not in done.err
-        assert bool(tables) == is_service(cluster.state, WWW)
+        assert bool(tables) == (WWW in cluster.state.services)
         assert [address] == answer(cluster, "shop.test")
         assert [address] == answer(cluster, "www.shop.test") or answer(cluster, "www.shop.test", CNAME)
         assert ("TXT" in text) == bool(answer(cluster, "www.shop.test", TXT))
@@ -122,7 +121,7 @@ def test_operators_service_is_a_loss(source: Source, run_commands: RunCommands, 
     assert (3, 0) == (refused.code, accepted.code)
     assert "zone, line 4: www.example.org A" in refused.out
     assert "1 zone imported" not in refused.out
-    assert is_service(cluster.state, from_text("www.example.org"))
+    assert from_text("www.example.org") in cluster.state.services
 
 
 def test_class_records(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:

@@ -38,7 +38,7 @@ from node.state.model.command_types import (
 )
 from node.state.model.quota_types import DEFAULTS
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
-from node.state.state import Accepted, Refused, is_alias
+from node.state.state import Accepted, Refused
 from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
@@ -154,13 +154,13 @@ def test_the_default_quota_keeps_entries_short() -> None:
 def test_undo(cluster: Cluster) -> None:
     accept(cluster, DeleteService(WWW), change(PutRRset(STATIC)), change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
     undo_last(cluster)
-    assert (["192.0.2.80"], False) == (addresses(cluster), is_alias(cluster.state, SHOP))
+    assert (["192.0.2.80"], False) == (addresses(cluster), SHOP in cluster.state.aliases)
     undo_last(cluster)
-    assert is_alias(cluster.state, SHOP)
+    assert SHOP in cluster.state.aliases
     accept(cluster, DeleteZone(ZONE))
     assert not cluster.state.services
     undo_last(cluster)
-    assert is_alias(cluster.state, SHOP)
+    assert SHOP in cluster.state.aliases
 
 
 def test_the_author_of_the_target_decides_whether_it_is_limited(cluster: Cluster) -> None:
@@ -290,8 +290,8 @@ def test_the_quota_holds_for_a_primary(cluster: Cluster) -> None:
 
 
 def test_snapshots_and_backups(aliased: Cluster) -> None:
-    assert is_alias(snapshot.load(snapshot.dump(aliased.state)), SHOP)
-    assert is_alias(restored(aliased.state), SHOP)
+    assert SHOP in snapshot.load(snapshot.dump(aliased.state)).aliases
+    assert SHOP in restored(aliased.state).aliases
 
 
 @pytest.mark.parametrize("nsec3", [False, True])

@@ -40,7 +40,7 @@ from node.state.model.command_types import (
     SignZone,
 )
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
-from node.state.state import Accepted, State, is_alias, record_values
+from node.state.state import Accepted, State, record_values
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, SOA, A, RRset, rdata_to_text
@@ -150,7 +150,7 @@ def _check_aliases(state: State) -> None:
     services = {fqdn: stored.service for fqdn, stored in state.services.items()}
     assert expected == {fqdn: service for fqdn, service in services.items() if service.check == NO_CHECK}
     for name, service in expected.items():
-        assert is_alias(state, name)
+        assert name in state.aliases
         addresses = filter(None, (state.zones[service.zone].get(name, type_) for type_ in (A, AAAA)))
         answer = {
             (rdata_to_text(rrset.type, rdata), rrset.ttl) for rrset in addresses for rdata in rrset.rdatas

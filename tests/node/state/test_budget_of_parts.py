@@ -9,7 +9,7 @@ from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.state import draft
 from node.state.apply import leases
-from node.state.apply.overrides import due_services
+from node.state.apply.overrides import due_publishers
 from node.state.apply.push_targets import TARGET
 from node.state.apply.secondary_zones import SECONDARY_ZONE, followed_members, split_members
 from node.state.machine import apply_entry
@@ -84,7 +84,7 @@ def test_many_overrides_end_in_several_entries() -> None:
     overrides = (SetOverrides(endpoint_keys(service), "up", until_ms=end_ms) for service in services)
     state = prepare([*map(PutService, services), *overrides])
     steps = []
-    while due_services(state, end_ms):
+    while due_publishers(state, end_ms):
         applied = apply_limited(state, ApplySchedule(end_ms))
         assert applied.state.services is not state.services
         state = applied.state

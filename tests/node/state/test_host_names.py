@@ -7,7 +7,7 @@ from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, canonical_endpoin
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
 from node.state import backup, snapshot
 from node.state.apply.health_evaluation import names_without_records
-from node.state.apply.overrides import due_services
+from node.state.apply.overrides import due_publishers
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
 from node.state.apply.secondary_zones import SECONDARY_ZONE
@@ -35,7 +35,7 @@ from node.state.model.command import (
 from node.state.model.command_types import LeaseRequest, PutRRset, SetMaintenance, SignZone, Target
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
-from node.state.state import State, ZoneView, answering_service, lookup_name, published_addresses
+from node.state.state import State, ZoneView, answering_publisher, lookup_name, published_addresses
 from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
@@ -105,7 +105,7 @@ def test_first_addresses_stay_until_a_majority_reports(cluster):
 def test_the_same_report_changes_nothing(aliased):
     report = ReportAddresses("ns1", (AddressReport(from_text(APEX), LB, (ONE,)),))
     assert not aliased.do(report).result.changed
-    assert not due_services(aliased.state, aliased.now_ms + 10**9)
+    assert not due_publishers(aliased.state, aliased.now_ms + 10**9)
 
 
 @pytest.mark.parametrize("lie", [LIE, f"{ONE} {LIE}", f"{ONE} 2001:db8::66", ""])
@@ -155,7 +155,7 @@ def test_voters_that_differ_on_a_new_name_wait_for_a_silent_one(cluster):
     cluster.report(APEX, ns2=TWO, ns3=THREE)
     cluster.wait(29)
     assert cluster.answer(APEX) == ONE
-    assert due_services(cluster.state, cluster.now_ms + 1000)
+    assert due_publishers(cluster.state, cluster.now_ms + 1000)
     cluster.wait(1)
     assert cluster.answer(APEX) == TWO
 
@@ -220,11 +220,11 @@ def test_an_unresolved_name_keeps_its_addresses_for_an_hour(cluster):
     assert cluster.kinds.count("endpoint.unresolved") == 1
     cluster.wait(3599)
     assert cluster.answer(WWW) == ONE
-    assert due_services(cluster.state, cluster.now_ms + 1000)
+    assert due_publishers(cluster.state, cluster.now_ms + 1000)
     cluster.wait(1)
     assert cluster.answer(WWW) == ""
     assert names_without_records(cluster.state) == {ORG: {from_text(WWW)}}
-    assert not due_services(cluster.state, cluster.now_ms + 10**9)
+    assert not due_publishers(cluster.state, cluster.now_ms + 10**9)
     cluster.agree(WWW, TWO)
     assert cluster.answer(WWW) == TWO
     assert cluster.kinds.count("endpoint.resolved") == 1
@@ -423,7 +423,7 @@ def test_a_service_is_down_as_an_endpoint_when_all_its_endpoints_are(cluster):
     cluster.do(pool(ORIGIN, ONE, TWO))
     cluster.do(alias(APEX, ORIGIN))
     cluster.do(unchecked(WWW, APEX, THREE, mode="active-standby"))
-    assert answering_service(cluster.state, cluster.state.services[ORG]).service.fqdn == from_text(ORIGIN)
+    assert answering_publisher(cluster.state, cluster.state.services[ORG]).service.fqdn == from_text(ORIGIN)
     cluster.vote(ORIGIN, ONE, up=False)
     assert (cluster.answer(APEX), cluster.answer(WWW)) == (TWO, TWO)
     cluster.vote(ORIGIN, TWO, up=False)
@@ -460,7 +460,7 @@ def test_a_loop_that_a_record_closes_is_reported_and_ends_with_it(cluster):
     cluster.do(record(ORIGIN, "CNAME", f"{WWW}."))
     assert "loop" in cluster.host(APEX, ORIGIN).problem
     assert (cluster.answer(APEX), cluster.kinds.count("endpoint.unresolved")) == (ONE, 2)
-    assert not cluster.state.stale_services
+    assert not cluster.state.stale_publishers
     cluster.do(BatchCommand((record(ORIGIN, "CNAME"), record(ORIGIN, "A", TWO))))
     assert (cluster.answer(WWW), cluster.kinds.count("endpoint.resolved")) == (TWO, 2)
 
@@ -566,7 +566,7 @@ def test_services_of_others_neither_block_a_tenant_nor_appear_in_its_audit_entry
     cluster.do(BatchCommand(tuple(alias(name, ORIGIN) for name in names)))
     cluster.do(QUOTA.put(Quota("zone", "example.org", (("records", 1),))))
     applied = cluster.do(record(ORIGIN, "A", ONE), tenant=(COM,))
-    assert 0 < len(cluster.state.stale_services) < len(names)
+    assert 0 < len(cluster.state.stale_publishers) < len(names)
     assert applied.steps < 200_000
     assert {event.actor for event in applied.changed.events if event.zone == "example.org."} == {""}
     entry = find_readable_entry(
@@ -574,10 +574,10 @@ def test_services_of_others_neither_block_a_tenant_nor_appear_in_its_audit_entry
     )
     assert entry is not None
     assert "example.org" not in str(entry.events)
-    assert snapshot.load(snapshot.dump(cluster.state)).stale_services == cluster.state.stale_services
+    assert snapshot.load(snapshot.dump(cluster.state)).stale_publishers == cluster.state.stale_publishers
     for _ in range(5):
         cluster.wait(1)
-    assert not cluster.state.stale_services
+    assert not cluster.state.stale_publishers
     assert {cluster.answer(name) for name in names} == {ONE}
 
 

@@ -168,7 +168,7 @@ def settled(cluster: HostCluster) -> HostCluster:
 def assert_records_equal_the_model(cluster: HostCluster) -> None:
     later = settled(cluster)
     model = Model(later.state)
-    assert not later.state.stale_services
+    assert not later.state.stale_publishers
     for fqdn, stored in later.state.services.items():
         if stored.service.zone in later.state.zones:
             chosen, published, _ = model.service(fqdn)
@@ -251,4 +251,4 @@ def test_records_equal_an_evaluation_from_scratch(history):
         assert_records_equal_the_model(cluster)
     loaded = snapshot.load(snapshot.dump(cluster.state))
     assert (loaded.services, loaded.watchers) == (cluster.state.services, cluster.state.watchers)
-    assert loaded.service_ancestors == cluster.state.service_ancestors
+    assert loaded.publisher_ancestors == cluster.state.publisher_ancestors

@@ -109,7 +109,7 @@ def test_many_services_follow_the_schedule_in_parts(monkeypatch: pytest.MonkeyPa
         cluster.do(SetOverrides((EndpointKey(fqdn, ONE),), "drain", until_ms=2_000_000))
     for left in (1, 0):
         cluster.do(ApplySchedule(2_000_000))
-        assert left == len(overrides.due_services(cluster.state, 2_000_000))
+        assert left == len(overrides.due_publishers(cluster.state, 2_000_000))
 
 
 def test_maintenance_keeps_published_addresses() -> None:

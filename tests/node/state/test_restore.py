@@ -312,7 +312,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "node_requests",
         "client_requests",
     }
-    not_restored |= {"receivers", "evaluate_from", "older_events", "token_sessions", "stale_services"}
+    not_restored |= {"receivers", "evaluate_from", "older_events", "token_sessions", "stale_publishers"}
     not_restored |= {"join_tokens"}
     of_cluster = {"seeded", "members", "restoring", "restored"}
     restored = {
@@ -324,7 +324,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "services",
         "service_defaults",
     }
-    restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage", "watchers", "service_ancestors"}
+    restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage", "watchers", "publisher_ancestors"}
     restored |= {
         "targets",
         "deliveries",

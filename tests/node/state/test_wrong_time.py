@@ -3,7 +3,7 @@
 import pytest
 
 from node.health.flap_damping import Failback, FlapLimit, changes_within
-from node.state.apply.overrides import due_services
+from node.state.apply.overrides import due_publishers
 from node.state.apply.push_targets import TARGET, describe_delivery
 from node.state.apply.signing_time import DOUBT_S
 from node.state.apply.tokens import TOKEN, has_future_tokens
@@ -123,7 +123,7 @@ def test_the_wait_for_the_old_ds_begins_again() -> None:
 def run_schedule(cluster: ServiceCluster, now_ms: int) -> None:
     cluster.now_ms = now_ms
     cluster.do(ApplySchedule(now_ms))
-    assert [] == due_services(cluster.state, now_ms), "the leader would propose it without end"
+    assert [] == due_publishers(cluster.state, now_ms), "the leader would propose it without end"
 
 
 def test_a_drain_lasts_as_long_as_was_asked_for() -> None:

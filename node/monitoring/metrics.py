@@ -260,18 +260,17 @@ def _request_seconds(answers: Mapping[str, Any]) -> Metric:
 def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     """Yield what this node has applied."""
     state = context.state()
-    listed = state.services
-    services, pushes = _first_services(listed), target_rows(state, context.pushes())
+    services, pushes = _first_services(state.services), target_rows(state, context.pushes())
     shown = sum(len(service.endpoints) for service in services)
-    count = sum(len(stored.endpoints) for stored in listed.values())
+    count = sum(len(stored.endpoints) for stored in state.services.values())
     yield _gauge("zones", "Zones.", len(state.zones))
     yield _gauge("rrsets", "RRsets of all zones.", sum(zone.rrset_count for zone in state.zones.values()))
-    yield _gauge("services", "Services.", len(listed))
+    yield _gauge("services", "Services.", len(state.services))
     yield _gauge("endpoints", "Endpoints of all services.", count)
     yield _gauge("push_targets", "Push targets.", len(state.targets))
     omitted = {
         "zone": max(0, len(state.zones) - ZONES_MAX),
-        "service": len(listed) - len(services),
+        "service": len(state.services) - len(services),
         "endpoint": count - shown,
         "target": max(0, len(pushes) - TARGETS_MAX),
     }

@@ -416,27 +416,36 @@ def _report_text(service: Service, verdict: str) -> str:
     return f"it goes down when no node has received a heartbeat for {service.check.lease_s} s"
 
 
-def _concerns(failure: RecordFailure, service_state: ServiceState) -> bool:
-    return service_state.service.fqdn == failure.name or (
-        not failure.type and service_state.service.zone == failure.zone
+def _concerns(failure: RecordFailure, publisher: Publisher) -> bool:
+    return publisher.definition.fqdn == failure.name or (
+        not failure.type and publisher.definition.zone == failure.zone
     )
 
 
-def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
-    """Explain the progress of the service's push targets."""
-    index = max(service_state.index, service_state.published_index)
+def delivery_lines(state: State, publisher: Publisher) -> Iterator[Line]:
+    """Explain the progress of the push targets of a service or ALIAS, and how its records are answered."""
+    index = max(publisher.index, publisher.published_index)
     for name in sorted(state.targets):
-        if not state.targets[name].spec.covers(service_state.service.zone):
+        if not state.targets[name].spec.covers(publisher.zone):
             continue
         delivery = state.deliveries.get(name, Delivery())
         plan = delivery.applied_index
-        refused = [failure for failure in delivery.failures if _concerns(failure, service_state)]
+        refused = [failure for failure in delivery.failures if _concerns(failure, publisher)]
         if refused:
             yield Line(0, f"push target {name} rejected it: {refused[0].detail}")
         elif plan >= index:
             yield Line(0, f"push target {name} has it (last push {format_time(delivery.at_ms)})")
         else:
             yield Line(0, f"push target {name} does not have it yet")
+    if isinstance(publisher, ServiceState):
+        yield from _answer_lines(publisher)
+    definition = publisher.definition
+    yield Line(
+        0, f"resolvers may cache an old answer for {plain(definition.fqdn)} for up to {definition.ttl} s (TTL)"
+    )
+
+
+def _answer_lines(service_state: ServiceState) -> Iterator[Line]:
     if service_state.service.prefer != "none":
         site = _PREFERENCES[service_state.service.prefer]
         yield Line(0, f"answers come from the endpoints at {site}, or else from all published ones")
@@ -444,10 +453,6 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         yield Line(0, f"each answer contains {_SELECTIONS[service_state.service.selection]}")
     if service_state.service.ttl_min:
         yield Line(0, _ttl_text(service_state))
-    yield Line(
-        0,
-        f"resolvers may cache an old answer for {plain(service_state.service.fqdn)} for up to {service_state.service.ttl} s (TTL)",
-    )
 
 
 def _ttl_text(service_state: ServiceState) -> str:

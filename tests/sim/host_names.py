@@ -2,21 +2,19 @@
 
 import random
 
-from node.health.service import make_alias
 from node.state.model.command import (
     AddressReport,
     ChangeZone,
     ClearVotes,
     Command,
-    DeleteService,
-    PutService,
     ReportAddresses,
 )
-from node.state.model.command_types import ApplySchedule, PutRRset
+from node.state.model.command_types import ApplySchedule, DeleteRRset, PutRRset
 from node.state.state import State
 from node.zone.name import plain
-from node.zone.rrset import A, make_rrset
+from node.zone.rrset import ALIAS, A, make_rrset
 from tests.sim.records import ZONE, name_of
+from tests.support.state.hosts import put_alias
 
 ALIASES = tuple(name_of(f"alias{number}") for number in range(3))
 ORIGIN = name_of("origin")
@@ -30,11 +28,11 @@ def host_name_command(rng: random.Random, state: State, now_ms: int) -> Command:
     addresses = rng.choice([None, (), ("192.0.2.1",), ("192.0.2.2", "2001:db8::1")])
     target = rng.choice([OUTSIDE, plain(ORIGIN), plain(rng.choice(ALIASES))])
     commands: list[Command] = [
-        PutService(make_alias(fqdn, ZONE, target, 60)),
+        put_alias(fqdn, ZONE, target),
         ReportAddresses(node, tuple(AddressReport(name, OUTSIDE, addresses) for name in ALIASES)),
         ChangeZone(ZONE, (PutRRset(make_rrset(ORIGIN, A, 60, [bytes([192, 0, 2, rng.randrange(4)])])),)),
         ApplySchedule(now_ms + rng.choice([0, 3_600_000])),
         ClearVotes(node),
-        DeleteService(fqdn),
+        ChangeZone(ZONE, (DeleteRRset(fqdn, ALIAS),)),
     ]
     return rng.choices(commands, weights=[4, 6, 2, 2, 1, 1])[0]

@@ -6,7 +6,6 @@ first transfer a zone has a placeholder SOA and is not served.
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import chain
 
 from immutables import Map
 from msgspec.structs import replace
@@ -29,7 +28,7 @@ from node.state.model.secondary_types import (
 )
 from node.state.model.zone_settings import zone_settings
 from node.state.shares import fits_share
-from node.state.state import Refused, Result, State, count_publishers, is_catalog, zone_above
+from node.state.state import Refused, Result, State, count_publishers, is_catalog, iter_publishers, zone_above
 from node.util.addresses import is_server
 from node.util.text import one_line
 from node.util.times import is_in_future
@@ -455,7 +454,7 @@ def member_problem(
         return f"it contains {plain(enclosing[name])}"
     if any(name in row.spec.zones for row in state.targets.values()):
         return "it is pushed to a push target"
-    publishers = chain(scan(state.services).items(), scan(state.aliases).items())
+    publishers = scan(dict(iter_publishers(state))).items()
     homes = (publisher.zone for fqdn, publisher in publishers if is_within(fqdn, name))
     return "it has a service" if any(len(home) <= len(name) for home in homes) else None
 

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterator
-from itertools import chain, islice
+from itertools import islice
 
 import msgspec
 from immutables import Map
@@ -22,6 +22,7 @@ from node.state.state import (
     describe_owner,
     is_automatic,
     is_read_only,
+    iter_publishers,
     parent_zone,
 )
 from node.zone.address_hints import SVCB_TYPES, auto_targets
@@ -461,7 +462,7 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
 
 def shadow_problem(draft: Draft, name: Name) -> Refused | None:
     """Refuse a new zone that would contain a service or ALIAS of a zone above it."""
-    publishers = chain(scan(draft.state.services).items(), scan(draft.state.aliases).items())
+    publishers = scan(dict(iter_publishers(draft.state))).items()
     shadowed = [
         (fqdn, publisher.zone)
         for fqdn, publisher in publishers

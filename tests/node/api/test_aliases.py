@@ -66,7 +66,7 @@ def test_a_token_for_one_name(cluster: FakeCluster) -> None:
         ).status_code
 
     assert (200, 403) == (put("app.example.org"), put("shop.example.org"))
-    assert cluster.state.services[from_text("app.example.org")].hosts["www.example.org"].is_limited
+    assert cluster.state.aliases[from_text("app.example.org")].host.is_limited
 
 
 def test_a_large_import_of_a_limited_client_is_refused(cluster: FakeCluster) -> None:

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import strategies as st
 
 from node.health.check import Check
-from node.health.service import Endpoint, Service, make_alias
+from node.health.service import Endpoint, Service
 from node.state.apply.push_targets import TARGET
 from node.state.machine import apply
 from node.state.model.command import (
@@ -39,6 +39,7 @@ from node.state.state import Applied, State
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
+from tests.support.state.hosts import put_alias
 
 ZONE = from_text("example.org")
 WWW = from_text("www.example.org")
@@ -110,7 +111,7 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
     st.builds(lambda k: PutService(service(*(f"192.0.2.{each}" for each in range(1, k)))), st.integers(1, 4)),
     st.just(DeleteService(WWW)),
     st.builds(
-        lambda label, target: PutService(make_alias(from_text(label, ZONE), ZONE, target, 60)),
+        lambda label, target: put_alias(from_text(label, ZONE), ZONE, target),
         _LABELS,
         st.sampled_from(["lb.cloud.example", "a.example.org", "www.example.org"]),
     ),

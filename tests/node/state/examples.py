@@ -6,7 +6,7 @@ import msgspec
 
 from node.health.check import Check, Part
 from node.health.fail_open import FailOpen
-from node.health.service import Endpoint, Service, ServiceDefaults, make_alias
+from node.health.service import Endpoint, Service, ServiceDefaults
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
@@ -110,6 +110,7 @@ from node.zone.name import from_text
 from node.zone.rrset import A, RRset
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.support.kind_examples import EXAMPLES, put
+from tests.support.state.hosts import put_alias
 
 _SETTINGS = ZoneSettings((from_text("ns1.example.org"),), from_text("host.example.org"), 1, 2, 3, 4, 5)
 _RRSET = RRset(WWW, 1, 60, (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02"), "a comment", disabled=True)
@@ -275,11 +276,9 @@ HISTORY: tuple[Command, ...] = (
     SignZone(ZONE, _ZONE_KEY, 1_700_000_000),
     *_CLASSES,
     SetServiceDefaults(ServiceDefaults(fall=5)),
-    PutService(
-        make_alias(ZONE, ZONE, "lb.cloud.example", 60), first_addresses=(("lb.cloud.example", ("192.0.2.8",)),)
-    ),
+    put_alias(ZONE, ZONE, "lb.cloud.example", first_addresses=(("lb.cloud.example", ("192.0.2.8",)),)),
     ReportAddresses("ns2", (AddressReport(ZONE, "lb.cloud.example", ("192.0.2.9",)),)),
-    PutService(make_alias(from_text("shop", ZONE), ZONE, "lb.example.org", 60)),
+    put_alias(from_text("shop", ZONE), ZONE, "lb.example.org"),
     ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8")),)),
     *(put(kind, EXAMPLES[name].spec) for name, kind in KINDS.items()),
     UseJoinToken(b"\x03" * 32, b"\x04" * 32, "ns9", "192.0.2.9:7300"),

@@ -83,7 +83,7 @@ def test_addresses_come_and_go_with_the_record(cluster: Cluster) -> None:
     accept(cluster, change(PutRRset(rrset("shop", "ALIAS", "CDN.example.net.", ttl=30))))
     assert (["198.51.100.2"], 30) == (addresses(cluster), cluster.state.zones[ZONE].get(SHOP, A).ttl)
     accept(cluster, change(PutRRset(replace(TO_LB, disabled=True))))
-    assert ([], False) == (addresses(cluster), SHOP in cluster.state.services)
+    assert ([], False) == (addresses(cluster), SHOP in cluster.state.aliases)
 
 
 def test_cname_at_the_apex_suggests_an_alias(cluster: Cluster) -> None:
@@ -93,7 +93,7 @@ def test_cname_at_the_apex_suggests_an_alias(cluster: Cluster) -> None:
 
 def test_swaps_take_one_entry(aliased: Cluster) -> None:
     accept(aliased, change(AddRdatas(STATIC), DeleteRRset(SHOP, ALIAS)))
-    assert (["192.0.2.80"], False) == (addresses(aliased), SHOP in aliased.state.services)
+    assert (["192.0.2.80"], False) == (addresses(aliased), SHOP in aliased.state.aliases)
     for _ in range(2):
         accept(aliased, change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
         assert ["198.51.100.1", "2001:db8::1"] == addresses(aliased)
@@ -148,7 +148,7 @@ def test_the_default_quota_keeps_entries_short() -> None:
     assert f"its quota is {allowed}" in refused.result.detail
     assert 4 * refused.steps < cluster.do(add(allowed)).steps < 1.5 * LIMITED_STEPS_MAX
     cluster.do(DeleteZone(ORG), tenant=(ORG,))
-    assert not cluster.state.services
+    assert not cluster.state.services and not cluster.state.aliases
 
 
 def test_undo(cluster: Cluster) -> None:
@@ -158,14 +158,14 @@ def test_undo(cluster: Cluster) -> None:
     undo_last(cluster)
     assert SHOP in cluster.state.aliases
     accept(cluster, DeleteZone(ZONE))
-    assert not cluster.state.services
+    assert not cluster.state.services and not cluster.state.aliases
     undo_last(cluster)
     assert SHOP in cluster.state.aliases
 
 
 def test_the_author_of_the_target_decides_whether_it_is_limited(cluster: Cluster) -> None:
     def is_limited() -> bool:
-        return next(iter(cluster.state.services[SHOP].hosts.values())).is_limited
+        return cluster.state.aliases[SHOP].host.is_limited
 
     accept(cluster, change(PutRRset(TO_LB)).from_limited_client(), change(PutRRset(replace(TO_LB, ttl=5))))
     assert is_limited()
@@ -193,7 +193,7 @@ def test_import_in_parts(aliased: Cluster) -> None:
         CommitImport(ZONE, "id", 2, first_addresses=FOUND),
     )
     assert (["192.0.2.80"], ["198.51.100.1", "2001:db8::1"]) == (addresses(aliased), addresses(aliased, ZONE))
-    assert {WWW, ZONE} == set(aliased.state.services)
+    assert ({WWW}, {ZONE}) == (set(aliased.state.services), set(aliased.state.aliases))
 
 
 def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Cluster) -> None:
@@ -260,7 +260,7 @@ def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: 
     assert isinstance(applied.result, Accepted), applied.result
     zone = cluster.state.zones[ZONE]
     assert (True, 7, before) == (zone.get(SHOP, ALIAS).disabled, zone.serial, addresses(cluster))
-    assert not cluster.state.services
+    assert not cluster.state.services and not cluster.state.aliases
     (event,) = [event for event in applied.changed.events if event.kind == "zone.aliases_disabled"]
     assert "shop.example.org" in event.text
 
@@ -268,7 +268,7 @@ def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: 
 def test_a_loop_does_not_prevent_promotion(cluster: Cluster) -> None:
     transfer(cluster, rrset("shop", "ALIAS", "a"), rrset("a", "ALIAS", "shop"))
     accept(cluster, PromoteZone(ZONE))
-    assert "loop" in cluster.state.services[SHOP].hosts["a.example.org"].problem
+    assert "loop" in cluster.state.aliases[SHOP].host.problem
 
 
 def test_a_former_primary_does_not_read_other_zones(cluster: Cluster) -> None:

@@ -1,4 +1,4 @@
-"""Random commands keep ALIAS records, their services and their addresses consistent."""
+"""Random commands keep ALIAS records, their rows and their addresses consistent."""
 
 import random
 from collections.abc import Iterable
@@ -7,9 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.dns.transfer import _change_records, _zone_records, changes_since
-from node.health.check import NO_CHECK
 from node.state import snapshot
-from node.state.apply.aliases import alias_service
+from node.state.apply.aliases import read_alias
 from node.state.apply.quotas import with_usage
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.changes.audit import read_changes
@@ -40,7 +39,7 @@ from node.state.model.command_types import (
     SignZone,
 )
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
-from node.state.state import Accepted, State, record_values
+from node.state.state import Accepted, State, find_publisher, record_values
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, SOA, A, RRset, rdata_to_text
@@ -127,7 +126,7 @@ class _Commands:
         leases = self.cluster.state.leases
         self.cluster.do(ExpireLeases(tuple(LeasePeriod(key, leases[key].index) for key in sorted(leases))))
         addresses = (f"198.51.100.{self.random.randrange(1, 9)}",)
-        fqdns = sorted(self.cluster.state.services)
+        fqdns = sorted(self.cluster.state.aliases)
         reports = tuple(AddressReport(fqdn, host, addresses) for fqdn in fqdns for host, _ in OUTSIDE)
         for node in NODES:
             self.cluster.do(ReportAddresses(node, reports))
@@ -140,34 +139,31 @@ def _check_aliases(state: State) -> None:
         enabled = {rrset.name: rrset for rrset in rrsets if rrset.type == ALIAS and not rrset.disabled}
         assert enabled == dict(zone.aliases)
         if zone.name not in state.secondary_zones:
-            expected |= {name: alias_service(zone.name, alias) for name, alias in enabled.items()}
+            expected |= {name: read_alias(zone.name, alias) for name, alias in enabled.items()}
         for rrset in rrsets:
             if rrset.type in (A, AAAA):
-                has_service = (
-                    rrset.name in state.services and state.services[rrset.name].service.zone == zone.name
+                publisher = find_publisher(state, rrset.name)
+                assert (publisher is not None and publisher.zone == zone.name) == (rrset.comment != WRITTEN), (
+                    rrset
                 )
-                assert has_service == (rrset.comment != WRITTEN), rrset
-    services = {fqdn: stored.service for fqdn, stored in state.services.items()}
-    assert expected == {fqdn: service for fqdn, service in services.items() if service.check == NO_CHECK}
-    for name, service in expected.items():
-        assert name in state.aliases
-        addresses = filter(None, (state.zones[service.zone].get(name, type_) for type_ in (A, AAAA)))
+    assert expected == {fqdn: stored.definition for fqdn, stored in state.aliases.items()}
+    assert expected.keys().isdisjoint(state.services)
+    for name, alias in expected.items():
+        addresses = filter(None, (state.zones[alias.zone].get(name, type_) for type_ in (A, AAAA)))
         answer = {
             (rdata_to_text(rrset.type, rdata), rrset.ttl) for rrset in addresses for rdata in rrset.rdatas
         }
-        assert {(value, service.ttl) for value in record_values(state.services[name])} == answer
+        assert {(value, alias.ttl) for value in record_values(state.aliases[name])} == answer
     assert with_usage(state).usage == state.usage
 
 
 def _check_marks(before: State, after: State, undone: State | None) -> None:
     """Check that a new target is limited: a limited client wrote it, or undo brought it back from ``undone``."""
-    for fqdn, stored in after.services.items():
+    for fqdn, stored in after.aliases.items():
         for target, host in stored.hosts.items():
-            is_new = fqdn not in before.services or target not in before.services[fqdn].hosts
+            is_new = fqdn not in before.aliases or target not in before.aliases[fqdn].hosts
             former = (
-                None
-                if undone is None or fqdn not in undone.services
-                else undone.services[fqdn].hosts.get(target)
+                None if undone is None or fqdn not in undone.aliases else undone.aliases[fqdn].hosts.get(target)
             )
             if is_new and (undone is None or (former is not None and former.is_limited)):
                 assert host.is_limited, (fqdn, target)
@@ -214,7 +210,7 @@ def test_random_commands(seed: int) -> None:
             assert isinstance(result, Accepted) or before.secondary_zones[COM].status == "empty", result
         if not isinstance(result, Accepted):
             continue
-        changes += before.services is not cluster.state.services
+        changes += before.aliases is not cluster.state.aliases
         _check_aliases(cluster.state)
         _check_audit(cluster.state)
         for apex in set(before.zones) & set(cluster.state.zones):

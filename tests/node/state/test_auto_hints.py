@@ -11,7 +11,6 @@ from dns.rdatatype import RdataType
 from node.dns.message import BadRecord, iter_records
 from node.dns.query import parse
 from node.dns.transfer import axfr, ixfr
-from node.health.service import make_alias
 from node.push.desired_rrsets import desired_rrsets
 from node.state import snapshot
 from node.state.apply import overrides, services
@@ -51,7 +50,7 @@ from node.zone.rrset import SOA, BadRdata, rdata_from_input, rdata_to_text, serv
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.dns.classes import OFFICE, OTHER, Server, put, question
 from tests.support.state.classes import SIGN, for_class
-from tests.support.state.hosts import HostCluster, pool
+from tests.support.state.hosts import HostCluster, pool, put_alias
 from tests.support.state.signing import findings
 
 HTTPS = 65
@@ -226,8 +225,8 @@ def test_zone_check(cluster: Cluster) -> None:
 
 
 def test_hints_of_an_alias_follow_the_service_behind_it() -> None:
-    alias = make_alias(from_text("a", ZONE), ZONE, "www.example.org", 60)
-    server = Server(PutService(alias), put("a", "HTTPS", AUTO), SIGN)
+    alias = put_alias(from_text("a", ZONE), ZONE, "www.example.org")
+    server = Server(alias, put("a", "HTTPS", AUTO), SIGN)
     server.vote("192.0.2.2", up=False)
     assert WITHOUT_SECOND == answered(server, "a")
     server.do(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="weighted")))
@@ -235,9 +234,9 @@ def test_hints_of_an_alias_follow_the_service_behind_it() -> None:
 
 
 def test_alias_has_no_hints_while_classes_have_addresses_at_its_service() -> None:
-    inner = make_alias(from_text("b", ZONE), ZONE, "www.example.org", 60)
-    outer = make_alias(from_text("a", ZONE), ZONE, "b.example.org", 60)
-    server = Server(PutService(inner), PutService(outer), put("a", "HTTPS", AUTO), SIGN)
+    inner = put_alias(from_text("b", ZONE), ZONE, "www.example.org")
+    outer = put_alias(from_text("a", ZONE), ZONE, "b.example.org")
+    server = Server(inner, outer, put("a", "HTTPS", AUTO), SIGN)
     server.do(for_class("office", "www", "A", "10.0.0.1"))
     assert ("10.0.0.1", NO_HINTS) == (server.data("a", OFFICE), answered(server, "a"))
     server.do(for_class("office", "www", "A"))
@@ -246,8 +245,8 @@ def test_alias_has_no_hints_while_classes_have_addresses_at_its_service() -> Non
 
 def test_hints_return_when_a_weighted_service_leaves_its_records() -> None:
     weighted = PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="weighted"))
-    alias = make_alias(from_text("a", ZONE), ZONE, "www.example.org", 60)
-    server = Server(weighted, PutService(alias), put("www", "HTTPS", AUTO), put("a", "HTTPS", AUTO))
+    alias = put_alias(from_text("a", ZONE), ZONE, "www.example.org")
+    server = Server(weighted, alias, put("www", "HTTPS", AUTO), put("a", "HTTPS", AUTO))
     assert NO_HINTS == answered(server) == answered(server, "a")
     server.do(DeleteService(WWW, keep_records=True))
     assert ALL == answered(server) == answered(server, "a")

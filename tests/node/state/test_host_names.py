@@ -35,7 +35,7 @@ from node.state.model.command import (
 from node.state.model.command_types import LeaseRequest, PutRRset, SetMaintenance, SignZone, Target
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
-from node.state.state import State, ZoneView, answering_publisher, lookup_name, published_addresses
+from node.state.state import State, ZoneView, answering_publisher, published_addresses
 from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
@@ -329,14 +329,14 @@ def test_pushes_remove_all_former_addresses(aliased):
 def test_records_of_our_zones_are_followed_in_the_same_entry(cluster):
     cluster.do(record(ORIGIN, "A", ONE))
     cluster.do(alias(APEX, ORIGIN))
-    assert (cluster.answer(APEX), lookup_name(cluster.state.services[ORG], ORIGIN)) == (ONE, None)
+    assert (cluster.answer(APEX), cluster.host(APEX, ORIGIN).lookup) == (ONE, "")
     cluster.do(record(ORIGIN, "AAAA", "2001:db8::1"))
     assert cluster.answer(APEX) == f"{ONE} 2001:db8::1"
     cluster.do(StageImport("id", COM, 0, record(ORIGIN, "A", TWO).changes))
     cluster.do(CommitImport(COM, "id", 1))
     assert cluster.answer(APEX) == f"{TWO} 2001:db8::1"
     cluster.do(DeleteZone(COM))
-    assert lookup_name(cluster.state.services[ORG], ORIGIN) == ORIGIN
+    assert cluster.host(APEX, ORIGIN).lookup == ORIGIN
     assert cluster.answer(APEX) == f"{TWO} 2001:db8::1"
 
 
@@ -367,7 +367,7 @@ def test_a_secondary_zone_is_followed_once_it_is_loaded(cluster):
 
 def test_a_cname_of_ours_says_which_name_to_look_up(cluster):
     cluster.do(record(ORIGIN, "CNAME", f"{LB}."))
-    assert names_to_look_up(cluster.state, alias(APEX, ORIGIN).service, None) == (LB,)
+    assert names_to_look_up(cluster.state, unchecked(APEX, ORIGIN).service, None) == (LB,)
     cluster.do(alias(APEX, ORIGIN))
     cluster.agree(APEX, ONE)
     cluster.do(record(ORIGIN, "CNAME", f"{CDN_A}."))
@@ -413,7 +413,7 @@ def test_other_writes_cost_as_much_as_without_host_names(cluster):
         cluster.do(alias(f"a{number}.example.org", WWW))
     write = record(ORIGIN, "A", ONE)
     assert cluster.do(write).steps == other.do(write).steps
-    assert not cluster.do(record("other.example.org", "A", ONE)).changed.services
+    assert not cluster.do(record("other.example.org", "A", ONE)).changed.publishers
 
 
 # --- services as endpoints ------------------------------------------------------------------------
@@ -423,7 +423,7 @@ def test_a_service_is_down_as_an_endpoint_when_all_its_endpoints_are(cluster):
     cluster.do(pool(ORIGIN, ONE, TWO))
     cluster.do(alias(APEX, ORIGIN))
     cluster.do(unchecked(WWW, APEX, THREE, mode="active-standby"))
-    assert answering_publisher(cluster.state, cluster.state.services[ORG]).service.fqdn == from_text(ORIGIN)
+    assert answering_publisher(cluster.state, cluster.state.aliases[ORG]).definition.fqdn == from_text(ORIGIN)
     cluster.vote(ORIGIN, ONE, up=False)
     assert (cluster.answer(APEX), cluster.answer(WWW)) == (TWO, TWO)
     cluster.vote(ORIGIN, TWO, up=False)
@@ -437,7 +437,7 @@ def test_an_alias_is_changed_when_only_the_weights_of_its_service_are(cluster):
     cluster.do(alias(APEX, ORIGIN))
     cluster.do(alias(WWW, APEX))
     changed = cluster.do(pool(ORIGIN, ONE, TWO, selection="weighted")).changed
-    assert set(changed.services) == set(map(from_text, (ORIGIN, APEX, WWW)))
+    assert set(changed.publishers) == set(map(from_text, (ORIGIN, APEX, WWW)))
 
 
 def test_loops_and_long_chains_are_refused(cluster):
@@ -517,7 +517,7 @@ def test_a_cname_service_has_no_other_records_also_while_it_publishes_nothing(cl
         (pool(WWW, LB, family="ipv4", answer="cname"), "remove family"),
         (pool(WWW, "192.0.2.300"), "not an IPv4 or IPv6 address"),
         (pool(WWW, "LB.cloud.example."), "must be written lb.cloud.example"),
-        (alias(ORIGIN, LB), "already has a record of type A"),
+        (unchecked(ORIGIN, LB), "already has a record of type A"),
     ],
 )
 def test_refusals_give_the_reason(cluster, command, reason):
@@ -543,7 +543,7 @@ def test_a_tenant_reads_only_its_own_zones_from_the_state(cluster):
     cluster.do(alias(WWW, "hop.example.org"), tenant=(ORG,))
     for host in (cluster.host(APEX, ORIGIN), cluster.host(WWW, "hop.example.org")):
         assert (host.addresses, host.lookup, host.is_limited) == ((), ORIGIN, True)
-    assert not cluster.do(record(ORIGIN, "A", "10.0.0.2"), tenant=(COM,)).changed.services
+    assert not cluster.do(record(ORIGIN, "A", "10.0.0.2"), tenant=(COM,)).changed.publishers
     cluster.do(alias("both.example.org", ORIGIN), tenant=(COM, ORG))
     assert cluster.answer("both.example.org") == "10.0.0.2"
 

@@ -1,4 +1,4 @@
-"""After any commands, the records of services equal those of an evaluation from scratch.
+"""After any commands, the records of services and ALIAS records equal those of an evaluation from scratch.
 
 The State follows changes through its watches. This model has none: it asks the DNS server's look-up for each name.
 """
@@ -27,7 +27,7 @@ from node.state.model.command import (
     PutZone,
     StageImport,
 )
-from node.state.state import State
+from node.state.state import AliasState, State, get_publisher, has_publisher, iter_publishers
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import AAAA, CNAME, A, make_rrset
 from node.zone.zone import Replacement, with_changes
@@ -56,6 +56,8 @@ steps = st.one_of(
     records,
     records,
     st.builds(alias, services, hosts),
+    st.builds(record, services, st.just("ALIAS")),
+    st.builds(unchecked, services, hosts),
     st.builds(
         unchecked, services, hosts, hosts | addresses, mode=st.sampled_from(["active-active", "active-standby"])
     ),
@@ -92,8 +94,8 @@ class Model:
         self.state = state
         # In these zones a service is a TXT record with its name.
         self.zones = dict(state.zones)
-        for fqdn, stored in state.services.items():
-            zone = self.zones.get(stored.service.zone)
+        for fqdn, stored in iter_publishers(state):
+            zone = self.zones.get(stored.zone)
             if zone is not None:
                 changes = [Replacement(fqdn, type_, None) for type_ in (A, AAAA, CNAME)]
                 changes.append(Replacement(fqdn, TXT, make_rrset(fqdn, TXT, 1, [bytes([len(fqdn)]) + fqdn])))
@@ -105,7 +107,7 @@ class Model:
             return {key}
         name = from_text(key)
         for _ in range(9):
-            if name in self.state.services:
+            if has_publisher(self.state, name):
                 return name
             answer = lookup(self.zones, name, CNAME)
             if answer.kind in (Kind.OUTSIDE, Kind.REFERRAL):
@@ -125,7 +127,7 @@ class Model:
         target = self.target(key)
         if isinstance(target, set):
             return False
-        inner_hosts = host_names(self.state.services[target].service)
+        inner_hosts = host_names(get_publisher(self.state, target).definition)
         return count == 1 or any(self.has_levels(host, count - 1) for host in inner_hosts)
 
     def endpoint(self, key: str) -> tuple[set[str], bool]:
@@ -140,7 +142,9 @@ class Model:
 
     def service(self, fqdn: Name) -> tuple[list[str], set[str], bool]:
         """Return the published endpoints, their addresses, and whether any endpoint is up."""
-        stored = self.state.services[fqdn]
+        stored = get_publisher(self.state, fqdn)
+        if isinstance(stored, AliasState):
+            return [stored.definition.target], *self.endpoint(stored.definition.target)
         service = stored.service
         if service.check.kind != "none":
             ((key, endpoint_state),) = stored.endpoints
@@ -157,7 +161,7 @@ class Model:
 def settled(cluster: HostCluster) -> HostCluster:
     """Return a copy in which all voters have reported, and unresolved names have lost their addresses."""
     cluster = copy(cluster)
-    for fqdn, stored in sorted(cluster.state.services.items()):
+    for fqdn, stored in sorted(iter_publishers(cluster.state)):
         for host in stored.hosts.values():
             if host.lookup:
                 cluster.agree(plain(fqdn), outside_address(host.lookup), host.lookup)
@@ -169,20 +173,20 @@ def assert_records_equal_the_model(cluster: HostCluster) -> None:
     later = settled(cluster)
     model = Model(later.state)
     assert not later.state.stale_publishers
-    for fqdn, stored in later.state.services.items():
-        if stored.service.zone in later.state.zones:
+    for fqdn, stored in iter_publishers(later.state):
+        if stored.zone in later.state.zones:
             chosen, published, _ = model.service(fqdn)
-            expected = set(chosen) if stored.service.answer == "cname" else published
+            expected = set(chosen) if stored.definition.answer == "cname" else published
             assert set(later.answer(plain(fqdn)).split()) == expected, plain(fqdn)
 
 
 def assert_host_names_equal_the_model(state: State) -> None:
     """Compare at once: a report or the schedule would read the names again, and so hide a change that was missed."""
     model = Model(state)
-    for stored in state.services.values():
+    for _, stored in iter_publishers(state):
         for key, host in stored.hosts.items():
-            if host.service is not None:
-                assert host.service == model.target(key), key
+            if host.publisher is not None:
+                assert host.publisher == model.target(key), key
             elif host.lookup:
                 assert {outside_address(host.lookup)} == model.target(key), key
             else:
@@ -213,7 +217,7 @@ def iter_changes() -> Iterator[list[Command]]:
     yield [
         alias("y.sub.example.com", inner),
         record(inner, "A", "192.0.2.4"),
-        DeleteService(from_text("y.sub.example.com")),
+        record("y.sub.example.com", "ALIAS"),
     ]
     yield [PutZone(SUB, SETTINGS), DeleteZone(SUB)]
     yield [DeleteZone(COM), PutZone(COM, SETTINGS)]
@@ -245,10 +249,14 @@ def test_records_equal_an_evaluation_from_scratch(history):
         before = cluster.state
         for command in commands:
             cluster.try_(command)
-        if cluster.state.services is before.services and cluster.state.zones is before.zones:
+        if all(
+            getattr(cluster.state, table) is getattr(before, table)
+            for table in ("services", "aliases", "zones")
+        ):
             continue
         assert_host_names_equal_the_model(cluster.state)
         assert_records_equal_the_model(cluster)
     loaded = snapshot.load(snapshot.dump(cluster.state))
     assert (loaded.services, loaded.watchers) == (cluster.state.services, cluster.state.watchers)
+    assert loaded.aliases == cluster.state.aliases
     assert loaded.publisher_ancestors == cluster.state.publisher_ancestors

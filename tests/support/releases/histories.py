@@ -6,7 +6,7 @@ from typing import Any
 
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import ServiceDefaults, make_alias
+from node.health.service import ServiceDefaults
 from node.health.verdict import Rule
 from node.state.all_kinds import KINDS
 from node.state.apply.members import MemberNote, encode_note
@@ -24,7 +24,6 @@ from node.state.model.command import (
     Entry,
     HealthVote,
     Member,
-    PutService,
     PutZone,
     ReportAddresses,
     RestorePieces,
@@ -74,6 +73,7 @@ from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import KEYRING, apply_record, describe
 from tests.support.releases.generator import ZONES, Generator
 from tests.support.state.classes import for_class
+from tests.support.state.hosts import put_alias
 
 START_MS = 1_700_000_000_000
 _DAY_MS = 86_400_000
@@ -368,7 +368,7 @@ def record_limits() -> Recorder:
         )
     for first in range(0, 400, 50):
         names = (from_text(f"alias{number}", ZONE) for number in range(first, first + 50))
-        log.do(BatchCommand(tuple(PutService(make_alias(name, ZONE, "lb.example.org", 60)) for name in names)))
+        log.do(BatchCommand(tuple(put_alias(name, ZONE, "lb.example.org") for name in names)))
     log.do(ChangeZone(ZONE, (PutRRset(rrset("lb", "A", *(f"192.0.2.{last}" for last in range(1, 9)))),)))
     log.take_snapshot()
     log.do(*[ApplySchedule(log.now_ms)] * 4)

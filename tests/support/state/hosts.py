@@ -5,7 +5,7 @@ from typing import Any
 
 from node.health.check import NO_CHECK, Check
 from node.health.hosts import HostState
-from node.health.service import Endpoint, Service, make_alias
+from node.health.service import Endpoint, Service
 from node.state.machine import apply
 from node.state.model.command import (
     AddressReport,
@@ -23,10 +23,10 @@ from node.state.model.command import (
     encode,
 )
 from node.state.model.command_types import ApplySchedule, DeleteRRset, PutRRset
-from node.state.state import Accepted, Applied, Refused, State
+from node.state.state import Accepted, Applied, Refused, State, get_publisher
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text, iter_ancestors, plain
-from node.zone.rrset import AAAA, CNAME, A, make_rrset, rdata_from_text, type_from_text
+from node.zone.rrset import AAAA, ALIAS, CNAME, A, make_rrset, rdata_from_text, type_from_text
 
 NODES = ("ns1", "ns2", "ns3")
 ORG, COM = from_text("example.org"), from_text("example.com")
@@ -40,8 +40,13 @@ def zone_of(name: str) -> Name:
     return from_text(".".join(name.split(".")[-2:]))
 
 
-def alias(name: str, target: str, **fields: Any) -> PutService:
-    return PutService(make_alias(from_text(name), zone_of(name), target, 60), **fields)
+def put_alias(fqdn: Name, zone: Name, target: str, **fields: Any) -> ChangeZone:
+    """Return the command that sets an ALIAS record with a TTL of 60 s."""
+    return ChangeZone(zone, (PutRRset(make_rrset(fqdn, ALIAS, 60, [from_text(target)])),), **fields)
+
+
+def alias(name: str, target: str, **fields: Any) -> ChangeZone:
+    return put_alias(from_text(name), zone_of(name), target, **fields)
 
 
 def pool(name: str, *addresses: str, check: Check = Check("tcp", 80), **fields: Any) -> PutService:  # noqa: B008  # it is immutable
@@ -109,7 +114,7 @@ class HostCluster:
         self.do(ApplySchedule(self.now_ms))
 
     def host(self, name: str, host: str = LB) -> HostState:
-        return self.state.services[from_text(name)].hosts[host]
+        return get_publisher(self.state, from_text(name)).hosts[host]
 
     def answer(self, name: str) -> str:
         """Return the data of the A, AAAA and CNAME records at a name, separated by spaces."""

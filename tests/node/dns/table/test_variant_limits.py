@@ -9,7 +9,6 @@ from node.dns.table import variant_limits, writer
 from node.dns.table.class_nodes import render_classes
 from node.dns.table.render import Renderer
 from node.dns.table.variant_limits import VariantLimits, VariantsRefused
-from node.health.service import make_alias
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import ClientClass
 from node.state.model.command import DeleteService, PutService
@@ -21,6 +20,7 @@ from tests.node.dns.zones import zone
 from tests.node.state.conftest import ZONE
 from tests.support.dns.classes import EU, FRA, NYC, OFFICE, OTHER, Server, by_site, by_weight, put, question
 from tests.support.state.classes import SIGN, for_class
+from tests.support.state.hosts import put_alias
 
 pytestmark = pytest.mark.usefixtures("reader")
 
@@ -29,7 +29,7 @@ LABELS = ["www", "cname", *ALIASES]
 
 
 def with_aliases() -> Server:
-    aliases = [PutService(make_alias(from_text(label, ZONE), ZONE, "www.example.org", 60)) for label in ALIASES]
+    aliases = [put_alias(from_text(label, ZONE), ZONE, "www.example.org") for label in ALIASES]
     return Server(by_weight("www", "sticky"), put("cname", "CNAME", "www"), *aliases, SIGN)
 
 

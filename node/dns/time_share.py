@@ -11,6 +11,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 
 from node.dns.worker.backlog import kind_of
+from node.util.token_bucket import TokenBucket
 
 SHARE = 0.25
 """The part of the main process's time for the messages that workers do not answer."""
@@ -29,25 +30,24 @@ class TimeBudget:
     """Seconds of work that grow back at the rate ``share``, up to ``BURST_S``."""
 
     def __init__(self, share: float, clock_s: Clock = time.monotonic) -> None:
-        self._share = share
+        self._bucket = TokenBucket(share, BURST_S)
         self._clock_s = clock_s
-        self._full_at_s = 0.0
 
     def charge(self, spent_s: float) -> None:
         """Count work that has just ended."""
         spent_s = min(spent_s, _CHARGE_S_MAX)
         now_s = self._clock_s()
-        full_at_s = max(self._full_at_s, now_s - spent_s) + spent_s / self._share
+        self._bucket.spend(spent_s, now_s - spent_s)  # the bucket has gained tokens during the work
         # Some work cannot wait for the budget, such as reading from the workers. Its debt must not outlast a flood.
-        self._full_at_s = min(full_at_s, now_s + (BURST_S + _CHARGE_S_MAX) / self._share)
+        self._bucket.limit_debt(_CHARGE_S_MAX, now_s)
 
     def is_low(self) -> bool:
         """Say whether more than half of the saved time is spent."""
-        return self._full_at_s - self._clock_s() > BURST_S / self._share / 2
+        return self._bucket.left(self._clock_s()) < BURST_S / 2
 
     def wait_s(self) -> float:
         """Return the seconds until more work may start; 0 if it may start now."""
-        return max(0.0, self._full_at_s - self._clock_s() - BURST_S / self._share)
+        return self._bucket.wait_s(self._clock_s())
 
 
 class TimeShare:

@@ -14,6 +14,7 @@ from contextvars import ContextVar
 from node.health.check import Check
 from node.probe.endpoint_probe import EndpointProbe
 from node.util.faults import Fault, faults
+from node.util.token_bucket import TokenBucket
 from node.zone.name import Name, plain
 
 PERCENT = 10
@@ -40,35 +41,19 @@ _LATE_S = 1.0
 _PROBLEM_S = 60.0
 
 
-class _Budget:
-    """A token bucket of processor seconds, which may be overdrawn.
-
-    It stores only the time at which it is full again. At 10 %, spending 0.1 s moves that time one second ahead.
-    """
-
-    def __init__(self, percent: int, clock_s: Callable[[], float]) -> None:
-        self._rate = percent / 100
-        self._clock_s = clock_s
-        self._full_at_s = clock_s()
-
-    @property
-    def left_s(self) -> float:
-        return self._rate * (_SAVED_S - max(0.0, self._full_at_s - self._clock_s()))
-
-    @property
-    def is_full(self) -> bool:
-        return self._full_at_s <= self._clock_s()
-
-    def spend(self, seconds: float) -> None:
-        self._full_at_s = max(self._full_at_s, self._clock_s()) + seconds / self._rate
+def processor_budget(percent: int) -> TokenBucket:
+    """Return a bucket of processor seconds for a share of one processor."""
+    return TokenBucket(percent / 100, percent / 100 * _SAVED_S)
 
 
 class Share:
     """What one zone uses, and its waiting probes."""
 
-    def __init__(self, budget: _Budget, common: _Budget) -> None:
-        self.budget = budget
+    def __init__(self, percent: int, common: TokenBucket, clock_s: Callable[[], float]) -> None:
+        """``common`` has the processor seconds of all zones together."""
+        self.budget = processor_budget(percent)
         self._common = common
+        self._clock_s = clock_s
         self.connections = 0
         self.waiting: dict[EndpointProbe, None] = {}
         self.search_lock = asyncio.Lock()
@@ -76,12 +61,13 @@ class Share:
 
     @property
     def is_exhausted(self) -> bool:
-        return self.budget.left_s < -_DEBT_S_MAX
+        return self.budget.left(self._clock_s()) < -_DEBT_S_MAX
 
     def charge(self, seconds: float) -> None:
         """Count processor time."""
-        self.budget.spend(seconds)
-        self._common.spend(seconds)
+        now_s = self._clock_s()
+        self.budget.spend(seconds, now_s)
+        self._common.spend(seconds, now_s)
 
     @contextlib.contextmanager
     def charging(self) -> Iterator[None]:
@@ -117,7 +103,7 @@ class Shares:
         self._percent = percent
         self._free_connections = connections_max
         self._clock_s = clock_s
-        self._common = _Budget(max(percent, ALL_PERCENT), clock_s)
+        self._common = processor_budget(max(percent, ALL_PERCENT))
         self._shares: dict[Name, Share] = {}
         self._turns: dict[Name, None] = {}
         """Zones with waiting probes, the next one first."""
@@ -129,7 +115,7 @@ class Shares:
     def put(self, zone: Name, probe: EndpointProbe) -> None:
         """Queue a probe that is due."""
         if zone not in self._shares:
-            self._shares[zone] = Share(_Budget(self._percent, self._clock_s), self._common)
+            self._shares[zone] = Share(self._percent, self._common, self._clock_s)
         self._shares[zone].waiting[probe] = None
         self._turns[zone] = None
 
@@ -144,7 +130,7 @@ class Shares:
         while zones:
             served = []
             for zone in zones:
-                if self._common.left_s <= 0:
+                if self._common.left(self._clock_s()) <= 0:
                     return
                 probe = self._take(zone)
                 if probe is not None:
@@ -159,7 +145,10 @@ class Shares:
         if probe is None:
             del self._turns[zone]
             return None
-        if share.budget.left_s <= 0 or share.connections * _FREE_PER_OPEN >= self._free_connections:
+        if (
+            share.budget.left(self._clock_s()) <= 0
+            or share.connections * _FREE_PER_OPEN >= self._free_connections
+        ):
             return None
         del share.waiting[probe]
         self._turns[zone] = self._turns.pop(zone)  # the zone goes to the end of the line
@@ -182,7 +171,7 @@ class Shares:
             first = next(iter(share.waiting), None)
             if share.is_exhausted or (first is not None and first.due_s < late_before_s):
                 held_zones.append(plain(zone))
-            elif zone not in self._turns and not share.connections and share.budget.is_full:
+            elif zone not in self._turns and not share.connections and share.budget.is_full(self._clock_s()):
                 del self._shares[zone]
         if held_zones:
             more = f" and {len(held_zones) - 1} more" if len(held_zones) > 1 else ""

@@ -19,6 +19,7 @@ from node.dns.query import HEADER_BYTES, QUERY, parse
 from node.dns.query_types import Outcome, Send, View
 from node.dns.zone_steps import AXFR, IXFR
 from node.util.faults import Fault, faults
+from node.util.token_bucket import TokenBucket
 from node.zone.budget import Budget, OverBudget
 from node.zone.name import NAME_BYTES_MAX, ROOT, Name, plain
 
@@ -43,14 +44,14 @@ class TimeLimit:
 
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
         self._clock_s = clock_s
-        self._paid_at_s: dict[Name, float] = {}
-        """When the debt of each zone has passed, on the monotonic clock; the zone that was charged last is last."""
+        self._buckets: dict[Name, TokenBucket] = {}
+        """The seconds of work of each zone that is in debt; the zone that was charged last is last."""
 
     def run(self, packet: bytes, view: View, respond: Callable[[], Outcome]) -> Outcome:
         """Return the result of ``respond`` for a message, or SERVFAIL if that takes too much work now."""
         self._forget_paid()
-        zone = _find_zone(packet, view) if self._paid_at_s else None
-        if zone is not None and self._paid_at_s.get(zone, 0.0) - self._clock_s() >= DEBT_S_MAX:
+        zone = _find_zone(packet, view) if self._buckets else None
+        if zone is not None and zone in self._buckets and self._buckets[zone].left(self._clock_s()) <= 0:
             try:
                 with Budget(STEPS_IN_DEBT_MAX):
                     return respond()
@@ -65,19 +66,18 @@ class TimeLimit:
         return outcome
 
     def _charge(self, zone: Name, spent_s: float) -> None:
-        now_s = self._clock_s()
-        paid_at_s = max(self._paid_at_s.pop(zone, now_s), now_s)
+        bucket = self._buckets.pop(zone, None) or TokenBucket(SHARE, SHARE * DEBT_S_MAX)
+        self._buckets[zone] = bucket
         # The zones that are in debt divide the share among themselves.
-        debt_s = min(spent_s, _CHARGE_S_MAX) * (len(self._paid_at_s) + 1) / SHARE
-        self._paid_at_s[zone] = paid_at_s + debt_s
+        bucket.spend(min(spent_s, _CHARGE_S_MAX) * len(self._buckets), self._clock_s())
 
     def _forget_paid(self) -> None:
         """Remove zones without debt, from the one that was charged longest ago."""
-        while self._paid_at_s:
-            zone, paid_at_s = next(iter(self._paid_at_s.items()))
-            if paid_at_s > self._clock_s():
+        while self._buckets:
+            zone, bucket = next(iter(self._buckets.items()))
+            if not bucket.is_full(self._clock_s()):
                 return
-            del self._paid_at_s[zone]
+            del self._buckets[zone]
 
 
 def _find_zone(packet: bytes, view: View) -> Name | None:

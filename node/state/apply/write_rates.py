@@ -8,6 +8,7 @@ from node.state.model.command import BatchCommand, ChangeZone, Command, PutZone,
 from node.state.model.secondary_types import FinishRefresh
 from node.state.shares import client_of, owner_of
 from node.state.state import State
+from node.util.token_bucket import TokenBucket
 
 BURST_S = 10
 """Seconds of its rate that a client can use at once after it has been idle."""
@@ -46,25 +47,30 @@ class WriteRates:
     """
 
     def __init__(self) -> None:
-        self._used: dict[str, tuple[float, float]] = {}
-        """The writes that are missing from a client's bucket, and when that was."""
+        self._buckets: dict[str, TokenBucket] = {}
         self._clients_max = _CLIENTS_MIN
 
     def wait_s(self, state: State, actor: str, now_s: float) -> float:
         """Return how long the actor must wait for its next write; 0 if it may write now."""
-        return max(0.0, (self._missing(state, owner_of(actor), now_s) + 1) / _rate_of(state, actor) - BURST_S)
+        return self._bucket_of(state, owner_of(actor)).wait_s(now_s, 1)
 
     def count(self, state: State, actor: str, writes: float, now_s: float) -> None:
         """Take writes from the actor's bucket."""
         owner = owner_of(actor)
-        self._used[owner] = self._missing(state, owner, now_s) + writes, now_s
-        if len(self._used) > self._clients_max:  # forget the full buckets, such as those of revoked tokens
-            self._used = {name: used for name, used in self._used.items() if self._missing(state, name, now_s)}
-            self._clients_max = _CLIENTS_MIN + 2 * len(self._used)
+        bucket = self._buckets[owner] = self._bucket_of(state, owner)
+        bucket.spend(writes, now_s)
+        if len(self._buckets) > self._clients_max:  # forget the full buckets, such as those of revoked tokens
+            full = [name for name in self._buckets if self._bucket_of(state, name).is_full(now_s)]
+            for name in full:
+                del self._buckets[name]
+            self._clients_max = _CLIENTS_MIN + 2 * len(self._buckets)
 
-    def _missing(self, state: State, owner: str, now_s: float) -> float:
-        writes, at_s = self._used.get(owner, (0.0, now_s))
-        return max(0.0, writes - (now_s - at_s) * _rate_of(state, owner))
+    def _bucket_of(self, state: State, owner: str) -> TokenBucket:
+        """Return its bucket or a full one, with the present quota: a raised quota must shorten the wait at once."""
+        rate = _rate_of(state, owner)
+        bucket = self._buckets.get(owner) or TokenBucket(rate, BURST_S * rate)
+        bucket.rate, bucket.capacity = rate, BURST_S * rate
+        return bucket
 
 
 def _rate_of(state: State, actor: str) -> int:

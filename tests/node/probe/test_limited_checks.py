@@ -14,7 +14,7 @@ from node.health.check import Check, Part
 from node.probe.checks import ProbeResources, run
 from node.probe.permissions import CheckPermissions
 from node.probe.prober import Prober
-from node.probe.shares import EXHAUSTED, Share, _Budget, current_share
+from node.probe.shares import EXHAUSTED, Share, current_share, processor_budget
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
@@ -35,7 +35,7 @@ def _end_faults():
 
 def new_share():
     """Return a share whose clock stands still, so that it only shrinks."""
-    return Share(_Budget(10, lambda: 0.0), _Budget(50, lambda: 0.0))
+    return Share(10, processor_budget(50), lambda: 0.0)
 
 
 async def run_limited(check, egress, share=None):
@@ -124,11 +124,11 @@ def test_slow_patterns_use_up_the_share_and_then_nothing_is_read():
 
 def test_share_is_charged_processor_time():
     share = new_share()
-    before_s, begun_s = share.budget.left_s, time.thread_time()
+    before_s, begun_s = share.budget.left(0.0), time.thread_time()
     with share.charging():
         while time.thread_time() < begun_s + 0.02:
             pass
-    assert share.budget.left_s <= before_s - 0.01
+    assert share.budget.left(0.0) <= before_s - 0.01
 
 
 @pytest.mark.parametrize("is_silent", [False, True])

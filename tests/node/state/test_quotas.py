@@ -173,6 +173,14 @@ def test_rate_has_a_burst_and_a_debt() -> None:
     assert 1 == rates.wait_s(state, "ci", 1_000.0)
 
 
+def test_raised_rate_ends_the_wait(cluster: Cluster) -> None:
+    rates = WriteRates()
+    rates.count(cluster.state, "ci", 3_000, 0.0)
+    assert rates.wait_s(cluster.state, "ci", 0.0) > 0
+    accept(cluster, QUOTA.put(Quota("client", "ci", (("writes_per_s", 1_000),))))
+    assert 0 == rates.wait_s(cluster.state, "ci", 0.0)
+
+
 def test_history_of_long_records_is_short(cluster: Cluster) -> None:
     for number in range(200):
         accept(cluster, ChangeZone(ZONE, (PutRRset(RRset(HOST, 65_300, 5, (bytes([number]) * 60_000,))),)))

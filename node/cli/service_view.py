@@ -5,8 +5,8 @@ from typing import Any
 
 from node.cli import status_view
 from node.cli.output import Column, Printer, age_column
-from node.cli.times import age_s, clock, short_span
-from node.util.text import pluralize
+from node.cli.times import age_s, clock
+from node.util.text import format_duration, pluralize
 
 Json = Mapping[str, Any]
 
@@ -202,7 +202,7 @@ def verdict(endpoint: Json, nodes: Sequence[Json]) -> str:
         text += f" ({waiting(endpoint['hold'])})"
     since_s = age_s(endpoint.get("since_at"))
     if word == "down" and since_s is not None:
-        text += f" {short_span(since_s)}"
+        text += f" {format_duration(since_s, units=1)}"
     return f"{text} (kept)" if _is_kept(endpoint, nodes) else text
 
 

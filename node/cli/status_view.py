@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from node.cli.output import Column, Printer, age_column, or_dash, state_column
-from node.cli.times import age_s, grouped, span
-from node.util.text import pluralize
+from node.cli.times import age_s, grouped
+from node.util.text import format_duration, pluralize
 
 Json = Mapping[str, Any]
 
@@ -40,7 +40,7 @@ _PUSH_ORDER = ("held", "failing", "paused", "behind", "synced")
 
 def _uptime(node: Json) -> str:
     seconds = age_s(node.get("started_at"))
-    return "-" if seconds is None else span(seconds)
+    return "-" if seconds is None else format_duration(seconds)
 
 
 def _lag(node: Json) -> str:
@@ -48,7 +48,7 @@ def _lag(node: Json) -> str:
         return "-"
     away_s = age_s(node.get("since_at"))
     text = or_dash(node.get("lag_entries"))
-    return text if away_s is None else f"{text} ({span(away_s)})"
+    return text if away_s is None else f"{text} ({format_duration(away_s)})"
 
 
 def _role(row: Json) -> str:

@@ -4,6 +4,8 @@ from datetime import UTC, datetime, timedelta
 from math import ceil
 from time import time
 
+from node.util.text import format_duration
+
 
 def now_s() -> float:
     """Return the Unix time. All commands use this clock, so tests can replace it."""
@@ -34,41 +36,16 @@ def age_s(text: str | None) -> float | None:
         return None
 
 
-def span(seconds: float) -> str:
-    """Format a duration with two units: ``3d 4h``, ``2m 10s``, ``41s``."""
-    whole = int(seconds)
-    if whole < 60:
-        return f"{whole}s"
-    for unit_s, unit, small_unit_s, small_unit in (
-        (86_400, "d", 3600, "h"),
-        (3600, "h", 60, "m"),
-        (60, "m", 1, "s"),
-    ):
-        if whole >= unit_s:
-            rest = whole % unit_s // small_unit_s
-            return f"{whole // unit_s}{unit} {rest}{small_unit}" if rest else f"{whole // unit_s}{unit}"
-    raise AssertionError("a minute or more has a largest unit")
-
-
-def short_span(seconds: float) -> str:
-    """Format a duration with one unit: ``3d``, ``4m``, ``41s``."""
-    whole = int(seconds)
-    for unit_s, unit in ((86_400, "d"), (3600, "h"), (60, "m")):
-        if whole >= unit_s:
-            return f"{whole // unit_s}{unit}"
-    return f"{whole}s"
-
-
 def ago(text: str | None) -> str:
     """Format the age of a time, ``4m ago``; ``-`` without one."""
     seconds = age_s(text)
-    return "-" if seconds is None else f"{short_span(seconds)} ago"
+    return "-" if seconds is None else f"{format_duration(seconds, units=1)} ago"
 
 
 def until(text: str) -> str:
     """Format the time left, ``in 3d``, or ``now``."""
     seconds = parse(text).timestamp() - now_s()
-    return f"in {short_span(seconds)}" if seconds > 0 else "now"
+    return f"in {format_duration(seconds, units=1)}" if seconds > 0 else "now"
 
 
 def clock(text: str | None) -> str:

@@ -30,6 +30,7 @@ from node.monitoring.cluster_status import linked_origins, node_links
 from node.state.changes.audit import is_undoable
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
+from node.util.text import format_duration
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
 if TYPE_CHECKING:
@@ -296,18 +297,7 @@ def time_since(now_ms: int, moment: str | None) -> str:
     """Return how long ago a time was, in two units."""
     if moment is None:
         return ""
-    return format_duration(max(0, now_ms // 1000 - int(datetime.fromisoformat(moment).timestamp())))
-
-
-def format_duration(seconds: int) -> str:
-    """Return a duration in two units."""
-    if seconds < 60:
-        return f"{seconds} s"
-    if seconds < 3600:
-        return f"{seconds // 60} min"
-    if seconds < 86_400:
-        return f"{seconds // 3600} h {seconds % 3600 // 60} min"
-    return f"{seconds // 86_400} d {seconds % 86_400 // 3600} h"
+    return format_duration(now_ms // 1000 - int(datetime.fromisoformat(moment).timestamp()))
 
 
 def format_number(number: int | None) -> str:

@@ -11,7 +11,7 @@ from node.api.http.query_params import read_limit
 from node.api.v1.events import compute_explanation, explanation_row
 from node.api.v1.search import SearchMatch, find_rows
 from node.dashboard.layout import page, render_page, settings_tabs
-from node.dashboard.record_fields import write_seconds
+from node.util.field_types import write_seconds
 
 TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")
 

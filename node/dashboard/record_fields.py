@@ -8,7 +8,6 @@ from typing import Literal
 from node.api.http.names import read_host, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import data_text
-from node.util.field_types import write_duration
 from node.zone.name import BadName, Name, from_text, is_within, plain, relative_text, to_text
 from node.zone.rrset import CAA, SOA, TXT, BadRdata, rdata_from_input, ttl_from_text, type_to_text
 
@@ -157,8 +156,3 @@ def read_seconds(sent: Mapping[str, str], field: str) -> int | None:
     if seconds is None:
         raise invalid_body([(f"/{field}", "enter a time such as 300, 5m, 1h or 1d")])
     return seconds
-
-
-def write_seconds(seconds: int) -> str:
-    """Write a TTL as ``read_seconds`` reads it."""
-    return write_duration(1000 * seconds)

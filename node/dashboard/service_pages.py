@@ -21,7 +21,7 @@ from node.api.record_index import natural_key
 from node.api.v1 import overrides
 from node.api.v1.service_tests import ServiceTestRow, plan_trial, run_trial
 from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
-from node.dashboard.layout import form, format_duration, page, redirect_after, render_page, url_part
+from node.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.sentences import activity_lines
 from node.dashboard.service_texts import describe_policy, describe_probes, format_uptime, summarize_endpoint
@@ -36,7 +36,7 @@ from node.responses.services import ServiceSummary
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, ServiceState, listed_services, published_addresses
 from node.util.fields import Field, options, to_data
-from node.util.text import split_list
+from node.util.text import format_duration, split_list
 from node.zone.name import plain, to_text
 
 PAGE_SIZE = 50

@@ -12,7 +12,6 @@ from node.api.http.names import named_zone
 from node.api.http.query_params import read_count
 from node.api.record_index import record_text, records_of
 from node.dashboard.layout import page
-from node.dashboard.record_fields import write_seconds
 from node.dashboard.zones import AUDIT_ENTRIES_READ, may_read_entry, render_zone_page, zones_of_entry
 from node.responses.field_types import Row
 from node.responses.times import format_time
@@ -20,6 +19,7 @@ from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry
+from node.util.field_types import write_seconds
 from node.zone.name import Name, is_within, plain, relative_text, to_text
 from node.zone.rrset import RRset, type_to_text
 

@@ -35,7 +35,6 @@ from node.dashboard.record_fields import (
     read_owner,
     read_seconds,
     write_owner,
-    write_seconds,
 )
 from node.dashboard.zones import render_zone_page, zone_path
 from node.monitoring.last_queried import refresh_last_queried
@@ -43,6 +42,7 @@ from node.responses.field_types import Row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import State, is_read_only, why_read_only
+from node.util.field_types import write_seconds
 from node.util.text import pluralize
 from node.zone.lease import LeaseKey
 from node.zone.name import plain, relative_text

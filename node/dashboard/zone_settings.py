@@ -17,7 +17,7 @@ from node.api.v1.responses import write_response
 from node.api.v1.zones import delete_zone, put_zone
 from node.dashboard.layout import form, page, redirect_after
 from node.dashboard.preview import call_api, propose_or_preview
-from node.dashboard.record_fields import read_seconds, write_seconds
+from node.dashboard.record_fields import read_seconds
 from node.dashboard.zones import render_zone_page, zone_path
 from node.monitoring.traffic import RANGES_S, Traffic, ask_nodes
 from node.responses.builders.zones import zone_row
@@ -27,6 +27,7 @@ from node.state.changes.staging import PART_CHANGES
 from node.state.state import is_read_only
 from node.stats.reader import Question
 from node.stats.samples import DAY_S
+from node.util.field_types import write_seconds
 from node.util.text import pluralize, split_list
 from node.zone.name import Name, plain
 from node.zone.zone import Zone

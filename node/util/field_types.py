@@ -51,11 +51,19 @@ def _scaled(text: str, scales: dict[str, int]) -> int | None:
 
 
 def write_duration(milliseconds: int) -> str:
-    """Write a duration in the largest unit in which it is a whole number: ``90s``, ``2m``."""
+    """Write a duration in the largest unit in which it is a whole number: ``90s``, ``2m``.
+
+    It is read back exactly; ``node.util.text.format_duration`` rounds for people.
+    """
     for unit, scale in reversed(_DURATION_MS.items()):
         if milliseconds and milliseconds % scale == 0:
             return f"{milliseconds // scale}{unit}"
     return "0s"
+
+
+def write_seconds(seconds: int) -> str:
+    """Write seconds, such as a TTL, as ``write_duration`` does."""
+    return write_duration(1000 * seconds)
 
 
 def typed_duration(text: str) -> str:

@@ -1,4 +1,4 @@
-"""``pluralize``, ``one_line``, and patterns with ``*`` and ``?``.
+"""``pluralize``, ``format_duration``, ``one_line``, and patterns with ``*`` and ``?``.
 
 Patterns are not converted to regular expressions: those may backtrack for a long time while they hold the interpreter
 lock, and their cache would be filled by clients.
@@ -21,6 +21,24 @@ def pluralize(count: int, one: str, many: str = "") -> str:
         return f"{count} {one}"
     plural = many or f"{one}s"
     return f"{count} {plural}"
+
+
+_UNITS_S = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
+
+
+def format_duration(seconds: float, *, units: int = 2) -> str:
+    """Write a duration for people, rounded down to its largest ``units``: ``3d 4h``, ``2m``, ``41s``.
+
+    Settings must be read back exactly, so they use ``node.util.field_types.write_duration``.
+    """
+    rest_s = max(0, int(seconds))
+    fitting = [(unit, unit_s) for unit, unit_s in _UNITS_S if unit_s <= rest_s]
+    parts = []
+    for unit, unit_s in fitting[:units]:
+        count, rest_s = divmod(rest_s, unit_s)
+        if count:
+            parts.append(f"{count}{unit}")
+    return " ".join(parts) or "0s"
 
 
 DIVERGED_TEXT = "the data of this node differs from that of the majority"

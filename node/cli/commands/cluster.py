@@ -16,7 +16,8 @@ from node.cli.main import Group
 from node.cli.options import CONFIG, complete_nodes, daemon_options, output_options
 from node.cli.output import Column
 from node.cli.session import Session
-from node.cli.times import now_s, span
+from node.cli.times import now_s
+from node.util.text import format_duration
 
 FOLLOW_S = 0.2
 LOG_LINES = 20
@@ -143,7 +144,7 @@ def status(session: Session) -> None:
         Column("NODE", "name"),
         Column("PROCESS", lambda row: "● running" if row["pid"] else "✕ stopped"),
         Column("PID", "pid", right=True),
-        Column("UPTIME", lambda row: "-" if row["uptime_s"] is None else span(row["uptime_s"])),
+        Column("UPTIME", lambda row: "-" if row["uptime_s"] is None else format_duration(row["uptime_s"])),
         Column("API", "api"),
         Column("DNS", "dns"),
         Column("LOG", "log"),

@@ -16,9 +16,9 @@ from node.cli.output import Column, Json, age_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import given_keys, require_changes
 from node.cli.status_view import NODE_STATES, node_columns
-from node.cli.times import age_s, clock, span
+from node.cli.times import age_s, clock
 from node.cli.writes import dry_run_option, member_write_options, yes_option
-from node.util.text import pluralize
+from node.util.text import format_duration, pluralize
 
 LEVELS = ("debug", "info", "warning", "error")
 
@@ -338,7 +338,9 @@ def _probes(probes: Json) -> str:
 def _fields(row: Json, status: Json) -> tuple[tuple[str, object], ...]:
     """Return the lines of ``qdns node show``; one whose value is None is not printed."""
     uptime_s = age_s(row.get("started_at"))
-    started = f"{clock(row.get('started_at'))} ({span(uptime_s)} ago)" if uptime_s is not None else None
+    started = (
+        f"{clock(row.get('started_at'))} ({format_duration(uptime_s)} ago)" if uptime_s is not None else None
+    )
     probes = row.get("probes") or {}
     lag = row.get("lag_entries")
     refusals = [f"{name}, which {why}" for name, why in (row.get("refusals") or {}).items()]
@@ -392,5 +394,5 @@ def _certificate(row: Json) -> str | None:
 def _because(row: Json) -> str:
     """Return since when a node has its state, and its error, to append to the state."""
     away_s = age_s(row.get("since_at"))
-    since = f" since {clock(row['since_at'])} ({span(away_s)})" if away_s is not None else ""
+    since = f" since {clock(row['since_at'])} ({format_duration(away_s)})" if away_s is not None else ""
     return since + (f": {row['error']}" if row.get("error") else "")

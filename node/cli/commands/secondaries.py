@@ -14,9 +14,9 @@ from node.cli.options import client_options, complete_tsig_keys, complete_zones
 from node.cli.output import Column, Json, report, state_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
-from node.cli.times import ago, span, until
+from node.cli.times import ago, until
 from node.cli.writes import write_options
-from node.util.text import pluralize
+from node.util.text import format_duration, pluralize
 
 _STATES = {
     "current": "● current",
@@ -33,7 +33,9 @@ COLUMNS = (
     state_column(_STATES),
     Column("SERIAL", "serial", right=True),
     Column("CLUSTER", "cluster_serial", right=True),
-    Column("BEHIND", lambda row: "-" if row["behind_s"] is None else span(row["behind_s"]), right=True),
+    Column(
+        "BEHIND", lambda row: "-" if row["behind_s"] is None else format_duration(row["behind_s"]), right=True
+    ),
 )
 
 

@@ -329,9 +329,9 @@ def _show_settings(row: Json, out: Printer) -> None:
 
 
 def _seconds(value: int | None) -> str | None:
-    from node.util.field_types import write_duration
+    from node.util.field_types import write_seconds
 
-    return None if value is None else write_duration(1000 * value)
+    return None if value is None else write_seconds(value)
 
 
 _settings_options = combine_options(

@@ -151,7 +151,7 @@ def test_shown_by_api_and_page(used: FakeCluster) -> None:
     rows = api.get("/v1/tokens", headers=bearer(ADMIN)).json()["items"]
     assert [("admin", None), ("ci", "2023-11-14")] == [(row["name"], row["last_used_on"]) for row in rows]
     page = api.get("/settings/tokens", headers={"Cookie": f"qdns_token={ADMIN}"})
-    assert "ci Viewer All zones 0 s ago 2023-11-14 Never" in text(page.text)
+    assert "ci Viewer All zones 0s ago 2023-11-14 Never" in text(page.text)
     page = api.get("/settings/tokens", headers={"Cookie": f"qdns_token={SECRET}"})
     assert "2023-11-14</time>" not in page.text
     assert "Only administrators can see tokens" in page.text

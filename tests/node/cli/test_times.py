@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cli import times
+from node.util.text import format_duration
 
 
 @pytest.mark.parametrize(
@@ -19,8 +20,8 @@ from node.cli import times
         ("1d", 86_430),
     ],
 )
-def test_span(expected: str, seconds: float) -> None:
-    assert expected == times.span(seconds)
+def test_format_duration(expected: str, seconds: float) -> None:
+    assert expected == format_duration(seconds)
 
 
 @pytest.mark.parametrize(

@@ -197,7 +197,7 @@ def test_wrong_tokens_in_form(cluster: FakeCluster) -> None:
 def test_ago() -> None:
     """Ages are told in their leading units."""
     moment = "2023-11-14T22:13:20.000Z"
-    assert ["0 s", "59 s", "1 min", "1 h 1 min", "2 d 3 h", ""] == [
+    assert ["0s", "59s", "1m", "1h 1m", "2d 3h", ""] == [
         time_since(NOW_MS + after * 1000, at)
         for after, at in (
             (-5, moment),

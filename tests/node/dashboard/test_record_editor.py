@@ -253,7 +253,7 @@ def test_list_of_zones(api: Api) -> None:
     for name in ("b10.test", "b2.test", "a.zone"):
         api.put(f"/v1/zones/{name}", json={"nameservers": ["ns1"]})
     assert ["a.zone", "b2.test", "b10.test", "example.org"] == names(api.get("/zones"))
-    assert "b2.test Not signed 1 1 0 s ago by local" in text(api.get("/zones?q=B2").text)
+    assert "b2.test Not signed 1 1 0s ago by local" in text(api.get("/zones?q=B2").text)
 
 
 def test_the_delegation_has_a_badge_only_if_the_parent_is_here(api: Api) -> None:

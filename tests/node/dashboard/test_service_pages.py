@@ -58,8 +58,8 @@ def test_overview_says_why_an_endpoint_is_down(cluster: FakeCluster) -> None:
         history.observe(cluster.state)
         cluster.now_ms += 5000
     shown = text(api.get(SERVICE).text).partition("Last 24 hours")
-    assert "100 % No downtime, measured for 5 min" in shown[0]
-    assert re.search(r"^ Actions 2001:db8::12 .*Down HTTP 503 for 6 min ns1 down ns2 down ns3 down", shown[2])
+    assert "100 % No downtime, measured for 5m" in shown[0]
+    assert re.search(r"^ Actions 2001:db8::12 .*Down HTTP 503 for 6m ns1 down ns2 down ns3 down", shown[2])
     assert "Up timeout from ns3 only ns1 up ns2 up ns3 down 17 ms" in shown[2]
     assert "ns3 Down timeout" in text(api.get(f"{SERVICE}/endpoints/192.0.2.11").text)
     assert "2001:db8::12 is down (2 of 3 nodes: HTTP 503)" in text(api.get(f"{SERVICE}/history").text)

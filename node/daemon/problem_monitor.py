@@ -162,12 +162,12 @@ class ProblemMonitor:
                 leaders.add(name)
         order = sorted([node, *peers], key=lambda name: (name not in leaders, name))
         is_leader_silent = raft.has_quorum and raft.leader not in order
-        is_limited = is_replica or is_leader_silent or raft.halt is not None
+        reports_only_itself = is_replica or is_leader_silent or raft.halt is not None
         return ClusterView(
-            rank=1 if is_limited else order.index(node),
+            rank=1 if reports_only_itself else order.index(node),
             has_quorum=raft.has_quorum,
             peers=peers,
-            is_limited=is_limited,
+            reports_only_itself=is_limited,
             index=self._context.state().index,
             services={subject for _, subject in self._tracker.tracked if self._is_service(subject)},
         )

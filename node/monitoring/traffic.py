@@ -83,7 +83,7 @@ async def read_own_report(context: ApiContext, question: Question) -> Report:
     """Return the traffic of this node; a report with an error if too many reads are waiting."""
     read = partial(read_report, context.dns.stats_directory, context.node, question)
     # All limited clients count as one, so that they leave places for the operators.
-    client = "limited" if context.is_limited else "unlimited"
+    client = "limited" if context.has_zone_view else "unlimited"
     try:
         return await context.statistics_reads.run(read, client)
     except Problem:
@@ -120,7 +120,7 @@ async def ask_nodes(context: ApiContext, question: Question, *, asks_replicas: b
             errors[name] = "it runs another version"
     # The reasons name internal addresses.
     missing = [
-        MissingNode(name, "it did not report" if context.is_limited else error)
+        MissingNode(name, "it did not report" if context.has_zone_view else error)
         for name, error in sorted(errors.items())
         if error
     ]

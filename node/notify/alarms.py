@@ -99,7 +99,7 @@ class ClusterView:
     has_quorum: bool
     peers: Mapping[str, object]
     """``Alarms.shared`` of each node that has answered."""
-    is_limited: bool = False
+    reports_only_itself: bool = False
     """This node speaks only of itself: it is a replica, has halted, or cannot know what the leader has sent."""
     index: int = 0
     services: Collection[str] = ()
@@ -162,7 +162,7 @@ class Alarms:
         for shared in view.peers.values():
             for alarm in _read_alarms(shared):
                 self._versions_of_peers.add((alarm.key, alarm.version))
-                if not view.is_limited or alarm.subject == self._node:
+                if not view.reports_only_itself or alarm.subject == self._node:
                     self._merge(alarm)
         for tracked in self._tracker.tracked.values():
             is_due = not tracked.rounds_absent and tracked.rounds_begun > view.rank * ROUNDS_PER_RANK
@@ -211,7 +211,7 @@ class Alarms:
         return max(self._wall_ms(), self._alarms[key].version + 1 if key in self._alarms else 0)
 
     def _should_raise(self, problem: SeenProblem, view: ClusterView) -> bool:
-        if problem.code in _HAVE_EVENTS or (view.is_limited and problem.subject != self._node):
+        if problem.code in _HAVE_EVENTS or (view.reports_only_itself and problem.subject != self._node):
             return False
         if problem.code == "node_unreachable" and not view.has_quorum:
             return False  # this node may be the one that is cut off
@@ -292,7 +292,7 @@ class Alarms:
         turns = view.rank
         if not alarm.has_ended and alarm.node != self._node:
             # Perhaps only the other node sees the problem. It needs its turn to raise the alarm again.
-            if not view.has_quorum or view.is_limited:
+            if not view.has_quorum or view.reports_only_itself:
                 return False
             turns += len(view.peers) + 1
         return self._round > START_ROUNDS + turns * ROUNDS_PER_RANK
@@ -323,7 +323,7 @@ class Alarms:
             return False
         if alarm.node != self._node:
             return self._age(alarm) >= (view.rank + 1) * ROUNDS_PER_RANK
-        if alarm.has_ended or view.is_limited or not view.peers:
+        if alarm.has_ended or view.reports_only_itself or not view.peers:
             return True
         is_shared = (alarm.key, alarm.version) in self._versions_of_peers
         return is_shared or self._age(alarm) >= SHARING_ROUNDS_MAX

@@ -26,7 +26,7 @@ def node_name_servers(context: ApiContext, apex: Name) -> tuple[tuple[Name, ...]
 
     The node ns1 at 192.0.2.1 becomes ``ns1.ZONE`` with an A record. A node with a host name keeps that name.
     """
-    if context.is_limited:
+    if context.has_zone_view:
         raise _enter_name_servers("only a client of all zones may see the addresses of the nodes")
     if is_within(apex, _ARPA):
         raise _enter_name_servers("the nodes cannot be named after a reverse zone")

@@ -168,7 +168,7 @@ def _source_steps(context: ApiContext, zone: Name, changed: Row) -> list[Step]:
         if len(keys) > 1:
             raise Problem("invalid", "a secondary zone has only one key in slave_tsig_key_ids")
         # A client of one zone must not learn which keys exist. It is refused for its scopes later.
-        if keys and not context.is_limited and keys[0] not in {key.name for key in context.tsig_keys()}:
+        if keys and not context.has_zone_view and keys[0] not in {key.name for key in context.tsig_keys()}:
             raise Problem("invalid", f"there is no TSIG key {keys[0]}")
         source = replace(source, tsig=keys[0] if keys else "")
     exists = zone in state.zones

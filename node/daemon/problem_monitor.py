@@ -167,7 +167,7 @@ class ProblemMonitor:
             rank=1 if reports_only_itself else order.index(node),
             has_quorum=raft.has_quorum,
             peers=peers,
-            reports_only_itself=is_limited,
+            reports_only_itself=reports_only_itself,
             index=self._context.state().index,
             services={subject for _, subject in self._tracker.tracked if self._is_service(subject)},
         )

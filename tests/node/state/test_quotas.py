@@ -32,7 +32,7 @@ from node.state.model.command import (
     StageImport,
 )
 from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
-from node.state.model.quota_types import ALL
+from node.state.model.quota_types import ALL, Quota
 from node.state.model.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
 from node.state.shares import owner_of
 from node.state.state import Accepted, Refused, State

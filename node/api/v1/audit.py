@@ -8,17 +8,17 @@ from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_response, read_count, read_limit
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
-from node.api.v1.bulk import AppliedPlan, PlanChange, PlanRow, change_row, plan_row, propose_plan, try_plan
+from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
 from node.responses.field_types import Index, Timestamp, doc
+from node.responses.plans import AppliedPlan, PlanChange, PlanRow
 from node.responses.times import format_time, parse_time
 from node.state.changes.audit import is_about
 from node.state.changes.audit_log import chain_start, first_changed, iter_newest, recorded_hash
@@ -26,6 +26,7 @@ from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.undo import find_differences, plan_undo
 from node.state.state import AuditEntry, AuditLog, AuditSummary, State
 from node.state.zone_view import find_readable_entry, readable_audit
+from node.util.cancellation import raise_if_cancelled
 
 PAGE_CHANGES_MAX = 2_000
 """A page ends after this number of changes, whatever its limit is."""

@@ -5,29 +5,23 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.auth.authentication import require_scope
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Parameter, Proposal, Request, Written, json_response
+from node.api.http.http_types import Compute, Parameter, Proposal, Request, json_response
 from node.api.http.names import named_zone
-from node.api.http.problem_details import Problem
+from node.api.http.problem_details import Problem, translate_import_refusal
 from node.api.http.query_params import list_page, read_flag
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route
-from node.api.v1.imported_keys import (
-    KEY_FILES_MAX,
-    KeyFile,
-    choose_keys,
-    opt_out_flags,
-    require_one_nsec3_chain,
-)
+from node.api.v1.models import KeyFile
 from node.api.v1.responses import write_response
+from node.imports.keys import GivenKey, choose_keys, opt_out_flags, require_one_nsec3_chain
 from node.responses.builders.dnssec import replica_warnings, signing_row
-from node.responses.dnssec import SignedZone
-from node.responses.field_types import doc
+from node.responses.dnssec import PrivateKey, PrivateKeys, SignedZone, ZoneSigned
 from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
@@ -37,6 +31,8 @@ from node.zone.dnssec.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import NSEC3PARAM
 from node.zone.zone import sort_names
+
+KEY_FILES_MAX = 12
 
 DS_SEEN_TTL_S = 86_400
 """The TTL in seconds that is assumed for a DS that a person has confirmed."""
@@ -92,15 +88,6 @@ def get_dnssec(context: ApiContext, request: Request) -> Response:
     return json_response(row, state.index)
 
 
-class ZoneSigned(Written):
-    """Result of signing a zone."""
-
-    is_signing: Annotated[bool, doc("the nodes are still signing; the zone's status shows the progress")]
-    warnings: Annotated[
-        list[str], doc("keys that are not imported, and times in the SOA that do not suit a signed zone")
-    ]
-
-
 @Route("PUT", _DNSSEC, "records:write", SignBody, returns=ZoneSigned)
 def put_dnssec(context: ApiContext, request: Request) -> Proposal | Compute:
     """Sign a zone with a new key or imported ones."""
@@ -139,9 +126,11 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     if zone in state.signing:
         raise Problem("conflict", f"{plain(zone)} is already signed", f"qdns dnssec status {plain(zone)}")
     present = named_zone(state, plain(zone))
-    with _usable_keyring(context) as keyring:
-        ksk, zsk, warnings = choose_keys(keyring, present, body.keys)
-    require_one_nsec3_chain(present)
+    given = [GivenKey(file.name, file.private_key, file.public_key) for file in body.keys]
+    with translate_import_refusal():
+        with _usable_keyring(context) as keyring:
+            ksk, zsk, warnings = choose_keys(keyring, present, given)
+        require_one_nsec3_chain(present)
     nsec3 = body.nsec3 or (present.is_signed and present.get(zone, NSEC3PARAM) is not None)
     flags = opt_out_flags(present)
     if len(flags) > 1:
@@ -209,22 +198,6 @@ def post_ds_seen(context: ApiContext, request: Request) -> Proposal:
     zone, _ = _signed_zone(context.state(), request)
     tag = read_model(DsSeenBody, request).tag
     return Proposal(NoteDs(zone, _now_s(context), (tag,), DS_SEEN_TTL_S), write_response)
-
-
-class PrivateKey(Struct):
-    """A key in the format of BIND."""
-
-    name: Annotated[str, doc("of the files, without .key and .private")]
-    tag: int
-    public_key: str
-    private_key: str
-
-
-class PrivateKeys(Struct):
-    """The keys of a zone with their private parts."""
-
-    zone: str
-    keys: list[PrivateKey]
 
 
 @Route("GET", f"{_DNSSEC}/keys", "cluster:admin", returns=PrivateKeys)

@@ -6,20 +6,12 @@ from functools import partial
 from typing import Annotated
 
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http import names
-from node.api.http.http_types import (
-    Parameter,
-    Proposal,
-    Reply,
-    Request,
-    Written,
-    compute_if_large,
-    json_response,
-)
+from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_response, read_flag, read_limit, read_name_pattern
 from node.api.http.request_body import Body, read_model
@@ -27,11 +19,12 @@ from node.api.http.routes import FLAG, Route, name_parameter
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
 from node.health.selection import SERVICE_TYPES
-from node.responses.field_types import Index, doc
+from node.responses.records import RecordLease, RRsetRow, RRsetWritten
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
 from node.state.state import State, is_alias, is_service
+from node.state.zone_defaults import default_ttl
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
 from node.zone.name import BadName, Name, from_text, plain, to_text
@@ -83,7 +76,7 @@ def _challenge_record(context: ApiContext, request: Request) -> tuple[Name, RRse
     if len(value) > 255:
         raise Problem("invalid", f"the value has {len(value)} bytes; the limit is 255")
     present = zone.get(name, TXT)
-    ttl = present.ttl if present is not None else names.default_ttl(state, zone.name)
+    ttl = present.ttl if present is not None else default_ttl(state, zone.name)
     return zone.name, make_rrset(name, TXT, ttl, [bytes((len(value),)) + value])
 
 
@@ -94,32 +87,6 @@ def lease_left_s(context: ApiContext, state: State, key: LeaseKey) -> tuple[int,
         return None
     left_s = context.leases.left_s(key)
     return lease.ttl_s, float(lease.ttl_s) if left_s is None else left_s
-
-
-class RecordLease(Struct):
-    """The lease of a record."""
-
-    rdata: str
-    lease_s: int
-    lease_left_s: float
-
-
-class RRsetRow(Struct):
-    """All records of one name and type."""
-
-    name: str
-    type: str
-    ttl: int
-    rdatas: Annotated[list[str], doc("in zone file format")]
-    comment: str
-    disabled: bool
-    managed_by: Annotated[str | None, doc("the service whose verdicts decide it")]
-    index: Index
-    lease_s: int | None = None
-    lease_left_s: float | None = None
-    record_leases: list[RecordLease] = []
-    addresses: Annotated[list[str] | UnsetType, doc("for an ALIAS: the addresses in answers now")] = UNSET
-    disabled_rdatas: Annotated[list[str] | UnsetType, doc("further records, which are not served")] = UNSET
 
 
 def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
@@ -232,12 +199,6 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
     return object_response(request, _row(context, state, zone.name, rrset, index), index)
 
 
-class RRsetWritten(Written):
-    """Result of a change of records."""
-
-    rdatas: Annotated[list[str] | UnsetType, doc("the records of the request, as they were understood")] = UNSET
-
-
 @Route(
     "PUT",
     "/v1/zones/{zone}/rrsets/{name}/{type}",
@@ -254,7 +215,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset. Its ``disabled_rdatas`` stay, unless they are among the new records."""
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetBody, request)
-    ttl = names.default_ttl(context.state(), zone) if body.ttl is None else body.ttl
+    ttl = default_ttl(context.state(), zone) if body.ttl is None else body.ttl
     rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
     rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
     present = _find_rrset(context.state(), zone, name, type_)
@@ -298,7 +259,7 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     present = _find_rrset(context.state(), zone, name, type_)
     ttl = body.ttl
     if ttl is None:
-        ttl = present.ttl if present is not None else names.default_ttl(context.state(), zone)
+        ttl = present.ttl if present is not None else default_ttl(context.state(), zone)
     changes = read_patch(body, zone, name, type_, ttl)
     # ``read_patch`` puts the addition last.
     added = changes[-1].rrset.rdatas if body.add and body.lease_s is not None else ()

@@ -48,6 +48,18 @@ def test_first_commit_has_the_addresses(api: Api, cluster: FakeCluster, resolver
     assert 1 == resolver.queries[LB, A]
 
 
+def test_service_that_replaces_an_alias_has_addresses_at_once(
+    api: Api, cluster: FakeCluster, resolver: StubResolver
+) -> None:
+    resolver.put(LB, "192.0.2.1")
+    assert api.put(
+        "/v1/zones/example.org/rrsets/app.example.org/ALIAS", json={"ttl": 60, "records": [f"{LB}."]}
+    ).is_success
+    assert api.put(f"{APP_PATH}?replace_records=true", json=body()).is_success
+    assert (True, False) == (APP in cluster.state.services, APP in cluster.state.aliases)
+    assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
+
+
 def test_name_without_address_gives_a_warning(api: Api, cluster: FakeCluster, resolver: StubResolver) -> None:
     resolver.fail("cdn.test")
     response = api.put(APP_PATH, json=body(LB, "cdn.test"))

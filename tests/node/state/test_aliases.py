@@ -148,7 +148,8 @@ def test_the_default_quota_keeps_entries_short() -> None:
     assert f"its quota is {allowed}" in refused.result.detail
     assert 4 * refused.steps < cluster.do(add(allowed)).steps < 1.5 * LIMITED_STEPS_MAX
     cluster.do(DeleteZone(ORG), tenant=(ORG,))
-    assert not cluster.state.services and not cluster.state.aliases
+    assert not cluster.state.services
+    assert not cluster.state.aliases
 
 
 def test_undo(cluster: Cluster) -> None:
@@ -158,7 +159,8 @@ def test_undo(cluster: Cluster) -> None:
     undo_last(cluster)
     assert SHOP in cluster.state.aliases
     accept(cluster, DeleteZone(ZONE))
-    assert not cluster.state.services and not cluster.state.aliases
+    assert not cluster.state.services
+    assert not cluster.state.aliases
     undo_last(cluster)
     assert SHOP in cluster.state.aliases
 
@@ -260,7 +262,8 @@ def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: 
     assert isinstance(applied.result, Accepted), applied.result
     zone = cluster.state.zones[ZONE]
     assert (True, 7, before) == (zone.get(SHOP, ALIAS).disabled, zone.serial, addresses(cluster))
-    assert not cluster.state.services and not cluster.state.aliases
+    assert not cluster.state.services
+    assert not cluster.state.aliases
     (event,) = [event for event in applied.changed.events if event.kind == "zone.aliases_disabled"]
     assert "shop.example.org" in event.text
 

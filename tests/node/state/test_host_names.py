@@ -294,10 +294,12 @@ def test_maintenance_freezes_the_endpoints_but_not_their_addresses(cluster):
     assert cluster.answer(WWW) == TWO
 
 
-def test_kept_records_are_the_addresses(aliased):
-    aliased.do(DeleteService(ORG, keep_records=True))
-    assert aliased.answer(APEX) == ONE
-    assert not aliased.state.watchers
+def test_kept_records_are_the_addresses(cluster):
+    cluster.do(unchecked(APEX, LB))
+    cluster.agree(APEX, ONE)
+    cluster.do(DeleteService(ORG, keep_records=True))
+    assert cluster.answer(APEX) == ONE
+    assert not cluster.state.watchers
 
 
 def test_endpoints_without_a_check_are_up_whatever_nodes_vote(cluster):

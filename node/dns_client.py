@@ -59,7 +59,7 @@ class LookupFailed(Exception):
     """The resolver of this machine gave no answer; the message says why."""
 
 
-class Record(NamedTuple):
+class ResponseRecord(NamedTuple):
     """A record of a response. ``name`` is in lower case, and ``rdata`` is in wire format without compression."""
 
     name: Name
@@ -73,8 +73,8 @@ class Record(NamedTuple):
 class Sections:
     """The records of a response, and what its OPT record says."""
 
-    answer: list[Record]
-    authority: list[Record]
+    answer: list[ResponseRecord]
+    authority: list[ResponseRecord]
     rcode: int
     """The response code with the upper bits from EDNS (RFC 6891 section 6.1.3)."""
     subnet_scope: int | None
@@ -100,7 +100,7 @@ def _read_header(without_id: bytes) -> _Header:
     return _Header(header.bitmap, header.rcode, bool(header.qr), header.q, header.a, header.auth, header.ar)
 
 
-class Response:
+class ReceivedResponse:
     """A response whose header has been read. Records cost more, so they are read only on request."""
 
     def __init__(self, packet: bytes, header: _Header, records_offset: int) -> None:
@@ -131,7 +131,7 @@ class Response:
     def offers_recursion(self) -> bool:
         return bool(self.flags & _RECURSION_AVAILABLE)
 
-    def read_answer(self) -> list[Record]:
+    def read_answer(self) -> list[ResponseRecord]:
         """Return the answer section, and ignore the rest. Raises ``BadResponse``."""
         return _RecordReader(self._packet, self._records_offset).read_records(self.answer_count)
 
@@ -175,7 +175,7 @@ def with_random_id(query: bytes) -> bytes:
     return secrets.token_bytes(2) + query[2:]
 
 
-def read_response(packet: bytes, name: Name, type_: int) -> Response | None:
+def read_response(packet: bytes, name: Name, type_: int) -> ReceivedResponse | None:
     """Return the response to this question, or None if the packet is something else. The caller compares the IDs.
 
     A response without a question is accepted, because many servers send their errors that way.
@@ -186,14 +186,14 @@ def read_response(packet: bytes, name: Name, type_: int) -> Response | None:
     if not header.is_response or header.question_count > 1:
         return None
     if header.question_count == 0:
-        return Response(packet, header, _HEADER_BYTES)
+        return ReceivedResponse(packet, header, _HEADER_BYTES)
     # Only the name may differ in case. The type must not be lowered with it: HTTPS is 65, the code of "A".
     name_end = _HEADER_BYTES + len(name)
     if packet[_HEADER_BYTES:name_end].lower() != name:
         return None
     if packet[name_end : name_end + 4] != struct.pack("!HH", type_, _IN):
         return None
-    return Response(packet, header, name_end + 4)
+    return ReceivedResponse(packet, header, name_end + 4)
 
 
 class _RecordReader(dnslib.DNSBuffer):  # type: ignore[misc]  # dnslib has no types
@@ -204,7 +204,7 @@ class _RecordReader(dnslib.DNSBuffer):  # type: ignore[misc]  # dnslib has no ty
         self.offset = offset
         self._steps = 0
 
-    def read_records(self, count: int) -> list[Record]:
+    def read_records(self, count: int) -> list[ResponseRecord]:
         """Read the next records. Raises ``BadResponse``."""
         records = []
         try:
@@ -213,7 +213,7 @@ class _RecordReader(dnslib.DNSBuffer):  # type: ignore[misc]  # dnslib has no ty
                 type_, class_, ttl, length = self.unpack("!HHIH")
                 if type_ != _OPT and ttl >= 2**31:  # such a TTL counts as zero (RFC 2181 section 8)
                     ttl = 0
-                records.append(Record(name, type_, class_, ttl, self._read_rdata(type_, length)))
+                records.append(ResponseRecord(name, type_, class_, ttl, self._read_rdata(type_, length)))
         except (dnslib.buffer.BufferError, IndexError):
             raise BadResponse("the response ends within a record") from None
         return records
@@ -284,7 +284,7 @@ async def ask(
     tcp: bool = False,
     edns: bool = False,
     client: str | None = None,
-) -> Response:
+) -> ReceivedResponse:
     """Query a server over UDP, and over TCP if the response is truncated (RFC 7766 section 5).
 
     The query asks for recursion, since the server may be a resolver. ``timeout_s`` applies to each transport.

@@ -63,7 +63,7 @@ class Membership(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return tuple(member.name for member in self.members if member.role == "voter")
 
 
-class Change(msgspec.Struct, frozen=True, array_like=True):
+class MembershipChange(msgspec.Struct, frozen=True, array_like=True):
     """A membership change. Only the leader itself uses ``promote`` and ``record``."""
 
     kind: Literal["add", "remove", "replace", "lead", "promote", "record"]
@@ -86,19 +86,19 @@ def decode_membership(command: bytes) -> Membership:
         raise BadMembership(f"not a list of members: {error}") from None
 
 
-def encode_change(change: Change) -> bytes:
+def encode_change(change: MembershipChange) -> bytes:
     return msgspec.msgpack.encode(change)
 
 
-def decode_change(data: bytes) -> Change:
+def decode_change(data: bytes) -> MembershipChange:
     """Decode a change. Raises ``BadMembership``."""
     try:
-        return msgspec.msgpack.decode(data, type=Change)
+        return msgspec.msgpack.decode(data, type=MembershipChange)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise BadMembership(f"not a change of members: {error}") from None
 
 
-def apply_change(membership: Membership, change: Change) -> Membership:
+def apply_change(membership: Membership, change: MembershipChange) -> Membership:
     """Return the new membership, or the same object if nothing changes. Raises ``RefusedChange``."""
     member = membership.member(change.name)
     if len(change.note) > NOTE_BYTES_MAX:
@@ -115,7 +115,7 @@ def apply_change(membership: Membership, change: Change) -> Membership:
     return _put(membership, _changed_member(member, change), change.note)
 
 
-def _changed_member(member: RaftMember, change: Change) -> RaftMember:
+def _changed_member(member: RaftMember, change: MembershipChange) -> RaftMember:
     """Return the member after a change of role, address or data directory."""
     if change.kind == "promote":
         return RaftMember(member.name, member.address, "voter", member.data_dir_id)
@@ -125,7 +125,7 @@ def _changed_member(member: RaftMember, change: Change) -> RaftMember:
     return RaftMember(member.name, change.address or member.address, role)
 
 
-def _added(membership: Membership, member: RaftMember | None, change: Change) -> Membership:
+def _added(membership: Membership, member: RaftMember | None, change: MembershipChange) -> Membership:
     """Add a learner or replica, or change the address of a member."""
     _check_address(membership, change)
     if member is not None:
@@ -141,7 +141,7 @@ def _added(membership: Membership, member: RaftMember | None, change: Change) ->
     return _put(membership, RaftMember(change.name, change.address, change.role), change.note)
 
 
-def _check_address(membership: Membership, change: Change) -> None:
+def _check_address(membership: Membership, change: MembershipChange) -> None:
     for other in membership.members:
         if other.address == change.address and other.name != change.name:
             raise RefusedChange(f"{change.address} is the address of {other.name}; give every node its own")

@@ -17,7 +17,7 @@ from raft.driver import Driver
 from raft.errors import EXIT_DISK_FAULT, RaftError
 from raft.event_loop import EventLoop
 from raft.future import RaftFuture, RequestLimit
-from raft.membership import Change
+from raft.membership import MembershipChange
 from raft.proposal import NotCommitted
 from raft.settings import RaftSettings
 from raft.state_machine import StateMachine
@@ -84,7 +84,7 @@ class RaftNode:
         self._submit(future, 0, lambda driver: driver.dispatcher.read_index(future, timeout_s))
         return future
 
-    def change_members(self, change: Change, timeout_s: float = 10.0) -> RaftFuture:
+    def change_members(self, change: MembershipChange, timeout_s: float = 10.0) -> RaftFuture:
         """Ask the leader for a membership change. ``NotCommitted("refused")`` says why it was refused."""
         future = RaftFuture()
         self._submit(

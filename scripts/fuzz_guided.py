@@ -15,7 +15,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from node.dns.message import opt_record
-from node.dns.query_types import Client, RespondSettings, Send
+from node.dns.query_types import QueryClient, RespondSettings, Send
 from node.dns.respond import respond
 from node.dns.table import layout
 from node.dns.table.heap import Heap
@@ -148,7 +148,7 @@ def _valid_cookie(address: str, age_s: int) -> bytes:
     """Return a valid cookie: a fuzzer cannot guess its hash."""
     query = packet(b"\0", 1, edns=512)[:-11] + opt_record(((_COOKIE, bytes(8)),), 0, 512, dnssec_ok=False)
     settings = RespondSettings(cookie_secrets=(bytes(16),))
-    outcome = respond(query, Client(address, "udp"), view(zones({".": ""}), settings), 0, _NOW_S - age_s)
+    outcome = respond(query, QueryClient(address, "udp"), view(zones({".": ""}), settings), 0, _NOW_S - age_s)
     assert isinstance(outcome, Send)
     return outcome.packet[-24:]
 

@@ -20,7 +20,7 @@ import msgspec
 
 from node.config.schema import default_dns_table
 from node.dns.message import opt_record
-from node.dns.query_types import Client, RespondSettings, Send
+from node.dns.query_types import QueryClient, RespondSettings, Send
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings
 from node.dns.respond import respond
 from node.dns.table.shared_memory import create_memory
@@ -184,6 +184,9 @@ class _Both:
 
     def is_expected(self, query: bytes, address: bytes, response: bytes) -> bool:
         """Return whether ``respond`` gives this response in some rotation of addresses; empty means a dropped query."""
-        client, seen = Client(str(ipaddress.ip_address(address)), "udp"), view(self.twin.zones, self.settings)
+        client, seen = (
+            QueryClient(str(ipaddress.ip_address(address)), "udp"),
+            view(self.twin.zones, self.settings),
+        )
         outcomes = (respond(query, client, seen, turn, _NOW_S) for turn in range(_TURNS_MAX))
         return any(response == (outcome.packet if isinstance(outcome, Send) else b"") for outcome in outcomes)

@@ -47,6 +47,15 @@ def test_library_is_imported_only_by_listed_files(library: str) -> None:
     assert [] == [path for path in found if not path.startswith(allowed or ("nowhere",))]
 
 
+def test_public_class_names_are_unique() -> None:
+    """A search for a name finds one class. If yours is taken, add its subject: ``JournalRecord``."""
+    paths_by_name: dict[str, list[str]] = {}
+    for path in SOURCES:
+        for name in re.findall(r"^class ([A-Z]\w*)", path.read_text(), re.MULTILINE):
+            paths_by_name.setdefault(name, []).append(str(path.relative_to(ROOT)))
+    assert {} == {name: paths for name, paths in paths_by_name.items() if len(paths) > 1}
+
+
 def test_no_machine_paths_in_texts() -> None:
     pattern = re.compile(r"(?<![\w.}])/(?:work|farm|home/\w+|root)/")
     names = [name for name in list_files() if name.endswith((".py", ".md", ".toml", ".yaml"))]

@@ -50,7 +50,7 @@ _ENDS_WITH_NAME = frozenset({ALIAS, CNAME, DNAME, MX, NS, PTR, SRV})
 _NUMBER = re.compile(rb"0*([0-9]+)")
 
 
-class Record(Struct, frozen=True, gc=False):
+class IndexedRecord(Struct, frozen=True, gc=False):
     """One record of an RRset. The records of a service count as one, whose ``rdata`` is None."""
 
     rrset: RRset
@@ -58,12 +58,12 @@ class Record(Struct, frozen=True, gc=False):
     is_disabled: bool = False
 
 
-def records_of(rrset: RRset) -> list[Record]:
+def records_of(rrset: RRset) -> list[IndexedRecord]:
     """Return the enabled records of an RRset, and then the disabled ones."""
     enabled, disabled = split_records(rrset)
-    records = [Record(rrset, rdata) for rdata in enabled]
+    records = [IndexedRecord(rrset, rdata) for rdata in enabled]
     if disabled:
-        records += [Record(rrset, rdata, True) for rdata in disabled]
+        records += [IndexedRecord(rrset, rdata, True) for rdata in disabled]
     return records
 
 
@@ -93,7 +93,7 @@ def _unquoted_text(rdata: bytes) -> str:
     return text if is_plain else ""
 
 
-def record_text(record: Record) -> str:
+def record_text(record: IndexedRecord) -> str:
     """Return the data of a record; for a service all its records."""
     if record.rdata is not None:
         return data_text(record.rrset.type, record.rdata)
@@ -150,17 +150,17 @@ class _Source:
             if stored.service.zone == zone.name and fqdn not in zone.aliases
         )
 
-    def records_at(self, name: Name) -> list[Record]:
+    def records_at(self, name: Name) -> list[IndexedRecord]:
         """Return the records of a name. The SOA is left out: it is edited as the settings of the zone."""
-        records: list[Record] = []
+        records: list[IndexedRecord] = []
         is_service = name in self.services
         for rrset in own_rrsets(self.state, self.zone, name):
             if is_service and rrset.type in SERVICE_TYPES:
-                records.append(Record(rrset, None))
+                records.append(IndexedRecord(rrset, None))
             elif rrset.type != SOA:
                 records += records_of(rrset)
         if is_service and all(record.rdata is not None for record in records):
-            records.insert(0, Record(RRset(name, A, 0, ()), None))  # it publishes nothing at the moment
+            records.insert(0, IndexedRecord(RRset(name, A, 0, ()), None))  # it publishes nothing at the moment
         return records
 
     def lines_at(self, name: Name) -> list[_Line]:
@@ -305,10 +305,10 @@ class Matches:
         self._lines = lines
         self.count = sum(len(numbers) for _, numbers in lines)
 
-    def records(self, start: int, count: int) -> list[Record]:
+    def records(self, start: int, count: int) -> list[IndexedRecord]:
         """Return up to ``count`` records, without the first ``start``."""
-        records: list[Record] = []
-        by_name: dict[Name, list[Record]] = {}
+        records: list[IndexedRecord] = []
+        by_name: dict[Name, list[IndexedRecord]] = {}
         for block, numbers in self._lines:
             for number in numbers[start : start + count - len(records)]:
                 name = block.owners[number]

@@ -167,7 +167,7 @@ EVENTS = "text/event-stream"
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class NodeReply:
     """The JSON value that a node returned, and its base URL."""
 
     url: str
@@ -343,14 +343,14 @@ class Client:
         params: Mapping[str, str] | None = None,
         body: Json | bytes | None = None,
         headers: Mapping[str, str | bytes] | None = None,
-    ) -> Answer:
+    ) -> NodeReply:
         """Send a request once, to the first reachable node. Raises ``Failure``."""
 
-        def send(url: str) -> Answer:
+        def send(url: str) -> NodeReply:
             response = self._send(method, url + path, params, body, headers)
             index_text = response.headers.get("Qdns-Index", "")
             index = int(index_text) if index_text.isascii() and index_text.isdigit() else 0
-            return Answer(url, value_of(method, response), index)
+            return NodeReply(url, value_of(method, response), index)
 
         return self._first(send)
 

@@ -38,13 +38,13 @@ class _Written(click.ParamType[Any]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Read and check the text."""
-        from node.util.validation import Faults, read_value
+        from node.util.validation import DocumentErrors, read_value
 
         try:
             written = self._field.read_typed(value)
         except ValueError as error:
             self.fail(str(error), param, ctx)
-        faults = Faults()
+        faults = DocumentErrors()
         read_value(self._field.readers, written, (), faults)
         if faults:
             self.fail(faults[0].message, param, ctx)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from node.config.toml import Index, Path, Span
+from node.config.toml import Index, Path, TextSpan
 
 CLOSEST_RATIO = 0.6
 EXCERPT_CHARS_MAX = 160
@@ -210,14 +210,14 @@ def _located(item: Diagnostic, index: Index, file: str) -> Diagnostic:
         span, path = index.value_span(path), path[:-1]
     if span is not None and item.line:
         span = _line_within(index, span, item.line)
-    span = span or Span(0, 1)
+    span = span or TextSpan(0, 1)
     line, column = index.position(span.start)
     line_end = index.text.find("\n", span.start)
     end = min(span.end, len(index.text) if line_end < 0 else line_end)
     return replace(item, file=file, line=line, column=column, length=max(1, end - span.start))
 
 
-def _line_within(index: Index, span: Span, number: int) -> Span:
+def _line_within(index: Index, span: TextSpan, number: int) -> TextSpan:
     """Return the span of one line of a multi-line text, or of the whole text if it has no such line."""
     text = index.text
     if text[span.start : span.start + 3] not in ('"""', "'''"):
@@ -234,4 +234,4 @@ def _line_within(index: Index, span: Span, number: int) -> Span:
         start += 1
     end = text.find("\n", start)
     end = span.end if end < 0 else min(end, span.end)
-    return Span(start, start + len(text[start:end].rstrip()))
+    return TextSpan(start, start + len(text[start:end].rstrip()))

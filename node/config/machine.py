@@ -25,7 +25,7 @@ _HEAD = """\
 
 
 @dataclass(frozen=True, slots=True)
-class Machine:
+class LocalMachine:
     """What is special about the node of one machine."""
 
     name: str
@@ -52,7 +52,11 @@ class Machine:
 
 
 def for_machine(
-    tables: Mapping[str, Any], machine: Machine, dns_port: int, role: str, others: Sequence[Mapping[str, str]]
+    tables: Mapping[str, Any],
+    machine: LocalMachine,
+    dns_port: int,
+    role: str,
+    others: Sequence[Mapping[str, str]],
 ) -> str:
     """Return the text of cluster.toml for a machine; ``others`` are the ``[[nodes]]`` through which it finds its cluster."""
     data = copy.deepcopy(dict(tables))

@@ -9,7 +9,7 @@ from pathlib import Path
 from node.config.errors import did_you_mean
 from node.config.fields import ADDRESS_PLACEHOLDER
 from node.config.model import Node, NodeSource
-from node.config.parse import Draft
+from node.config.parse import ConfigDraft
 from node.config.schema import NodeTable, Root
 from node.config.toml import Path as KeyPath
 from node.util.addresses import host_of, is_host_name, is_loopback, join, port_of
@@ -168,7 +168,7 @@ def answers_at(node: Node, server: str) -> bool:
     return any(port_of(listen) == port_of(server) and host_of(listen) in hosts for listen in node.dns)
 
 
-def check_nodes(draft: Draft, nodes: Sequence[Node]) -> None:
+def check_nodes(draft: ConfigDraft, nodes: Sequence[Node]) -> None:
     """Check the rules between [[nodes]], [cluster] and [api]."""
     for key in ("name", "raft", "api"):
         draft.check_unique(f"another node has this {key}", "nodes", key=key)
@@ -203,7 +203,7 @@ def _listeners(root: Root, node: Node, path: KeyPath) -> Iterator[tuple[str, str
     yield from (("DNS over TLS", listen, ("dns", "tls_listen", n)) for n, listen in enumerate(node.dns_tls))
 
 
-def _check_secret(draft: Draft) -> None:
+def _check_secret(draft: ConfigDraft) -> None:
     """Raft addresses outside loopback need certificates or a secret."""
     cluster = draft.root.cluster
     if cluster.secret is not None or cluster.tls is not None or not draft.is_whole("cluster"):
@@ -221,7 +221,7 @@ def _check_secret(draft: Draft) -> None:
                 return
 
 
-def _check_api(draft: Draft, nodes: Sequence[Node]) -> None:
+def _check_api(draft: ConfigDraft, nodes: Sequence[Node]) -> None:
     """API addresses outside loopback need tokens, and should have TLS."""
     api = draft.root.api
     if api.public_tls is not None and api.tls is None and draft.is_whole("api"):
@@ -255,7 +255,7 @@ def _check_api(draft: Draft, nodes: Sequence[Node]) -> None:
         )
 
 
-def _check_scheme(draft: Draft) -> None:
+def _check_scheme(draft: ConfigDraft) -> None:
     """API URLs have the scheme that the API uses, unless a TLS proxy is in front of it."""
     wrong = "http:" if draft.root.api.tls is not None else "https:"
     mismatches = [

@@ -13,7 +13,7 @@ from node.config.errors import ConfigError, Diagnostic, Findings, did_you_mean, 
 from node.config.schema import Root
 from node.config.toml import Path as KeyPath
 from node.util import validation
-from node.util.validation import Faults, Model
+from node.util.validation import DocumentErrors, Model
 
 FILE_BYTES_MAX = 16 * 1024 * 1024
 SEARCH = (Path("cluster.toml"), Path("/etc/quorumdns/cluster.toml"))
@@ -107,17 +107,17 @@ def _decoded(content: bytes, name: str) -> str:
     raise ConfigError([diagnostic], {name: content.decode("utf-8", "replace")})
 
 
-class Draft(Findings):
+class ConfigDraft(Findings):
     """The valid tables of a file, and the errors found so far."""
 
     def __init__(self, data: Mapping[str, Any], base: Path) -> None:
         super().__init__()
         self.base = base
         """Directory where relative paths start."""
-        faults = Faults()
+        faults = DocumentErrors()
         root = read_table(Root, data, self, faults)
         self.data = {} if root is None else data
-        self.root = cast(Root, root or validation.read(Root, {}, Faults()))
+        self.root = cast(Root, root or validation.read(Root, {}, DocumentErrors()))
         self._dropped = faults.dropped
 
     @property
@@ -154,14 +154,14 @@ class Draft(Findings):
 T = TypeVar("T", bound=Model)
 
 
-def read_table(table: type[T], data: Mapping[str, Any], findings: Findings, faults: Faults) -> T | None:
+def read_table(table: type[T], data: Mapping[str, Any], findings: Findings, faults: DocumentErrors) -> T | None:
     """Parse a table; errors become findings."""
     parsed = validation.read(table, data, faults)
     findings.items += map(_diagnostic, faults)
     return parsed
 
 
-def _diagnostic(fault: validation.Fault) -> Diagnostic:
+def _diagnostic(fault: validation.DocumentError) -> Diagnostic:
     path, table = fault.path, path_text(fault.path[:-1])
     where = f" in {table}" if table else ""
     if fault.code == "unknown-key":

@@ -14,7 +14,7 @@ from node.config import rrdnsd, rules, seed
 from node.config.errors import ConfigError, Diagnostic, did_you_mean, locate
 from node.config.model import Config, Node, NodeSource
 from node.config.nodes import UnknownNode, build_nodes, check_nodes, choose, default_data_dir
-from node.config.parse import Draft, Source, find, normalize_newlines, parse_toml, read
+from node.config.parse import ConfigDraft, Source, find, normalize_newlines, parse_toml, read
 from node.config.schema import LOCAL_TABLES, Root, ZoneTable, service_defaults
 from node.config.secret import NODE_PLACEHOLDER, Secret
 from node.config.services import build_services
@@ -56,7 +56,7 @@ def load_source(
 ) -> Config:
     """Build the configuration from a file's text. Raises ``ConfigError`` with all errors."""
     file = rrdnsd.read(source) if source.is_json else rrdnsd.ParsedFile(parse_toml(source))
-    draft = Draft(file.data, source.base)
+    draft = ConfigDraft(file.data, source.base)
     draft.items += file.warnings
     written = draft.root  # with ``{node}`` and relative paths, for ``Config.tables_of``
     members = build_nodes(written)
@@ -128,7 +128,7 @@ class _Objects(NamedTuple):
 
 
 def _build_objects(
-    draft: Draft, members: Sequence[Node], own: Node, base: Path, environ: Mapping[str, str]
+    draft: ConfigDraft, members: Sequence[Node], own: Node, base: Path, environ: Mapping[str, str]
 ) -> _Objects:
     """Build the objects, and check the rules that span several tables. Errors are added to the draft."""
     zones = seed.build_zones(draft)
@@ -150,7 +150,7 @@ def _build_objects(
 
 
 def _choose(
-    draft: Draft,
+    draft: ConfigDraft,
     source: Source,
     nodes: Sequence[Node],
     flag: str | None,
@@ -171,7 +171,7 @@ def _choose(
         return nodes[0], "unknown"
 
 
-def _with_environment(draft: Draft, root: Root, environ: Mapping[str, str]) -> Root:
+def _with_environment(draft: ConfigDraft, root: Root, environ: Mapping[str, str]) -> Root:
     """Return the tables with the values of environment variables.
 
     Under systemd the default Unix socket of the API is in the service's ``RuntimeDirectory=``.
@@ -215,7 +215,7 @@ def localized(value: T, base: Path, node: str) -> T:
     return cast(T, changed)
 
 
-def _located(draft: Draft, source: Source) -> list[Diagnostic]:
+def _located(draft: ConfigDraft, source: Source) -> list[Diagnostic]:
     """Return all errors and warnings; the index of keys is built only if one of them needs its line."""
     if all(item.file for item in draft.items):
         return sorted(draft.items, key=lambda item: item.level)

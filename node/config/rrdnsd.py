@@ -19,7 +19,7 @@ from node.config.parse import Source, read_table
 from node.config.toml import Index
 from node.config.toml import Path as KeyPath
 from node.util.addresses import host_of, join, port_of
-from node.util.validation import Faults
+from node.util.validation import DocumentErrors
 from node.zone.name import BadName, from_text
 
 RAFT_PORT_OFFSET = 1000
@@ -89,7 +89,7 @@ def read(source: Source) -> ParsedFile:
     given = _parsed(source)
     data = _without_comments(given)
     findings = Findings()
-    root = read_table(RootObject, data, findings, Faults())
+    root = read_table(RootObject, data, findings, DocumentErrors())
     if root is None or findings.has_errors:
         _refuse(source, findings)
     tsig = _tsig(root, findings)

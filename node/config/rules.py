@@ -9,7 +9,7 @@ from typing import Any
 from node.certificates.files import BadCertificate, load_key_pair
 from node.config.model import Node
 from node.config.nodes import answers_at
-from node.config.parse import Draft
+from node.config.parse import ConfigDraft
 from node.config.schema import LOCAL_TABLES, CertificateTable, TsigTable, ZoneTable
 from node.config.secret import NODE_PLACEHOLDER, Secret, SecretError
 from node.config.seed import BuiltZone, check_key, report_record
@@ -35,7 +35,7 @@ TSIG_SECRET_BYTES = {
 """Minimum length of secrets: that of the digest (RFC 8945 section 6, RFC 2104 section 3)."""
 
 
-def check_shared_paths(draft: Draft) -> None:
+def check_shared_paths(draft: ConfigDraft) -> None:
     """Warn of relative paths that are the same on all nodes; call it before ``{node}`` is replaced."""
     tls = draft.root.cluster.tls
     for path, file, example in (
@@ -51,7 +51,7 @@ def check_shared_paths(draft: Draft) -> None:
             )
 
 
-def check_records(draft: Draft, zones: Sequence[BuiltZone], services: Sequence[Service]) -> None:
+def check_records(draft: ConfigDraft, zones: Sequence[BuiltZone], services: Sequence[Service]) -> None:
     """Report address records that a zone has for the name of a service."""
     owners = {service.fqdn for service in services}
     for zone in zones:
@@ -61,7 +61,9 @@ def check_records(draft: Draft, zones: Sequence[BuiltZone], services: Sequence[S
                 report_record(draft, zone.path, place, text)
 
 
-def check_pushed(draft: Draft, services: Sequence[Service], targets: Sequence[tuple[Target, KeyPath]]) -> None:
+def check_pushed(
+    draft: ConfigDraft, services: Sequence[Service], targets: Sequence[tuple[Target, KeyPath]]
+) -> None:
     """Warn of push targets that get no records."""
     for target, path in targets:
         has_records = target.records == "all" or any(service.zone in target.zones for service in services)
@@ -70,7 +72,7 @@ def check_pushed(draft: Draft, services: Sequence[Service], targets: Sequence[tu
             draft.warning((*path, "zones"), message, code="unused")
 
 
-def check_dns(draft: Draft, nodes: Sequence[Node]) -> None:
+def check_dns(draft: ConfigDraft, nodes: Sequence[Node]) -> None:
     """Check [[tsig]], and the keys of [dns] that refer to others."""
     draft.check_unique("another key has this name", "tsig")
     dns = draft.root.dns
@@ -107,7 +109,7 @@ def check_dns(draft: Draft, nodes: Sequence[Node]) -> None:
             draft.error(("dns", "forward", number), message, code="loop")
 
 
-def _check_dnstap(draft: Draft) -> None:
+def _check_dnstap(draft: ConfigDraft) -> None:
     dnstap = draft.root.dns.dnstap
     if dnstap is None or not draft.is_whole("dns", "dnstap"):
         return
@@ -119,7 +121,7 @@ def _check_dnstap(draft: Draft) -> None:
         )
 
 
-def _check_grants(draft: Draft) -> None:
+def _check_grants(draft: ConfigDraft) -> None:
     """Check that keys in ``allow_update`` have a grant, and that keys with a grant are in ``allow_update``."""
     update = draft.root.dns.allow_update
     if update is None or not draft.is_whole("tsig"):
@@ -140,7 +142,7 @@ def _check_grants(draft: Draft) -> None:
             draft.warning((*path, "grant"), message, code="unused")
 
 
-def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]]) -> None:
+def check_classes(draft: ConfigDraft, services: Sequence[tuple[Service, KeyPath]]) -> None:
     """Warn that other name servers cannot answer by client class."""
     draft.check_unique("another class has this name", "classes")
     dns = draft.root.dns
@@ -158,7 +160,7 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]]) -> 
         )
 
 
-def check_signing(draft: Draft) -> None:
+def check_signing(draft: ConfigDraft) -> None:
     """Check that there is a secret to encrypt the keys of signed zones."""
     for path, zone in draft.tables("zones"):
         is_signed = isinstance(zone, ZoneTable) and zone.dnssec is not None
@@ -171,7 +173,7 @@ def check_signing(draft: Draft) -> None:
             )
 
 
-def check_receivers(draft: Draft) -> None:
+def check_receivers(draft: ConfigDraft) -> None:
     """Check the rules of [[notify]]."""
     draft.check_unique("another receiver has this name", "notify")
     for path, table in draft.tables("notify"):
@@ -180,7 +182,7 @@ def check_receivers(draft: Draft) -> None:
             draft.warning((*path, "tls"), message, code="clear-mail")
 
 
-def check_files(draft: Draft, push_tokens: Mapping[KeyPath, Secret], environ: Mapping[str, str]) -> None:
+def check_files(draft: ConfigDraft, push_tokens: Mapping[KeyPath, Secret], environ: Mapping[str, str]) -> None:
     """Check all secrets, and the files of [dns] and [api].
 
     A missing one is only a warning: it may come later, or another user can read it.
@@ -212,7 +214,7 @@ def check_files(draft: Draft, push_tokens: Mapping[KeyPath, Secret], environ: Ma
 
 
 def _secrets(
-    draft: Draft, value: Any, path: KeyPath, table: Any = None
+    draft: ConfigDraft, value: Any, path: KeyPath, table: Any = None
 ) -> Iterator[tuple[KeyPath, Any, Secret]]:
     """Yield the secrets below a value, each with its path and its table."""
     if isinstance(value, Secret):
@@ -231,7 +233,9 @@ def _secrets(
             yield from _secrets(draft, item, (*path, number), table)
 
 
-def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, environ: Mapping[str, str]) -> None:
+def _check_secret(
+    draft: ConfigDraft, path: KeyPath, table: Any, secret: Secret, environ: Mapping[str, str]
+) -> None:
     problem = secret.mode_problem(environ)
     if problem:
         draft.error(path, problem, code="open-secret")
@@ -264,7 +268,7 @@ def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, envir
         report(path, message, code="short-secret", suggestion=suggestion)
 
 
-def _check_cluster_secret(draft: Draft, value: bytes) -> None:
+def _check_cluster_secret(draft: ConfigDraft, value: bytes) -> None:
     from raft import secret  # noqa: PLC0415  # slow to import, and only a cluster needs it
 
     weakness = secret.find_weakness(value)
@@ -277,7 +281,7 @@ def _check_cluster_secret(draft: Draft, value: bytes) -> None:
         )
 
 
-def _check_certificate(draft: Draft, tls: CertificateTable, environ: Mapping[str, str]) -> None:
+def _check_certificate(draft: ConfigDraft, tls: CertificateTable, environ: Mapping[str, str]) -> None:
     """Check that a certificate and its key match; ``_check_secret`` reports an unreadable key."""
     try:
         key = tls.key.path(environ)

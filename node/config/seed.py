@@ -12,7 +12,7 @@ import msgspec
 from node.config.errors import Diagnostic, path_text
 from node.config.model import Node
 from node.config.nodes import DNS_PORT, answers_at
-from node.config.parse import Draft
+from node.config.parse import ConfigDraft
 from node.config.schema import Root, ZoneTable
 from node.config.secret import Secret, parse_secret
 from node.config.toml import Path as KeyPath
@@ -44,7 +44,7 @@ from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import DEFAULT_TTL, NS, SOA
 
 
-def build_targets(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Target, KeyPath]]:
+def build_targets(draft: ConfigDraft, nodes: Sequence[Node]) -> list[tuple[Target, KeyPath]]:
     """Return the push targets with their paths in the file. Those without a name get one, also in the draft."""
     draft.check_unique("another push target has this name", "push")
     taken = {target.name for target in draft.root.push}
@@ -66,7 +66,7 @@ def _default_names(target: Target) -> Iterator[str]:
     yield from (f"{name}#{count}" for count in itertools.count(2))
 
 
-def read_push_tokens(draft: Draft, targets: Sequence[tuple[Target, KeyPath]]) -> dict[KeyPath, Secret]:
+def read_push_tokens(draft: ConfigDraft, targets: Sequence[tuple[Target, KeyPath]]) -> dict[KeyPath, Secret]:
     """Return the references to the tokens by the paths of their targets; a ``Target`` does not hold them."""
     tokens = {}
     for target, path in targets:
@@ -80,7 +80,7 @@ def read_push_tokens(draft: Draft, targets: Sequence[tuple[Target, KeyPath]]) ->
     return tokens
 
 
-def objects_of(draft: Draft, kind: Kind[S]) -> Iterator[tuple[S, KeyPath]]:
+def objects_of(draft: ConfigDraft, kind: Kind[S]) -> Iterator[tuple[S, KeyPath]]:
     """Yield the objects of a kind with their paths. They are found by their type, so a kind only needs a key in ``Root``."""
     for section in keys_of(Root).values():
         if not section.is_list:
@@ -93,7 +93,7 @@ def objects_of(draft: Draft, kind: Kind[S]) -> Iterator[tuple[S, KeyPath]]:
                 yield table, path
 
 
-def _check_target(draft: Draft, target: Target, path: KeyPath, nodes: Sequence[Node]) -> None:
+def _check_target(draft: ConfigDraft, target: Target, path: KeyPath, nodes: Sequence[Node]) -> None:
     check_key(draft, (*path, "tsig"), target.tsig)
     parts = urlsplit(target.url)
     if parts.scheme == "http" and not is_loopback(parts.hostname or ""):
@@ -109,7 +109,7 @@ def _check_target(draft: Draft, target: Target, path: KeyPath, nodes: Sequence[N
         draft.error((*path, "server"), message, code="loop")
 
 
-def check_key(draft: Draft, path: KeyPath, name: str | None) -> None:
+def check_key(draft: ConfigDraft, path: KeyPath, name: str | None) -> None:
     """Check that a TSIG key has a [[tsig]] table."""
     key_names = [key.name for key in draft.root.tsig]
     if name and name not in key_names and draft.is_whole("tsig"):
@@ -129,7 +129,7 @@ class BuiltZone:
     places: dict[tuple[Name, int], ZoneFilePosition]
 
 
-def build_zones(draft: Draft) -> list[BuiltZone]:
+def build_zones(draft: ConfigDraft) -> list[BuiltZone]:
     """Return the valid zones, without secondary zones."""
     draft.check_unique("this zone is already in the file", "zones")
     draft.check_unique("this catalog is already in the file", "catalogs")
@@ -146,7 +146,7 @@ def build_zones(draft: Draft) -> list[BuiltZone]:
     return built
 
 
-def _contents(draft: Draft, table: ZoneTable, path: KeyPath) -> ZoneFileContents | None:
+def _contents(draft: ConfigDraft, table: ZoneTable, path: KeyPath) -> ZoneFileContents | None:
     # Dedent: an indented line in a zone file has no owner name.
     text, file, directory = textwrap.dedent(table.records or ""), None, draft.base
     if table.file is not None:
@@ -177,7 +177,7 @@ def _contents(draft: Draft, table: ZoneTable, path: KeyPath) -> ZoneFileContents
     return contents
 
 
-def _read(draft: Draft, file: Path) -> str:
+def _read(draft: ConfigDraft, file: Path) -> str:
     if "\x00" in str(file):
         raise OSError("a file name cannot contain a NUL character")
     with file.open("rb") as opened:
@@ -190,7 +190,7 @@ def _read(draft: Draft, file: Path) -> str:
 
 
 def report_record(
-    draft: Draft, path: KeyPath, place: ZoneFilePosition, message: str, level: Level = "error"
+    draft: ConfigDraft, path: KeyPath, place: ZoneFilePosition, message: str, level: Level = "error"
 ) -> None:
     """Add an error at a record of a zone, in this file or in the zone file."""
     where = (*path, "file" if place.file else "records")
@@ -201,7 +201,9 @@ def report_record(
     draft.items.append(diagnostic)
 
 
-def _settings(draft: Draft, table: ZoneTable, path: KeyPath, contents: ZoneFileContents) -> ZoneSettings | None:
+def _settings(
+    draft: ConfigDraft, table: ZoneTable, path: KeyPath, contents: ZoneFileContents
+) -> ZoneSettings | None:
     """Return the settings; the SOA and NS records supply what the keys leave out."""
     by_type = {rrset.type: rrset for rrset in contents.rrsets if rrset.name == table.name}
     soa, ns = by_type.get(SOA), by_type.get(NS)
@@ -231,7 +233,7 @@ def _settings(draft: Draft, table: ZoneTable, path: KeyPath, contents: ZoneFileC
 
 
 def check_seed(
-    draft: Draft,
+    draft: ConfigDraft,
     nodes: Sequence[Node],
     zones: Sequence[BuiltZone],
     services: Sequence[tuple[Service, KeyPath]],

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import msgspec
 
 from node.config.model import Node
-from node.config.parse import Draft
+from node.config.parse import ConfigDraft
 from node.config.toml import Path as KeyPath
 from node.health.combinations import find_conflicts, with_default_priorities
 from node.health.service import Service, service_problem
@@ -15,7 +15,7 @@ PROBES_PER_SECOND_MAX = 4_000
 """Capacity of one core, see docs/performance.md."""
 
 
-def build_services(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Service, KeyPath]]:
+def build_services(draft: ConfigDraft, nodes: Sequence[Node]) -> list[tuple[Service, KeyPath]]:
     """Return the services with their paths in the file."""
     draft.check_unique("another service has this name", "services", key="fqdn")
     zones = {zone.name for zone in draft.root.zones}
@@ -51,7 +51,7 @@ def build_services(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Service, K
     return built
 
 
-def _check_credentials(draft: Draft, service: Service, path: KeyPath) -> None:
+def _check_credentials(draft: ConfigDraft, service: Service, path: KeyPath) -> None:
     tables, where = draft.root.checks.credentials, (*path, "healthcheck")
     for check in (service.check, *(part.check for part in service.check.parts)):
         name = check.credentials
@@ -64,7 +64,7 @@ def _check_credentials(draft: Draft, service: Service, path: KeyPath) -> None:
             draft.unknown_reference(where, f'there are no credentials "{name}"', name, tables, hint)
 
 
-def _check_combinations(draft: Draft, service: Service, path: KeyPath, nodes: Sequence[Node]) -> None:
+def _check_combinations(draft: ConfigDraft, service: Service, path: KeyPath, nodes: Sequence[Node]) -> None:
     if service_problem(service):  # it is reported elsewhere, and the rules below expect a valid service
         return
     voters = sum(node.role == "voter" for node in nodes) if draft.is_whole("nodes") else 0
@@ -75,7 +75,7 @@ def _check_combinations(draft: Draft, service: Service, path: KeyPath, nodes: Se
         report(where, f"{plain(service.fqdn)}: {message}", code="no-effect")
 
 
-def _check_service(draft: Draft, service: Service, path: KeyPath, nodes: Sequence[str]) -> None:
+def _check_service(draft: ConfigDraft, service: Service, path: KeyPath, nodes: Sequence[str]) -> None:
     if not is_within(service.fqdn, service.zone):
         message = f"{to_text(service.fqdn)} is not inside the zone {to_text(service.zone)}"
         draft.error((*path, "zone"), message, code="outside-zone")

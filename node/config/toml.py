@@ -29,7 +29,7 @@ _STRING_ENDS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class TextSpan:
     """Offsets in the text; ``end`` is excluded."""
 
     start: int
@@ -41,8 +41,8 @@ class Index:
 
     def __init__(self, text: str, *, is_json: bool = False) -> None:
         self.text = text
-        self.keys: dict[Path, Span] = {}
-        self.values: dict[Path, Span] = {}
+        self.keys: dict[Path, TextSpan] = {}
+        self.values: dict[Path, TextSpan] = {}
         self._line_starts = [0, *(match.end() for match in re.finditer("\n", text))]
         self._separator = ":" if is_json else "="
         self._array_lengths: dict[Path, int] = {}
@@ -59,11 +59,11 @@ class Index:
         line = bisect.bisect_right(self._line_starts, offset)
         return line, offset - self._line_starts[line - 1] + 1
 
-    def key_span(self, path: Path) -> Span | None:
+    def key_span(self, path: Path) -> TextSpan | None:
         """Return the span of a key, or of the closest known table around it."""
         return _nearest(path, self.keys, self.values)
 
-    def value_span(self, path: Path) -> Span | None:
+    def value_span(self, path: Path) -> TextSpan | None:
         """Return the span of a value, or of the closest known table around it."""
         return _nearest(path, self.values, self.keys)
 
@@ -91,11 +91,11 @@ class Index:
         if brackets == 2:
             number = self._array_lengths.get(path, 0)
             self._array_lengths[path] = number + 1
-            self.keys.setdefault(path, Span(start, end))
+            self.keys.setdefault(path, TextSpan(start, end))
             path = (*path, number)
         else:
             path = self._innermost(path)
-        self.keys[path] = Span(start, end)
+        self.keys[path] = TextSpan(start, end)
         return path, end
 
     def _innermost(self, path: Path) -> Path:
@@ -128,7 +128,7 @@ class Index:
         path = table
         for key, start, end in self._dotted_key(position):
             path = (*path, key)
-            self.keys.setdefault(path, Span(start, end))
+            self.keys.setdefault(path, TextSpan(start, end))
             position = end
         position = _skip(_SPACES, self.text, position)
         if not self.text.startswith(self._separator, position):
@@ -146,7 +146,7 @@ class Index:
             end = _skip(_STRING_ENDS[quote], self.text, start + len(quote))
         else:
             end = _skip(_SCALAR, self.text, start)
-        self.values[path] = Span(start, end)
+        self.values[path] = TextSpan(start, end)
         return end
 
     def _array(self, position: int, path: Path) -> int:
@@ -175,7 +175,7 @@ def _skip(pattern: re.Pattern[str], text: str, position: int) -> int:
     return match.end()
 
 
-def _nearest(path: Path, first: dict[Path, Span], second: dict[Path, Span]) -> Span | None:
+def _nearest(path: Path, first: dict[Path, TextSpan], second: dict[Path, TextSpan]) -> TextSpan | None:
     """Return the span of a path or of its closest ancestor; ``first`` is preferred at each level."""
     while True:
         span = first.get(path) or second.get(path)

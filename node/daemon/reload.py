@@ -16,7 +16,7 @@ from node.util.logs import set_level
 
 
 @dataclass(frozen=True, slots=True)
-class Difference:
+class ConfigDifference:
     """The changed sections and keys, by what makes them effective."""
 
     restart: tuple[str, ...] = ()
@@ -30,7 +30,7 @@ class Difference:
         return bool(self.restart or self.reload or self.apply)
 
 
-def compare(old: Config, new: Config) -> Difference:
+def compare(old: Config, new: Config) -> ConfigDifference:
     """Compare two configurations of one node."""
     names: dict[str, list[str]] = {"restart": [], "reload": [], "apply": []}
     for effect in iter_changes(old, new):
@@ -40,7 +40,7 @@ def compare(old: Config, new: Config) -> Difference:
     before, after = old.service_defaults, new.service_defaults
     if (before.interval_ms, before.timeout_ms) != (after.interval_ms, after.timeout_ms):
         names["restart"].append("health.interval")
-    return Difference(tuple(names["restart"]), tuple(names["reload"]), tuple(names["apply"]))
+    return ConfigDifference(tuple(names["restart"]), tuple(names["reload"]), tuple(names["apply"]))
 
 
 logger = structlog.get_logger()

@@ -25,7 +25,7 @@ from node.responses.services import ServiceSummary
 from node.responses.status import ClusterStatus
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import State, ZoneView, listed_services
-from node.stats.reader import Question
+from node.stats.reader import TrafficQuestion
 from node.util.text import pluralize
 from node.zone.name import plain
 
@@ -68,7 +68,10 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     chosen, now_s = read_range(request, "24h"), context.cluster.now_ms() // 1000
     # Home is open all day, so it leaves the replicas alone; there can be dozens.
     charted, last_hour = await asyncio.gather(
-        *(ask_nodes(context, Question(now_s, RANGES_S[key]), asks_replicas=False) for key in (chosen, "1h"))
+        *(
+            ask_nodes(context, TrafficQuestion(now_s, RANGES_S[key]), asks_replicas=False)
+            for key in (chosen, "1h")
+        )
     )
     steps = zip(charted.question.starts_s, charted.rates(), strict=True)
     has_history = any(rate is not None for start_s, rate in steps if start_s < now_s - RANGES_S["1h"])

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from node.api.http.names import read_name, read_type
 from node.api.http.problem_details import Problem
-from node.api.record_index import Record, record_text, records_of
+from node.api.record_index import IndexedRecord, record_text, records_of
 from node.state.apply.signing import find_own_rrset
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import DeleteRRset, PutRRset
@@ -34,7 +34,7 @@ _ONLY = "only"
 _RECORDS_NAMED = 3
 
 
-def record_key(record: Record) -> str:
+def record_key(record: IndexedRecord) -> str:
     """Return ``name/type/identity/version``. The identity finds the record again after somebody changed it."""
     rrset = record.rrset
     is_alone = len(rrset.rdatas) + len(rrset.disabled_rdatas) == 1
@@ -42,12 +42,12 @@ def record_key(record: Record) -> str:
     return f"{to_text(rrset.name)}/{type_to_text(rrset.type)}/{identity}/{_version(record)}"
 
 
-def _data_hash(record: Record) -> str:
+def _data_hash(record: IndexedRecord) -> str:
     # Automatic hints change by themselves, which is no edit.
     return blake2b(lowercase_names(record.rrset.type, record.rdata or b""), digest_size=8).hexdigest()
 
 
-def _version(record: Record) -> str:
+def _version(record: IndexedRecord) -> str:
     shown = (_data_hash(record), record.rrset.ttl, record.rrset.comment, record.is_disabled)
     return blake2b(msgspec.msgpack.encode(shown), digest_size=8).hexdigest()
 
@@ -73,7 +73,7 @@ class RecordLookup:
         self.record = next(iter(unchanged or successors), None)
         """The record as it is now; None if it is gone, or cannot be told from the others of its RRset."""
 
-    def require_unchanged(self, hint: str) -> Record:
+    def require_unchanged(self, hint: str) -> IndexedRecord:
         """Return the record. Raises ``Problem`` if it is not as the page showed it."""
         if self.record is None or not self.is_unchanged:
             raise Problem("precondition", self._describe_change(), hint)
@@ -110,7 +110,7 @@ class ZoneEdit:
         rrset = self._rrsets.get((name, type_)) or find_own_rrset(self._state, self._zone, name, type_)
         return rrset if rrset is not None and rrset.rdatas else None
 
-    def remove(self, record: Record) -> None:
+    def remove(self, record: IndexedRecord) -> None:
         """Remove a record."""
         name, type_ = record.rrset.name, record.rrset.type
         if rrset := self.rrset(name, type_):
@@ -136,7 +136,7 @@ class ZoneEdit:
         model = replace(model, ttl=new.ttl, comment=new.comment)
         self._rrsets[key] = with_records(model, enabled + new_enabled, disabled + new_disabled)
 
-    def set_ttl(self, record: Record, ttl: int) -> None:
+    def set_ttl(self, record: IndexedRecord, ttl: int) -> None:
         """Set the TTL of a record, and so of all records of its name and type (RFC 2181 section 5.2)."""
         self._rrsets[record.rrset.name, record.rrset.type] = replace(record.rrset, ttl=ttl)
 

@@ -16,7 +16,7 @@ from node.dashboard.layout import page, render_page
 from node.monitoring.traffic import RANGES_S, Traffic, ask_nodes, visible_zones
 from node.responses.stats import TopRow
 from node.stats.database import Topic
-from node.stats.reader import Question
+from node.stats.reader import TrafficQuestion
 from node.zone.name import Name, plain
 
 ROWS_SHOWN = 10
@@ -69,7 +69,7 @@ async def _show(
     tables = _CLUSTER_TABLES if zone is None else _ZONE_TABLES
     if name:  # the clients of a name are kept only by zone
         tables = {"Top names": ("name", "")} if zone is None else _NAME_TABLES
-    question = Question(
+    question = TrafficQuestion(
         context.cluster.now_ms() // 1000,
         span_s=RANGES_S[chosen],
         zones=visible_zones(state, zone),

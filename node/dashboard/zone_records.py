@@ -18,7 +18,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.names import named_zone, read_type
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.record_index import Record, record_text
+from node.api.record_index import IndexedRecord, record_text
 from node.api.v1.classes import rrset_rows
 from node.api.v1.models import COMMENT_CHARACTERS_MAX
 from node.api.v1.responses import write_response
@@ -107,7 +107,7 @@ def _records_page(context: ApiContext, request: Request, loop: asyncio.AbstractE
     )  # fmt: skip
 
 
-def _row(state: State, zone: Zone, record: Record, scopes: tuple[str, ...]) -> Row:
+def _row(state: State, zone: Zone, record: IndexedRecord, scopes: tuple[str, ...]) -> Row:
     rrset, is_service = record.rrset, record.rdata is None
     may_edit = not is_service and allows(scopes, Need("records:write", zone.name, rrset.name, rrset.type))
     is_checkable = may_edit and rrset.type in (A, AAAA) and not record.is_disabled
@@ -129,13 +129,13 @@ def _row(state: State, zone: Zone, record: Record, scopes: tuple[str, ...]) -> R
     }
 
 
-def _row_id(record: Record) -> str:
+def _row_id(record: IndexedRecord) -> str:
     """Return a short name for a row. The parameter ``focus`` leads the keyboard back to it after an edit."""
     content = record.rrset.name + record.rrset.type.to_bytes(2, "big") + (record.rdata or b"")
     return blake2b(content, digest_size=5).hexdigest()
 
 
-def _record_badges(state: State, zone: Zone, record: Record) -> list[Badge]:
+def _record_badges(state: State, zone: Zone, record: IndexedRecord) -> list[Badge]:
     name, type_ = record.rrset.name, record.rrset.type
     if record.rdata is None:
         return [health_badge(state.services[name])]
@@ -223,7 +223,7 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
     edit.add(new)
     verb = "Added" if old is None else "Saved"
     message = f"{verb} the {type_to_text(type_)} record for {plain(name)}.{_describe_sharing(others, new)}"
-    next_path = _address(zone, _read_view(request) | {"focus": _row_id(Record(new, rdata))})
+    next_path = _address(zone, _read_view(request) | {"focus": _row_id(IndexedRecord(new, rdata))})
     return redirect_after(_proposal(edit), next_path, message)
 
 
@@ -244,7 +244,7 @@ def _delete(state: State, zone: Zone, request: Request) -> Proposal:
     return redirect_after(_proposal(edit), _address(zone, _read_view(request)), message)
 
 
-def _describe_last_queries(context: ApiContext, zone: Zone, records: list[Record]) -> list[str]:
+def _describe_last_queries(context: ApiContext, zone: Zone, records: list[IndexedRecord]) -> list[str]:
     """Return what the list has shown about the names of these records, those queried last first."""
     results = (context.last_queries.get(zone.name, record.rrset.name) for record in records)
     by_name = {result.name: result for result in results if result is not None}

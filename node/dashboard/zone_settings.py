@@ -25,7 +25,7 @@ from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.apply.signing import format_minute
 from node.state.changes.staging import PART_CHANGES
 from node.state.state import is_read_only
-from node.stats.reader import Question
+from node.stats.reader import TrafficQuestion
 from node.stats.samples import DAY_S
 from node.util.field_types import write_seconds
 from node.util.text import pluralize, split_list
@@ -115,7 +115,7 @@ def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
         )  # fmt: skip
 
     async def ask_and_preview() -> Compute:
-        question = Question(context.cluster.now_ms() // 1000, RANGES_S["30d"], zones=(name,))
+        question = TrafficQuestion(context.cluster.now_ms() // 1000, RANGES_S["30d"], zones=(name,))
         return Compute(partial(preview, await ask_nodes(context, question)))
 
     return ask_and_preview()

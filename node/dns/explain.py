@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from node.dns.classes import ClassView, ClassViews
-from node.dns.lookup import STEPS_MAX, Kind, is_followed, lookup, zone_for
+from node.dns.lookup import STEPS_MAX, AnswerKind, is_followed, lookup, zone_for
 from node.dns.slots import SLOTS, Choice, slot_of_client
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
 from node.health.service import alias_target
@@ -106,10 +106,10 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
 
 def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Explanation:
     if is_loaded(state, zone):
-        kind, why = Kind.OUTSIDE, "is a catalog: only clients that may transfer it get answers"
+        kind, why = AnswerKind.OUTSIDE, "is a catalog: only clients that may transfer it get answers"
     else:
         secondary = state.secondary_zones[zone]
-        kind = Kind.BROKEN
+        kind = AnswerKind.BROKEN
         why = f"is an {secondary.status} secondary zone: {secondary.problem or 'its first transfer is running'}"
     head = Line(0, f"{plain(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records")
     lines = head, Line(1, f"{plain(zone)} {why}")
@@ -355,4 +355,4 @@ def _service_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         yield Line(2, f"its zone {plain(zone)} is not answered here, the service is only pushed")
 
 
-assert {kind.rcode for kind in Kind} == set(_RCODES)
+assert {kind.rcode for kind in AnswerKind} == set(_RCODES)

@@ -33,7 +33,7 @@ FOLLOWED_VARIANTS_MAX = 16
 """Maximum number of variants of an alias's target. The answer table has each of them again for each alias."""
 
 
-class Kind(Enum):
+class AnswerKind(Enum):
     """Result of a lookup, with its rcode."""
 
     ANSWER = "answer", 0
@@ -60,7 +60,7 @@ class Answer:
     A referral needs all of ``glue``; ``additional`` records are optional (RFC 9471).
     """
 
-    kind: Kind
+    kind: AnswerKind
     authoritative: bool
     answer: tuple[RRset, ...] = ()
     authority: tuple[RRset, ...] = ()
@@ -89,7 +89,7 @@ def lookup(zones: Mapping[Name, Zone], name: Name, type_: int, *, dnssec: bool =
     """Answer a query of class IN; ``dnssec`` adds signatures and denial of existence (RFC 4035 section 3.1)."""
     zone = zone_for(zones, name, type_)
     if zone is None:
-        return Answer(Kind.OUTSIDE, authoritative=True)
+        return Answer(AnswerKind.OUTSIDE, authoritative=True)
     walk = _Walk(zones, zone, type_, dnssec=dnssec)
     labels = 0
     for _ in range(STEPS_MAX + 1):
@@ -135,7 +135,7 @@ class _Walk:
         self.type = type_
         self.dnssec = dnssec
         self.seen: set[Name] = set()
-        self.kind = Kind.OUTSIDE
+        self.kind = AnswerKind.OUTSIDE
         self.source = ROOT
         self.owner: Name | None = None
         self.authoritative = True
@@ -153,7 +153,7 @@ class _Walk:
         zone = self.zone
         soa = enabled_rrset(zone.node(zone.name), SOA)
         if soa is None:
-            self.kind = Kind.BROKEN
+            self.kind = AnswerKind.BROKEN
             return None
         location = locate(zone, name, self.type)
         self.source = location.owner
@@ -198,14 +198,14 @@ class _Walk:
         if rrset is None:
             alias = enabled_rrset(location.node, CNAME)
             if alias is None:
-                self._add_denial(Kind.NODATA, zone, soa, location, name)
+                self._add_denial(AnswerKind.NODATA, zone, soa, location, name)
                 return None
             self._add_answer(zone, location, alias, name)
             if isinstance(location.node, VaryingNode) and location.node.is_selected_alias:
                 return None  # the resolver follows it, so that no answer needs two choices
             return Name(alias.rdatas[0].lower())
         if self.type == RRSIG:
-            self.kind = Kind.ANSWER
+            self.kind = AnswerKind.ANSWER
             self.answers += _split_by_ttl(rrset, name)
             self._prove_expansion(zone, location, name)
             return None
@@ -215,7 +215,7 @@ class _Walk:
         return None
 
     def _add_answer(self, zone: Zone, location: NameLocation, rrset: RRset, owner: Name) -> None:
-        self.kind = Kind.ANSWER
+        self.kind = AnswerKind.ANSWER
         choice = location.node.choices.get(rrset.type) if isinstance(location.node, VaryingNode) else None
         if choice is not None and self.answers and len(choice.variants) > FOLLOWED_VARIANTS_MAX:
             return  # the resolver asks for the target of the last alias itself
@@ -236,9 +236,9 @@ class _Walk:
             self.answers += self._signed(location.node, rrset, rrset.name)
         target = Name(name[: -len(location.owner)] + rrset.rdatas[0].lower())
         if len(target) > NAME_BYTES_MAX:
-            self.kind = Kind.OVERFLOW
+            self.kind = AnswerKind.OVERFLOW
             return None
-        self.kind = Kind.ANSWER
+        self.kind = AnswerKind.ANSWER
         self.answers.append(RRset(name, CNAME, rrset.ttl, (target,)))
         return None if self.type == CNAME else target
 
@@ -247,7 +247,7 @@ class _Walk:
         if not self.answers:
             # AA is about the first name in the answer. So it stays set if an alias of ours led here.
             self.authoritative = False
-        self.kind = Kind.REFERRAL
+        self.kind = AnswerKind.REFERRAL
         servers = enabled_rrset(location.node, NS)
         assert servers is not None
         self.authorities.append(servers)
@@ -262,16 +262,16 @@ class _Walk:
         self.glue, optional_addresses = glue_for(zone, servers)
         self.additional += optional_addresses
 
-    def _missing_kind(self, zone: Zone, name: Name) -> Kind:
+    def _missing_kind(self, zone: Zone, name: Name) -> AnswerKind:
         """Return NODATA for the DS of a child zone of ours that the parent does not delegate.
 
         NXDOMAIN would deny all names below it, too (RFC 8020). A signed parent can only prove that the name
         does not exist.
         """
         is_apex = self.type == DS and name in self.zones and name != zone.name
-        return Kind.NODATA if is_apex and not has_chain(zone) else Kind.NXDOMAIN
+        return AnswerKind.NODATA if is_apex and not has_chain(zone) else AnswerKind.NXDOMAIN
 
-    def _add_denial(self, kind: Kind, zone: Zone, soa: RRset, location: NameLocation, name: Name) -> None:
+    def _add_denial(self, kind: AnswerKind, zone: Zone, soa: RRset, location: NameLocation, name: Name) -> None:
         """Add the SOA and the proof for NXDOMAIN or NODATA; the SOA has the negative TTL (RFC 2308 section 3)."""
         self.kind = kind
         self.source = zone.name
@@ -283,7 +283,7 @@ class _Walk:
         if not self.dnssec or not has_chain(zone):
             return
         chain = ZoneChain(zone)
-        if kind is Kind.NXDOMAIN:
+        if kind is AnswerKind.NXDOMAIN:
             self._add_proof(chain.prove_nxdomain(name, location.encloser))
         elif location.status is NameStatus.WILDCARD:
             self._add_proof(chain.prove_wildcard_nodata(name, location.encloser))

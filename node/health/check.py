@@ -14,7 +14,7 @@ from urllib.parse import quote
 import msgspec
 
 from node.util.field_types import Duration, Word
-from node.util.fields import HIDDEN, BadKey, Inline, Key, Spec, Typed, find_problem, keys_of
+from node.util.fields import HIDDEN, BadSpecKey, Inline, Key, Spec, Typed, find_problem, keys_of
 from node.util.validation import Require, Text
 from node.zone.field_types import NO_NAME, DomainName, RecordType
 from node.zone.name import BadName, Name, from_text, plain, to_text
@@ -75,7 +75,7 @@ _PUBLIC_PATHS = frozenset(
 _USER_INFO = re.compile(r"//[^/\s\"]*@")
 
 
-class BadCheck(BadKey):
+class BadCheck(BadSpecKey):
     """An invalid check. Passwords of URLs are masked in the texts."""
 
     code = "bad-healthcheck"

@@ -51,7 +51,7 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @dataclass(frozen=True, slots=True)
-class ZonePlan:
+class ZoneImportPlan:
     """All changes that an import makes for one zone."""
 
     records: ImportPlan
@@ -77,7 +77,7 @@ class ZonesPlanner:
         self._generated = generated
         self._service_names = service_names
         self._services = ServicePlanner(state)
-        self.plans: dict[Name, ZonePlan] = {}
+        self.plans: dict[Name, ZoneImportPlan] = {}
         self.refused: dict[str, str] = {}
         """The zones that cannot be imported, and why."""
 
@@ -96,7 +96,7 @@ class ZonesPlanner:
         plan.services.conflicts += iter_serial_conflicts(records.base_serial, records.serial)
         self.plans[apex] = plan
 
-    def finish(self) -> list[ZonePlan]:
+    def finish(self) -> list[ZoneImportPlan]:
         """Return the plans, with the conflicts of client classes, which depend on all zones of the import."""
         plans = list(self.plans.values())
         for plan, conflicts in zip(plans, _find_class_conflicts(self._state, plans), strict=True):
@@ -104,14 +104,14 @@ class ZonesPlanner:
         return plans
 
 
-def require_accepted(plan: ZonePlan, conflicts: Iterable[str]) -> None:
+def require_accepted(plan: ZoneImportPlan, conflicts: Iterable[str]) -> None:
     """Raise ``ImportRefused`` for a conflict that the client has not accepted."""
     if plan.accepted_conflicts is not None and (new := set(conflicts).difference(plan.accepted_conflicts)):
         detail = f"{plain(plan.records.zone)} has a new conflict with the cluster: {min(new)}"
         raise ImportRefused("precondition", detail, "import again")
 
 
-def require_no_new_conflicts(state: State, plans: list[ZonePlan]) -> None:
+def require_no_new_conflicts(state: State, plans: list[ZoneImportPlan]) -> None:
     """Compare the plans with the services, overrides and classes of a later State. Raises ``ImportRefused``."""
     for plan, class_conflicts in zip(plans, _find_class_conflicts(state, plans), strict=True):
         wanted, obsolete = plan.services.services, plan.services.obsolete
@@ -119,7 +119,7 @@ def require_no_new_conflicts(state: State, plans: list[ZonePlan]) -> None:
         require_accepted(plan, (*iter_service_conflicts(present, wanted, obsolete), *class_conflicts))
 
 
-def _find_class_conflicts(state: State, plans: Collection[ZonePlan]) -> list[list[str]]:
+def _find_class_conflicts(state: State, plans: Collection[ZoneImportPlan]) -> list[list[str]]:
     """Return the conflicts of each plan's classes with the others."""
     # A client that is limited to some zones cannot change classes, and must not learn the networks of others.
     if state is not state.whole or not any(plan.services.needed_classes for plan in plans):
@@ -128,7 +128,7 @@ def _find_class_conflicts(state: State, plans: Collection[ZonePlan]) -> list[lis
     return [conflicts.find(plan.services.needed_classes) for plan in plans]
 
 
-def select_changed(plans: list[ZonePlan]) -> list[ZonePlan]:
+def select_changed(plans: list[ZoneImportPlan]) -> list[ZoneImportPlan]:
     """Return the plans that change something."""
     return [plan for plan in plans if plan.changes_records or plan.services.lines]
 
@@ -151,7 +151,7 @@ def _follow_serial(state: State, plan: ImportPlan) -> ImportPlan:
 
 def _add_services(
     planner: ServicePlanner, plan: ImportPlan, given: ZoneFile, service_names: set[Name]
-) -> ZonePlan:
+) -> ZoneImportPlan:
     """Plan the services and classes of a zone; ``service_names`` are those of all zones. Raises ``ImportRefused``."""
     services = planner.read_services(plan.zone, given.services)
     obsolete = planner.find_obsolete(plan.zone, services)
@@ -183,10 +183,10 @@ def _add_services(
     service_plan = planner.plan(
         plan.zone, services, later, given.classes, given.class_prefix, given.class_files
     )
-    return ZonePlan(plan, service_plan, given.accepted_conflicts)
+    return ZoneImportPlan(plan, service_plan, given.accepted_conflicts)
 
 
-def build_reports(plans: list[ZonePlan]) -> list[ImportReport]:
+def build_reports(plans: list[ZoneImportPlan]) -> list[ImportReport]:
     """Show what would change in each zone."""
     rows, left = [], DIFF_LINES_MAX
     for plan in plans:
@@ -199,7 +199,7 @@ def build_reports(plans: list[ZonePlan]) -> list[ImportReport]:
     return rows
 
 
-def iter_commands(state: State, plans: list[ZonePlan]) -> Iterator[BatchCommand]:
+def iter_commands(state: State, plans: list[ZoneImportPlan]) -> Iterator[BatchCommand]:
     """Yield the entries that stage all zones, and the one that applies them with their services. Raises ``ImportRefused``."""
     group = uuid4().hex
     commits: list[Step] = []
@@ -221,7 +221,7 @@ def iter_commands(state: State, plans: list[ZonePlan]) -> Iterator[BatchCommand]
     yield BatchCommand(tuple(steps))
 
 
-def class_steps(state: State, plans: list[ZonePlan]) -> list[Step]:
+def class_steps(state: State, plans: list[ZoneImportPlan]) -> list[Step]:
     """Return the steps that write each new or changed client class once."""
     classes = {spec.name: spec for plan in plans for spec in plan.services.classes}
     return [

@@ -13,7 +13,7 @@ from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
-from node.compat.etcd.keys import EtcdProblem, Key, key_text, read_key, read_value, srv_order_problem
+from node.compat.etcd.keys import EtcdKey, EtcdProblem, key_text, read_key, read_value, srv_order_problem
 from node.util.http_client import HttpError, Limits, fetch
 from node.zone.files.zone_file import format_zone_file, parse
 from node.zone.name import Name, from_text, iter_ancestors, to_text
@@ -107,7 +107,7 @@ def _note_lease(node: dict[str, Any], tree: Tree) -> None:
         tree.skipped.append(f"{node['key']}: {getattr(error, 'detail', error)}")
 
 
-def _key(text: str) -> Key:
+def _key(text: str) -> EtcdKey:
     return read_key("/".join(quote(step, safe="") for step in text.strip("/").split("/")))
 
 

@@ -126,7 +126,7 @@ def _without_invalid_services(zone: SourceZone) -> SourceZone:
 
 def _service_problem(table: Json) -> str | None:
 
-    faults = validation.Faults()
+    faults = validation.DocumentErrors()
     service = validation.read(Service, table, faults)
     if faults or service is None:
         return f"{'.'.join(map(str, faults[0].path))} {faults[0].message}".strip()

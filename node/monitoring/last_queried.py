@@ -19,7 +19,7 @@ from node.monitoring.traffic import Traffic, ask_nodes
 from node.responses.stats import LastQueried
 from node.state.state import State
 from node.stats.database import NAME_DAYS
-from node.stats.reader import Question
+from node.stats.reader import TrafficQuestion
 from node.stats.samples import DAY_S, name_bit, transfer_mark
 from node.util.text import pluralize
 from node.zone.name import Name, is_within, iter_ancestors, parent, plain
@@ -217,7 +217,7 @@ async def find_last_queried(context: ApiContext, zone: Zone, names: Iterable[Nam
     bits, doubts = await asyncio.to_thread(_find_bits, state, zone, references, names)
     transfer_bit = name_bit(transfer_mark(zone.name))
     asked = _choose_bits(transfer_bit, bits)
-    traffic = await ask_nodes(context, Question(now_s, bits=tuple(sorted(asked))))
+    traffic = await ask_nodes(context, TrafficQuestion(now_s, bits=tuple(sorted(asked))))
 
     created_s = state.whole.zone_created_ms.get(zone.name, 0) // 1000
     transfer_day = _find_last_day(traffic, [transfer_bit], created_s)

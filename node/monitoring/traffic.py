@@ -12,7 +12,7 @@ from node.api.context import ApiContext
 from node.api.http.problem_details import Problem
 from node.responses.stats import MissingNode
 from node.state.state import State, ZoneView
-from node.stats.reader import Question, Report, read_report
+from node.stats.reader import Report, TrafficQuestion, read_report
 from node.stats.samples import DAY_S
 from node.zone.name import Name, plain
 
@@ -24,7 +24,7 @@ RANGES_S = {"1h": 3_600, "24h": DAY_S, "7d": 7 * DAY_S, "30d": 30 * DAY_S}
 class Traffic:
     """The reports of all nodes on one question."""
 
-    question: Question
+    question: TrafficQuestion
     reports: list[Report]
     missing: list[MissingNode]
 
@@ -73,13 +73,13 @@ class Traffic:
 
 
 def visible_zones(state: State, zone: Name | None = None) -> tuple[str, ...] | None:
-    """Return ``Question.zones`` for a zone of the State, or for all that the client may see."""
+    """Return ``TrafficQuestion.zones`` for a zone of the State, or for all that the client may see."""
     if zone is not None:
         return (plain(zone),)
     return tuple(sorted(map(plain, state.zones))) if isinstance(state, ZoneView) else None
 
 
-async def read_own_report(context: ApiContext, question: Question) -> Report:
+async def read_own_report(context: ApiContext, question: TrafficQuestion) -> Report:
     """Return the traffic of this node; a report with an error if too many reads are waiting."""
     read = partial(read_report, context.dns.stats_directory, context.node, question)
     # All limited clients count as one, so that they leave places for the operators.
@@ -90,8 +90,8 @@ async def read_own_report(context: ApiContext, question: Question) -> Report:
         return Report(context.node, error="it is busy with other requests for statistics")
 
 
-def _find_new_zones(state: State, question: Question) -> dict[str, int]:
-    """Return ``Question.created_s``. It is only for limited clients: a former zone may have been another client's."""
+def _find_new_zones(state: State, question: TrafficQuestion) -> dict[str, int]:
+    """Return ``TrafficQuestion.created_s``. It is only for limited clients: a former zone may have been another client's."""
     if not isinstance(state, ZoneView):
         return {}
     created_s = {plain(zone): state.whole.zone_created_ms.get(zone, 0) // 1000 for zone in state.zones}
@@ -100,7 +100,7 @@ def _find_new_zones(state: State, question: Question) -> dict[str, int]:
     return {zone: created_s[zone] for zone in question.zones or () if created_s.get(zone, 0) > first_s}
 
 
-async def ask_nodes(context: ApiContext, question: Question, *, asks_replicas: bool = True) -> Traffic:
+async def ask_nodes(context: ApiContext, question: TrafficQuestion, *, asks_replicas: bool = True) -> Traffic:
     """Return the traffic of the cluster. The caller limits the question to the client's zones."""
     state, replicas = context.state(), context.cluster.status().replica_names
     question = msgspec.structs.replace(question, created_s=_find_new_zones(state, question))

@@ -15,7 +15,7 @@ import structlog
 from node.notify.chat import send_chat
 from node.notify.mail import send_mail
 from node.notify.program import run_script
-from node.notify.schedule import MaintenanceHistory, ReceiverSchedule, Step, next_step
+from node.notify.schedule import MaintenanceHistory, NotificationStep, ReceiverSchedule, next_step
 from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Webhook
 from node.notify.webhook import send_webhook
 from node.state.apply.notification_progress import ReceiverStatus
@@ -173,7 +173,7 @@ class Notifier:
             await self._send_due(schedule, step)
         return 0.0
 
-    async def _send_due(self, schedule: ReceiverSchedule, step: Step) -> None:
+    async def _send_due(self, schedule: ReceiverSchedule, step: NotificationStep) -> None:
         if not await self._is_current():
             await asyncio.sleep(_POLL_S)
             return
@@ -201,7 +201,9 @@ class Notifier:
         if await self._report(schedule, "delivered", *schedule.unreported):
             schedule.unreported = None
 
-    async def _handle_failure(self, schedule: ReceiverSchedule, step: Step, error: NotificationError) -> None:
+    async def _handle_failure(
+        self, schedule: ReceiverSchedule, step: NotificationStep, error: NotificationError
+    ) -> None:
         name, detail, failures = schedule.receiver.name, str(error), step.progress.failures + 1
         logger.warning("notification.send_failed", receiver=name, detail=detail, failures=failures)
         if error.is_permanent and failures >= _PERMANENT_FAILURES_MAX:

@@ -9,8 +9,7 @@ from typing import Literal
 from node.notify.settings import Mail, NotifierSettings, Receiver, Subscription
 from node.state.notification import SEVERITIES, event_name, event_severity, local_event, matches
 from node.state.rendezvous import rendezvous_order
-from node.state.state import Event, State
-from node.state.state import Receiver as Progress
+from node.state.state import Event, ReceiverProgress, State
 from node.util.text import pluralize
 from node.zone.name import BadName, from_text
 
@@ -126,7 +125,7 @@ def _is_muted(state: State, event: Event, number: int, maintenances: Maintenance
     return service is not None and event_name(event) in _MUTED and maintenances.covers(state, service, number)
 
 
-_UNKNOWN = Progress(0, 0)
+_UNKNOWN = ReceiverProgress(0, 0)
 Action = Literal["none", "begin", "report", "skip", "send"]
 
 
@@ -141,11 +140,11 @@ class ReceiverSchedule:
     """Numbers that identify the step that is due; when they change, ``due_since`` starts again. None without a step."""
     due_since: float = 0.0
     unreported: tuple[int, str] | None = None
-    """Progress and reply of a delivery that the receiver accepted, but the log does not have yet."""
+    """ReceiverProgress and reply of a delivery that the receiver accepted, but the log does not have yet."""
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class NotificationStep:
     """The next action and its earliest time."""
 
     action: Action
@@ -153,7 +152,7 @@ class Step:
     next: int = 0
     """The receiver's progress after this step."""
     events: tuple[Event, ...] = ()
-    progress: Progress = _UNKNOWN
+    progress: ReceiverProgress = _UNKNOWN
 
 
 def next_step(
@@ -164,28 +163,28 @@ def next_step(
     settings: NotifierSettings,
     maintenances: MaintenanceHistory,
     now: float,
-) -> Step:
+) -> NotificationStep:
     """Return this node's next step for a receiver. ``now`` and the step's time are the event loop's seconds."""
     members = tuple(member.name for member in state.members)
     if node not in members:
-        return Step("none", now)
+        return NotificationStep("none", now)
     progress = state.receivers.get(schedule.receiver.name)
     # Each node gives those before it time to act. Their report changes the progress, which restarts the wait.
     waits_s = settings.takeover_s * _earlier_nodes(members, schedule.receiver.name, progress, node, reachable)
     if progress is None:
-        return Step("begin", _due_since(schedule, (-1,), now) + waits_s)
+        return NotificationStep("begin", _due_since(schedule, (-1,), now) + waits_s)
     if schedule.unreported is not None:
-        return Step("report", now)
+        return NotificationStep("report", now)
     events, goal = _due(schedule, state, progress, settings, maintenances)
     if goal <= progress.next:
         schedule.due = None
-        return Step("none", now)
+        return NotificationStep("none", now)
     if not events:  # only events for others have come; record that rarely, as it costs a log entry
         since = _due_since(schedule, (progress.next,), now)
-        return Step("skip", since + waits_s + settings.skip_every_s, goal)
+        return NotificationStep("skip", since + waits_s + settings.skip_every_s, goal)
     since = _due_since(schedule, (progress.next, schedule.searched_until, progress.failures), now)
     at = since + waits_s + back_off_s(progress.failures, settings)
-    return Step("send", at, goal, events, progress)
+    return NotificationStep("send", at, goal, events, progress)
 
 
 def back_off_s(failures: int, settings: NotifierSettings) -> float:
@@ -203,7 +202,11 @@ def assignment_order(members: Collection[str], receiver: str, failures: int) -> 
 
 
 def _earlier_nodes(
-    members: Collection[str], receiver: str, progress: Progress | None, node: str, reachable: Collection[str]
+    members: Collection[str],
+    receiver: str,
+    progress: ReceiverProgress | None,
+    node: str,
+    reachable: Collection[str],
 ) -> int:
     """Return how many reachable nodes come before this one."""
     ordered = assignment_order(members, receiver, progress.failures if progress is not None else 0)
@@ -213,7 +216,7 @@ def _earlier_nodes(
 def _due(
     schedule: ReceiverSchedule,
     state: State,
-    progress: Progress,
+    progress: ReceiverProgress,
     settings: NotifierSettings,
     maintenances: MaintenanceHistory,
 ) -> tuple[tuple[Event, ...], int]:

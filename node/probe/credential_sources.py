@@ -7,7 +7,7 @@ from functools import partial
 
 from node.config.schema import CredentialsTable
 from node.config.secret import SecretError
-from node.probe.credentials import ClientCertificate, Credentials, CredentialSource
+from node.probe.credentials import CheckCredentials, ClientCertificate, CredentialSource
 
 _HEADER_VALUE = re.compile(r"[!-~]+")
 
@@ -21,9 +21,9 @@ def credential_sources(
     }
 
 
-def _read(table: CredentialsTable, environ: Mapping[str, str]) -> Credentials:
+def _read(table: CredentialsTable, environ: Mapping[str, str]) -> CheckCredentials:
     try:
-        return Credentials(_authorization(table, environ), _certificate(table, environ))
+        return CheckCredentials(_authorization(table, environ), _certificate(table, environ))
     except SecretError as error:
         raise OSError(str(error)) from None
 

@@ -26,7 +26,7 @@ class ClientCertificate(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Credentials:
+class CheckCredentials:
     """The secrets for one check."""
 
     authorization: str = field(default="", repr=False)
@@ -38,11 +38,11 @@ class CredentialSource(NamedTuple):
     """A table ``[checks.credentials.NAME]`` of this node."""
 
     scope: CredentialScope
-    read: Callable[[], Credentials]
+    read: Callable[[], CheckCredentials]
     """This function reads the secrets. It raises ``OSError`` with a message that holds none of them."""
 
 
-_NONE = Credentials()
+_NONE = CheckCredentials()
 
 
 class CredentialStore:
@@ -51,9 +51,9 @@ class CredentialStore:
     def __init__(self, sources: Mapping[str, CredentialSource], clock_s: Callable[[], float]) -> None:
         self._sources = sources
         self._clock_s = clock_s
-        self._loaded: dict[str, tuple[float, Credentials]] = {}
+        self._loaded: dict[str, tuple[float, CheckCredentials]] = {}
 
-    def find(self, check: Check, fqdn: Name) -> Credentials:
+    def find(self, check: Check, fqdn: Name) -> CheckCredentials:
         """Return the credentials for a check of this service. Raises ``ProbeFailed``, which does not count as down."""
         name = check.credentials
         if not name:

@@ -12,7 +12,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from node.probe.rings import Ring, Span, Tracks
+from node.probe.rings import CounterRing, Span, Tracks
 from node.state.state import ServiceState, State, is_alias
 from node.zone.name import Name
 
@@ -206,7 +206,7 @@ def _present_counters(stored: ServiceState) -> Iterator[tuple[str, int | None]]:
         yield "", None
 
 
-def _add_seconds(ring: Ring, counter: int, start_s: int, end_s: int) -> None:
+def _add_seconds(ring: CounterRing, counter: int, start_s: int, end_s: int) -> None:
     step_s = ring.span.step_s
     while start_s < end_s:
         until_s = min(end_s, start_s - start_s % step_s + step_s)

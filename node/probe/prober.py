@@ -31,7 +31,7 @@ from node.probe.meter import BEHIND_PERCENT, Meter
 from node.probe.permissions import CheckPermissions
 from node.probe.probed_endpoints import ProbedEndpoints
 from node.probe.result import ProbeResult
-from node.probe.shares import PERCENT, Share, Shares, connection_count, current_share
+from node.probe.shares import PERCENT, ProbeShare, ProbeShares, connection_count, current_share
 from node.probe.trials import LOOKUP_S, WAIT_S, Trial
 from node.probe.voter import Voter, is_up_for_others, why_stale
 from node.state.model.command import Command
@@ -143,7 +143,7 @@ class Prober:
             credential_sources(table.credentials, environ),
             self.permissions,
         )
-        self._shares = Shares(share_percent, max(1, limits.probes_max // 2), clock_s)
+        self._shares = ProbeShares(share_percent, max(1, limits.probes_max // 2), clock_s)
         self._running: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
         self._changed_services: dict[Name, None] | None = None
@@ -426,7 +426,7 @@ class Prober:
         interval_s = probe.config.interval_s
         return (phase * interval_s - self._wall_s()) % interval_s
 
-    def _start_probe(self, probe: EndpointProbe, share: Share | None) -> None:
+    def _start_probe(self, probe: EndpointProbe, share: ProbeShare | None) -> None:
         probe.task = asyncio.get_running_loop().create_task(self._run_probe(probe, share))
         if share is not None:
             count = connection_count(probe)
@@ -456,7 +456,7 @@ class Prober:
 
     # --- results -----------------------------------------------------------------------------------
 
-    async def _run_probe(self, probe: EndpointProbe, share: Share | None) -> None:
+    async def _run_probe(self, probe: EndpointProbe, share: ProbeShare | None) -> None:
         current_share.set(share)
         started_s = self._clock_s()
         config, resume = probe.config, probe.may_resume(started_s)

@@ -21,7 +21,7 @@ class Span(NamedTuple):
     step_s: int
 
 
-class Ring:
+class CounterRing:
     """Four counters of 32 bits for each of the latest periods."""
 
     __slots__ = ("counters", "span")
@@ -65,19 +65,21 @@ class Tracks:
     def __init__(self, spans: Mapping[str, Span], count_max: int) -> None:
         self._spans = spans
         self._count_max = count_max
-        self._tracks: dict[tuple[Name, str], dict[str, Ring]] = {}
+        self._tracks: dict[tuple[Name, str], dict[str, CounterRing]] = {}
 
-    def make(self, fqdn: Name, address: str) -> dict[str, Ring]:
+    def make(self, fqdn: Name, address: str) -> dict[str, CounterRing]:
         """Return the rings by span, new ones if needed; none if there are too many."""
         rings = self._tracks.get((fqdn, address))
         if rings is None and len(self._tracks) < self._count_max:
-            rings = self._tracks[fqdn, address] = {name: Ring(span) for name, span in self._spans.items()}
+            rings = self._tracks[fqdn, address] = {
+                name: CounterRing(span) for name, span in self._spans.items()
+            }
         return rings or {}
 
-    def find(self, fqdn: Name, address: str, span: str) -> Ring:
+    def find(self, fqdn: Name, address: str, span: str) -> CounterRing:
         """Return a ring to read; an empty one if nothing was counted."""
         rings = self._tracks.get((fqdn, address))
-        return Ring(self._spans[span]) if rings is None else rings[span]
+        return CounterRing(self._spans[span]) if rings is None else rings[span]
 
     def keep(self, keys: Container[tuple[Name, str]]) -> None:
         """Delete the rings of all other services and endpoints."""
@@ -97,7 +99,7 @@ class Tracks:
 
     def load(self, content: bytes) -> int:
         """Take the intact records of a file, and return the number of damaged ones."""
-        sizes = [len(Ring(span).counters.tobytes()) for span in self._spans.values()]
+        sizes = [len(CounterRing(span).counters.tobytes()) for span in self._spans.values()]
         size, damaged = _KEY.size + sum(sizes), 0
         for start in range(0, len(content), size + _CHECKSUM_BYTES):
             record = content[start : start + size]

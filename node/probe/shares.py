@@ -46,7 +46,7 @@ def processor_budget(percent: int) -> TokenBucket:
     return TokenBucket(percent / 100, percent / 100 * _SAVED_S)
 
 
-class Share:
+class ProbeShare:
     """What one zone uses, and its waiting probes."""
 
     def __init__(self, percent: int, common: TokenBucket, clock_s: Callable[[], float]) -> None:
@@ -79,7 +79,7 @@ class Share:
             self.charge(time.thread_time() - begun_s)
 
 
-current_share: ContextVar[Share | None] = ContextVar("current_share", default=None)
+current_share: ContextVar[ProbeShare | None] = ContextVar("current_share", default=None)
 """The share that pays for the probe of this task; None if an administrator defined the check."""
 
 
@@ -96,7 +96,7 @@ def within_share() -> Iterator[None]:
         yield
 
 
-class Shares:
+class ProbeShares:
     """The shares of all zones."""
 
     def __init__(self, percent: int, connections_max: int, clock_s: Callable[[], float]) -> None:
@@ -104,7 +104,7 @@ class Shares:
         self._free_connections = connections_max
         self._clock_s = clock_s
         self._common = processor_budget(max(percent, ALL_PERCENT))
-        self._shares: dict[Name, Share] = {}
+        self._shares: dict[Name, ProbeShare] = {}
         self._turns: dict[Name, None] = {}
         """Zones with waiting probes, the next one first."""
 
@@ -115,7 +115,7 @@ class Shares:
     def put(self, zone: Name, probe: EndpointProbe) -> None:
         """Queue a probe that is due."""
         if zone not in self._shares:
-            self._shares[zone] = Share(self._percent, self._common, self._clock_s)
+            self._shares[zone] = ProbeShare(self._percent, self._common, self._clock_s)
         self._shares[zone].waiting[probe] = None
         self._turns[zone] = None
 
@@ -124,7 +124,7 @@ class Shares:
         if probe.limited_zone in self._shares:
             self._shares[probe.limited_zone].waiting.pop(probe, None)
 
-    def iter_ready(self) -> Iterator[tuple[EndpointProbe, Share]]:
+    def iter_ready(self) -> Iterator[tuple[EndpointProbe, ProbeShare]]:
         """Yield the probes that may start now, one of each zone in turn. Call ``release`` when one has ended."""
         zones = list(self._turns)
         while zones:
@@ -158,7 +158,7 @@ class Shares:
         share.charge(sum(map(_start_cost_s, _parts(probe.config.check))) * max(1, len(probe.addresses)))
         return probe
 
-    def release(self, share: Share, count: int) -> None:
+    def release(self, share: ProbeShare, count: int) -> None:
         """Give back the ``connection_count`` that a probe had at its start."""
         share.connections -= count
         self._free_connections += count

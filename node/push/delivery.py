@@ -51,7 +51,7 @@ CheckCurrent = Callable[[], Awaitable[None]]
 """A function that raises ``PushError`` of kind ``cut-off`` if this node may not push now."""
 
 
-class Replacement(msgspec.Struct, frozen=True):
+class PushReplacement(msgspec.Struct, frozen=True):
     """Replaces the RRset ``before`` by ``after``; None means that there is none."""
 
     name: Name
@@ -66,7 +66,7 @@ class Replacement(msgspec.Struct, frozen=True):
         return self.name, self.type
 
 
-def replacement(desired: DesiredRRset, present: RRset | None, own: Own) -> Replacement | None:
+def replacement(desired: DesiredRRset, present: RRset | None, own: Own) -> PushReplacement | None:
     """Return the replacement that makes the present RRset match the desired one, or None if it does."""
     present_rdatas = present.rdatas if present is not None else ()
     foreign = _foreign(desired, present_rdatas, own)
@@ -75,7 +75,7 @@ def replacement(desired: DesiredRRset, present: RRset | None, own: Own) -> Repla
         wanted = msgspec.structs.replace(wanted, ttl=present.ttl)  # the remaining records belong to others
     if wanted.rdatas == present_rdatas and (present is None or present.ttl in (wanted.ttl, TTL_OPEN)):
         return None
-    return Replacement(desired.name, desired.type, present, wanted if wanted.rdatas else None)
+    return PushReplacement(desired.name, desired.type, present, wanted if wanted.rdatas else None)
 
 
 def _foreign(desired: DesiredRRset, present_rdatas: tuple[bytes, ...], own: Own) -> tuple[bytes, ...]:
@@ -115,7 +115,7 @@ class PushClient(Protocol):
     async def confirm(self, zone: Name, present: Mapping[Key, RRset]) -> dict[Key, RRset]:
         """Return the RRsets that exist at their names and were not synthesized from a wildcard."""
 
-    async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
+    async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         """Make the replacements. The error is a ``conflict`` if ``before`` has changed."""
 
 
@@ -134,7 +134,7 @@ class DeliveryOptions:
 class DeliveryResult:
     """Replaced and failed RRsets of one zone."""
 
-    replaced: list[Replacement] = field(default_factory=list)
+    replaced: list[PushReplacement] = field(default_factory=list)
     failed: dict[Key, PushError] = field(default_factory=dict)
     """Records that could not be delivered."""
 
@@ -178,12 +178,12 @@ async def deliver(
     return result
 
 
-def _contended_error(change: Replacement, error: PushError) -> PushError:
+def _contended_error(change: PushReplacement, error: PushError) -> PushError:
     text = f"{error}; if another writer changes {to_text(change.name)} there, let only one of them write it"
     return PushError("retryable", "contended", text, scope="records")
 
 
-async def differences(client: PushClient, zone_plan: ZonePlan, own: Own) -> tuple[Replacement, ...]:
+async def differences(client: PushClient, zone_plan: ZonePlan, own: Own) -> tuple[PushReplacement, ...]:
     """Return the replacements that a delivery would make or could not make. Raises ``PushError``."""
     rrsets = await _normalize(client, zone_plan)
     options = DeliveryOptions(0, own)
@@ -194,11 +194,11 @@ async def differences(client: PushClient, zone_plan: ZonePlan, own: Own) -> tupl
     for desired in rrsets:
         if desired.key in failed:
             wanted = make_rrset(desired.name, desired.type, desired.ttl, desired.rdatas)
-            blocked.append(Replacement(desired.name, desired.type, None, wanted, str(failed[desired.key])))
+            blocked.append(PushReplacement(desired.name, desired.type, None, wanted, str(failed[desired.key])))
     return (*due, *blocked)
 
 
-Batch = list[list[Replacement]]
+Batch = list[list[PushReplacement]]
 """The replacements of one message, in groups that must not be split."""
 
 
@@ -220,15 +220,15 @@ class _Sender:
         self._suspects = suspects
 
     async def send(
-        self, due: Sequence[Replacement], present: dict[Key, RRset], *, is_last: bool
-    ) -> tuple[list[Replacement], list[tuple[Replacement, PushError]]]:
+        self, due: Sequence[PushReplacement], present: dict[Key, RRset], *, is_last: bool
+    ) -> tuple[list[PushReplacement], list[tuple[PushReplacement, PushError]]]:
         """Return the accepted and the refused replacements; update ``present``.
 
         Before the last attempt, a conflict applies to all replacements of the message.
         """
         refusals = 0
-        accepted: list[Replacement] = []
-        refused: list[tuple[Replacement, PushError]] = []
+        accepted: list[PushReplacement] = []
+        refused: list[tuple[PushReplacement, PushError]] = []
         waiting, previously_refused = self._batches(due)
         while waiting or previously_refused:
             batch = (waiting or previously_refused).popleft()
@@ -262,13 +262,13 @@ class _Sender:
             accepted += changes
         return accepted, refused
 
-    def _suspect(self, changes: list[Replacement], error: PushError) -> list[Replacement]:
+    def _suspect(self, changes: list[PushReplacement], error: PushError) -> list[PushReplacement]:
         for change in changes:
             self._suspects.pop(change.key, None)  # move it to the end, so that the suspects take turns
             self._suspects[change.key] = error
         return changes
 
-    def _batches(self, due: Sequence[Replacement]) -> tuple[deque[Batch], deque[Batch]]:
+    def _batches(self, due: Sequence[PushReplacement]) -> tuple[deque[Batch], deque[Batch]]:
         """Return messages of groups that must change together, and one message for each suspect."""
         fence = sentinel_name(self._zone) if self._options.fence else None
         positions = {key: position for position, key in enumerate(self._suspects)}
@@ -296,7 +296,7 @@ def _postponed_error() -> PushError:
     return PushError("retryable", POSTPONED, text, scope="records")
 
 
-def _groups(due: Iterable[Replacement]) -> Iterator[list[Replacement]]:
+def _groups(due: Iterable[PushReplacement]) -> Iterator[list[PushReplacement]]:
     """Group a CNAME with the records that replace it or that it replaces: they must change together."""
     for _, group in itertools.groupby(due, key=lambda change: change.name):
         changes = list(group)
@@ -338,9 +338,9 @@ def _replacements(
     present: Mapping[Key, RRset],
     options: DeliveryOptions,
     failed: dict[Key, PushError],
-) -> tuple[Replacement, ...]:
+) -> tuple[PushReplacement, ...]:
     """Return the necessary replacements; a CNAME is removed before other records are added (RFC 2136 section 3.4.2.2)."""
-    due: dict[Key, Replacement] = {}
+    due: dict[Key, PushReplacement] = {}
     aliases = {desired.name: desired for desired in rrsets if desired.type == CNAME}
     own_delegations = {desired.name for desired in rrsets if desired.type == NS}
     delegations = {name for name, type_ in present if type_ == NS and name != zone} - own_delegations
@@ -353,7 +353,7 @@ def _replacements(
             continue
         alias = present.get((desired.name, CNAME))
         if alias is not None and desired.rdatas and desired.type != CNAME:
-            removal = Replacement(desired.name, CNAME, alias, None)
+            removal = PushReplacement(desired.name, CNAME, alias, None)
             own_alias = aliases.get(desired.name)
             is_ours_to_remove = own_alias is not None and replacement(own_alias, alias, options.own) == removal
             if options.own != "name" and not is_ours_to_remove:
@@ -384,13 +384,15 @@ def _alias_in_the_way(desired: DesiredRRset) -> PushError:
     )
 
 
-async def _synthesized(client: PushClient, zone: Name, due: Iterable[Replacement]) -> frozenset[Key]:
+async def _synthesized(client: PushClient, zone: Name, due: Iterable[PushReplacement]) -> frozenset[Key]:
     """Return the keys whose RRsets were read, but come from a wildcard."""
     read = {change.key: change.before for change in due if change.before is not None}
     return frozenset(read.keys() - (await client.confirm(zone, read)).keys())
 
 
-async def _not_shown(client: PushClient, zone: Name, accepted: Sequence[Replacement]) -> dict[Key, PushError]:
+async def _not_shown(
+    client: PushClient, zone: Name, accepted: Sequence[PushReplacement]
+) -> dict[Key, PushError]:
     """Read the replaced RRsets; return errors for those that the server does not show."""
     if not accepted:
         return {}
@@ -457,9 +459,11 @@ def _check_sentinel(zone: Name, present: Mapping[Key, RRset], options: DeliveryO
         )
 
 
-def _sentinel_replacement(zone: Name, present: Mapping[Key, RRset], options: DeliveryOptions) -> Replacement:
+def _sentinel_replacement(
+    zone: Name, present: Mapping[Key, RRset], options: DeliveryOptions
+) -> PushReplacement:
     name = sentinel_name(zone)
-    return Replacement(name, TXT, present.get((name, TXT)), sentinel(name, options.plan))
+    return PushReplacement(name, TXT, present.get((name, TXT)), sentinel(name, options.plan))
 
 
 async def _normalize(client: PushClient, zone_plan: ZonePlan) -> tuple[DesiredRRset, ...]:
@@ -499,9 +503,9 @@ def collect_zone_errors(failed: dict[RecordKey, PushError], zone: Name) -> Itera
         failed[zone, zone, 0] = error
 
 
-async def compare(client: PushClient, state: State, target: Target) -> tuple[tuple[Name, Replacement], ...]:
+async def compare(client: PushClient, state: State, target: Target) -> tuple[tuple[Name, PushReplacement], ...]:
     """Return the replacements that a delivery would make or could not make, with their zones. Raises ``PushError``."""
-    changes: list[tuple[Name, Replacement]] = []
+    changes: list[tuple[Name, PushReplacement]] = []
     failed = {(zone, zone, 0): too_large_error(state.zones[zone]) for zone in too_large(state, target)}
     zone_plans = await plan_zones(state, target, 0)
     for zone_plan in zone_plans:
@@ -513,7 +517,9 @@ async def compare(client: PushClient, state: State, target: Target) -> tuple[tup
         await _check_reachable(client, state, target)
     if failed and not changes:
         raise next(iter(failed.values()))
-    changes += [(zone, Replacement(zone, 0, None, None, str(error))) for (zone, _, _), error in failed.items()]
+    changes += [
+        (zone, PushReplacement(zone, 0, None, None, str(error))) for (zone, _, _), error in failed.items()
+    ]
     return tuple(changes)
 
 

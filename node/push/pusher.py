@@ -16,8 +16,8 @@ from node.push.delivery import (
     CheckCurrent,
     DeliveryOptions,
     PushClient,
+    PushReplacement,
     RecordKey,
-    Replacement,
     collect_zone_errors,
     compare,
     deliver,
@@ -140,7 +140,7 @@ class Pusher:
                 schedule.reset()
                 self._wakes[name].set()
 
-    async def diff(self, target: str) -> tuple[tuple[Name, Replacement], ...] | None:
+    async def diff(self, target: str) -> tuple[tuple[Name, PushReplacement], ...] | None:
         """Return the replacements that a delivery would make, with their zones; None for an unknown target.
 
         Raises ``PushError`` if the target cannot be read.

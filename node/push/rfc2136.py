@@ -30,7 +30,7 @@ import msgspec
 
 from node.config.tsig import TsigSecret
 from node.dns_client import ServerAddress, exchange_tcp, exchange_udp
-from node.push.delivery import Replacement, ServerRRsets
+from node.push.delivery import PushReplacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.rfc2136_errors import REFUSALS, explain_failure, explain_rcode, explain_refusal
@@ -199,7 +199,7 @@ class Rfc2136:
         await _run_parallel(ask(key) for key in present)
         return real
 
-    async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
+    async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         """Send one update with the old RRsets as prerequisites (RFC 2136)."""
         message = dns.update.UpdateMessage(dnspython_name(zone))
         for change in replacements:  # sections 2.4.2 and 2.4.3
@@ -373,7 +373,7 @@ def from_library_rrset(name: Name, rdataset: dns.rdataset.Rdataset) -> RRset:
     )
 
 
-def _replace_apex_ns(message: dns.update.UpdateMessage, replacement: Replacement) -> None:
+def _replace_apex_ns(message: dns.update.UpdateMessage, replacement: PushReplacement) -> None:
     """Add the new records, then delete the others one by one.
 
     Servers ignore the deletion of this whole RRset, and of its last record (RFC 2136 sections 3.4.2.3 and 3.4.2.4).

@@ -128,7 +128,7 @@ class Ring:
         self.release(self.words[_HEAD])
 
 
-class Line:
+class CaptureLine:
     """The part of the memory that one process writes."""
 
     def __init__(self, words: memoryview, data: memoryview) -> None:
@@ -197,7 +197,9 @@ class CaptureMemory:
         self.lines = []
         for number, start in enumerate(range(_LINES_AT, size, _LINE_BYTES)):
             word = _FIRST_LINE_WORD + number * _LINE_WORDS
-            self.lines.append(Line(self.words[word : word + _LINE_WORDS], data[start : start + _LINE_BYTES]))
+            self.lines.append(
+                CaptureLine(self.words[word : word + _LINE_WORDS], data[start : start + _LINE_BYTES])
+            )
 
     def name_field(self, day: int) -> memoryview:
         """Return the bits of the names that are queried on a day."""

@@ -28,7 +28,7 @@ _FLUSH_DELAY_S = 30
 _COUNTS = msgspec.json.Decoder(dict[str, dict[str, int]])
 
 
-class Question(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+class TrafficQuestion(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The parts of its traffic that a node is asked for. All nodes get the same ``now_s``, so their steps match."""
 
     now_s: Annotated[int, Meta(ge=0, le=2**40)]
@@ -78,7 +78,7 @@ class Report(Struct):
     """The last day on which a bit was set, by bit."""
 
 
-def read_report(directory: Path, node: str, question: Question) -> Report:
+def read_report(directory: Path, node: str, question: TrafficQuestion) -> Report:
     """Answer a question. This reads the disk, so call it in a thread. An unusable file gives a report with an error."""
     path = directory / FILE_NAME
     try:
@@ -91,7 +91,7 @@ def read_report(directory: Path, node: str, question: Question) -> Report:
 
 
 class _Reader:
-    def __init__(self, connection: sqlite3.Connection, question: Question) -> None:
+    def __init__(self, connection: sqlite3.Connection, question: TrafficQuestion) -> None:
         self._execute = connection.execute
         self._question = question
         # Periods share names, and the counts and the top names read the same 31 periods.

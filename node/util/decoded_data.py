@@ -4,7 +4,7 @@ import difflib
 from typing import TypeVar
 
 from node.util import validation
-from node.util.validation import Fault, Faults
+from node.util.validation import DocumentError, DocumentErrors
 
 Model = TypeVar("Model")
 
@@ -29,7 +29,7 @@ class InvalidData(Exception):
 
 def read_decoded(model: type[Model], data: object) -> Model:
     """Read decoded JSON as this model. Raises ``InvalidData`` with the JSON pointer of each error."""
-    faults = Faults()
+    faults = DocumentErrors()
     made = validation.read(model, data, faults)
     if faults or made is None:
         errors = [
@@ -45,7 +45,7 @@ def _pointer(location: tuple[int | str, ...]) -> str:
     return "".join("/" + str(part).replace("~", "~0").replace("/", "~1") for part in location)
 
 
-def _message(fault: Fault) -> str:
+def _message(fault: DocumentError) -> str:
     if fault.hint:
         return f"{fault.message}; {fault.hint}"
     if not fault.path and fault.message.startswith(("must ", "has ")):  # other messages have a subject

@@ -31,7 +31,17 @@ import msgspec
 
 from node.util import validation
 from node.util.text import split_list
-from node.util.validation import INVALID, Fault, Faults, Limits, Listed, Model, Path, Readers, Text
+from node.util.validation import (
+    INVALID,
+    DocumentError,
+    DocumentErrors,
+    Listed,
+    Model,
+    Path,
+    Readers,
+    Text,
+    ValueLimits,
+)
 
 HIDDEN = "(hidden)"
 """Replaces a value that may be secret."""
@@ -40,7 +50,7 @@ _ACRONYMS = ("ns", "tls", "tsig", "ttl", "url")
 
 
 @dataclass(frozen=True, slots=True)
-class Key(Limits):
+class Key(ValueLimits):
     """In ``Annotated``: makes a field a key. ``text`` describes it, in Markdown and without a final dot."""
 
     text: str
@@ -87,7 +97,7 @@ Inline = object()
 """In ``Annotated``: the keys of this ``Spec`` are written in the table around it."""
 
 
-class BadKey(ValueError):
+class BadSpecKey(ValueError):
     """An error of ``Spec.from_keys``. ``key`` is empty if the table as a whole is wrong."""
 
     code: ClassVar[validation.Code] = "invalid-value"
@@ -113,7 +123,7 @@ class Spec(Model, msgspec.Struct, frozen=True, omit_defaults=True):
 
     @classmethod
     def from_keys(cls, values: dict[str, Any]) -> Self:
-        """Return the object for the stored values of the given keys, by field name. Raises ``BadKey``."""
+        """Return the object for the stored values of the given keys, by field name. Raises ``BadSpecKey``."""
         return cls(**values)
 
     def to_keys(self) -> dict[str, Any]:
@@ -322,23 +332,23 @@ def _iter_models(annotation: Any) -> Iterator[type[Model]]:
 # --- reading and checking -------------------------------------------------------------------------
 
 
-def _read_short_form(spec: type[Spec], text: str, path: Path, faults: Faults) -> Any:
-    inner = Faults()
+def _read_short_form(spec: type[Spec], text: str, path: Path, faults: DocumentErrors) -> Any:
+    inner = DocumentErrors()
     parsed = _read_table(spec, spec.short_form(text), (), inner)
     faults += [replace(fault, path=path) for fault in inner]  # the text has no keys to point at
     return INVALID if inner else parsed
 
 
-def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Faults) -> Any:
+def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: DocumentErrors) -> Any:
     """Read a table. A key that is null counts as missing, and an invalid optional key gets its default."""
     if len(table) > validation.KEYS_MAX:
-        faults.append(Fault(path, f"has {len(table)} keys; the limit is {validation.KEYS_MAX}"))
+        faults.append(DocumentError(path, f"has {len(table)} keys; the limit is {validation.KEYS_MAX}"))
         return INVALID
     keys, count_before = keys_of(spec), len(faults)
     values = {}
     for name, written in table.items():
         if name not in keys:
-            faults.append(Fault((*path, name), "is not a key here", "unknown-key", name, tuple(keys)))
+            faults.append(DocumentError((*path, name), "is not a key here", "unknown-key", name, tuple(keys)))
             faults.dropped.add((*path, name))
         elif written is not None:
             value = validation.read_value(keys[name].readers, written, (*path, name), faults)
@@ -349,13 +359,15 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Fau
     missing = [field.name for field in keys.values() if field.is_required and field.attribute not in values]
     if missing:
         faults += [
-            Fault((*path, name), "is required", "missing-key") for name in missing if table.get(name) is None
+            DocumentError((*path, name), "is required", "missing-key")
+            for name in missing
+            if table.get(name) is None
         ]
         return INVALID
     try:
         parsed = spec.from_keys(values)
-        errors = [BadKey(message, name) for name, message in parsed.problems()]
-    except BadKey as error:
+        errors = [BadSpecKey(message, name) for name, message in parsed.problems()]
+    except BadSpecKey as error:
         errors = [error]
     if not errors:
         return parsed
@@ -364,7 +376,7 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Fau
         if bad.key or not has_bad_keys:  # what is wrong with the whole may follow from a key that was left out
             # A key can be a path into a nested table, such as "tls/warn_expiry".
             where = (*path, *bad.key.split("/")) if bad.key else path
-            faults.append(Fault(where, str(bad), bad.code, hint=bad.suggestion))
+            faults.append(DocumentError(where, str(bad), bad.code, hint=bad.suggestion))
     return INVALID
 
 

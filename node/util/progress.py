@@ -13,7 +13,7 @@ DELAY_S = 1.0
 REFRESH_S = 0.1
 
 
-class Progress:
+class WorkProgress:
     """The state of the work. The worker changes it, and another thread draws it."""
 
     def __init__(self, activity: str) -> None:
@@ -29,12 +29,12 @@ class Progress:
 
 
 @contextmanager
-def show_progress(activity: str) -> Iterator[Progress]:
+def show_progress(activity: str) -> Iterator[WorkProgress]:
     """Show a spinner, the activity and the elapsed time while the block runs, if standard error is a terminal.
 
     The line is erased at the end. The block should print nothing.
     """
-    progress, ended = Progress(activity), threading.Event()
+    progress, ended = WorkProgress(activity), threading.Event()
     if not sys.stderr.isatty():
         yield progress
         return
@@ -47,7 +47,7 @@ def show_progress(activity: str) -> Iterator[Progress]:
         thread.join()
 
 
-def _draw(progress: Progress, ended: threading.Event) -> None:
+def _draw(progress: WorkProgress, ended: threading.Event) -> None:
     started_s = time.monotonic()
     if ended.wait(DELAY_S):
         return

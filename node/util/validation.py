@@ -75,7 +75,7 @@ class Text(Parse):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Limits:
+class ValueLimits:
     """In ``Annotated``: limits of the stored value. Unlike those of ``msgspec.Meta``, they do not keep it from being decoded."""
 
     ge: int | None = None
@@ -115,7 +115,7 @@ Listed = msgspec.Meta(extra_json_schema={"$comment": "or one text"})
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class DocumentError:
     """An error at a path. ``choices`` has the keys or values that are possible in place of ``given``."""
 
     path: Path
@@ -126,7 +126,7 @@ class Fault:
     hint: str = ""
 
 
-class Faults(list[Fault]):
+class DocumentErrors(list[DocumentError]):
     """The errors in a document. ``dropped`` has the paths of the values that were left out because of them."""
 
     def __init__(self) -> None:
@@ -134,7 +134,7 @@ class Faults(list[Fault]):
         self.dropped: set[Path] = set()
 
 
-Reader = Callable[[Any, Path, Faults], Any]
+Reader = Callable[[Any, Path, DocumentErrors], Any]
 Readers = Mapping[type, Reader]
 """The readers of one annotation by the type of the written value; ``object`` stands for any type."""
 M = TypeVar("M")
@@ -142,13 +142,13 @@ INVALID: Any = object()
 """What a reader returns for a value that it has reported; None is a valid value."""
 
 
-def read(model: type[M], value: object, faults: Faults) -> M | None:
+def read(model: type[M], value: object, faults: DocumentErrors) -> M | None:
     """Return the value as this model, None if too much is wrong with it. Invalid optional keys get their defaults."""
     parsed = read_value(readers_of(model), value, (), faults)
     return None if parsed is INVALID else parsed
 
 
-def read_value(readers: Readers, value: Any, path: Path, faults: Faults) -> Any:
+def read_value(readers: Readers, value: Any, path: Path, faults: DocumentErrors) -> Any:
     """Return the value as the reader of its type makes it, or ``INVALID``."""
     reader = readers.get(type(value)) or readers.get(object)
     if reader is not None:
@@ -158,7 +158,7 @@ def read_value(readers: Readers, value: Any, path: Path, faults: Faults) -> Any:
     is_shown = isinstance(value, bool) or (isinstance(value, float) and int in readers)
     given = str(value).lower() if is_shown else _KINDS.get(type(value), "a date or time")
     message = f"must be {expected}, not {given}"
-    faults.append(Fault(path, message, "wrong-type"))
+    faults.append(DocumentError(path, message, "wrong-type"))
     return INVALID
 
 
@@ -195,33 +195,33 @@ def readers_of(kind: Any) -> Readers:
     return {object if kind is Any else kind: _same}
 
 
-def _same(value: Any, _path: Path, _faults: Faults) -> Any:
+def _same(value: Any, _path: Path, _faults: DocumentErrors) -> Any:
     return value
 
 
-def _integer(value: int, path: Path, faults: Faults) -> Any:
+def _integer(value: int, path: Path, faults: DocumentErrors) -> Any:
     if value.bit_length() <= INTEGER_BITS_MAX:
         return value
-    faults.append(Fault(path, "is too large a number"))
+    faults.append(DocumentError(path, "is too large a number"))
     return INVALID
 
 
-def _choice(choices: tuple[Any, ...], value: Any, path: Path, faults: Faults) -> Any:
+def _choice(choices: tuple[Any, ...], value: Any, path: Path, faults: DocumentErrors) -> Any:
     if value in choices:
         return value
-    faults.append(Fault(path, f"{json.dumps(value)} is not allowed here", given=value, choices=choices))
+    faults.append(DocumentError(path, f"{json.dumps(value)} is not allowed here", given=value, choices=choices))
     return INVALID
 
 
-def _text(read_list: Reader, value: str, path: Path, faults: Faults) -> Any:
+def _text(read_list: Reader, value: str, path: Path, faults: DocumentErrors) -> Any:
     """Read a text as a list of this one item."""
-    inner = Faults()
+    inner = DocumentErrors()
     items = read_list([value], (), inner)
     faults += [replace(fault, path=path) for fault in inner]
     return items
 
 
-def _list(item_readers: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
+def _list(item_readers: Readers, value: list[Any], path: Path, faults: DocumentErrors) -> Any:
     parsed = []
     for number, written in enumerate(value):
         if len(faults) > FAULTS_MAX:
@@ -237,19 +237,19 @@ def _list(item_readers: Readers, value: list[Any], path: Path, faults: Faults) -
     return parsed
 
 
-def _tuple(item_readers: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
+def _tuple(item_readers: Readers, value: list[Any], path: Path, faults: DocumentErrors) -> Any:
     items = _list(item_readers, value, path, faults)
     return INVALID if items is INVALID else tuple(items)
 
 
-def _dict(value_readers: Readers, value: dict[str, Any], path: Path, faults: Faults) -> Any:
+def _dict(value_readers: Readers, value: dict[str, Any], path: Path, faults: DocumentErrors) -> Any:
     parsed = {key: read_value(value_readers, item, (*path, key), faults) for key, item in value.items()}
     faults.dropped.update((*path, key) for key, item in parsed.items() if item is INVALID)
     return {key: item for key, item in parsed.items() if item is not INVALID}
 
 
 def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
-    """Return a reader that also checks ``msgspec.Meta``, ``Limits`` and what ``Parse`` and ``Require`` say."""
+    """Return a reader that also checks ``msgspec.Meta``, ``ValueLimits`` and what ``Parse`` and ``Require`` say."""
     limits = []
     for meta in (mark for mark in marks if isinstance(mark, msgspec.Meta)):
         for name, (is_within, words) in _LIMITS.items():
@@ -257,15 +257,15 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
             if limit is not None:
                 limits.append((is_within, limit, words, name == "max_length"))
     steps = [mark for mark in marks if isinstance(mark, Parse | Require)]
-    stored_limits = next((mark for mark in marks if isinstance(mark, Limits) and mark.has_limits), None)
+    stored_limits = next((mark for mark in marks if isinstance(mark, ValueLimits) and mark.has_limits), None)
     write = next((mark.write for mark in marks if isinstance(mark, Text)), str)
     if not limits and not steps and stored_limits is None:
         return reader
 
-    def read_marked(value: Any, path: Path, faults: Faults) -> Any:
+    def read_marked(value: Any, path: Path, faults: DocumentErrors) -> Any:
         # A list that is too long is refused before its items cost time.
         if stored_limits is not None and isinstance(value, list) and (problem := stored_limits.problem(value)):
-            faults.append(Fault(path, problem))
+            faults.append(DocumentError(path, problem))
             return INVALID
         parsed = reader(value, path, faults)
         if parsed is INVALID:
@@ -273,7 +273,7 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
         for is_within, limit, words, shows_length in limits:
             if not is_within(value, limit):
                 length = f", not {len(value)}" if shows_length else ""
-                faults.append(Fault(path, f"must {words} {limit}{length}"))
+                faults.append(DocumentError(path, f"must {words} {limit}{length}"))
                 return INVALID
         try:
             for step in steps:
@@ -282,14 +282,14 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
                 else:
                     step.function(parsed)
         except ValueError as error:
-            faults.append(Fault(path, str(error)))
+            faults.append(DocumentError(path, str(error)))
             return INVALID
         if (
             stored_limits is not None
             and not isinstance(value, list)
             and (problem := stored_limits.problem(parsed, write))
         ):
-            faults.append(Fault(path, problem))
+            faults.append(DocumentError(path, problem))
             return INVALID
         return parsed
 
@@ -307,18 +307,21 @@ def _fields(model: type[msgspec.Struct]) -> tuple[Mapping[str, Readers], frozens
             continue
         written = field.default_factory() if field.default is msgspec.NODEFAULT else field.default
         parsed = read_value(
-            readers[field.encode_name], list(written) if isinstance(written, tuple) else written, (), Faults()
+            readers[field.encode_name],
+            list(written) if isinstance(written, tuple) else written,
+            (),
+            DocumentErrors(),
         )
         if parsed is not INVALID and parsed != written:  # a default with ``Text`` has the stored form already
             defaults[field.encode_name] = parsed
     return readers, frozenset(required), defaults
 
 
-def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, faults: Faults) -> Any:
+def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, faults: DocumentErrors) -> Any:
     """Read an object. Only a ``Model`` without ``forbid_unknown_fields`` ignores unknown keys."""
     fields, required, defaults = _fields(model)
     if len(value) > KEYS_MAX:
-        faults.append(Fault(path, f"has {len(value)} keys; the limit is {KEYS_MAX}"))
+        faults.append(DocumentError(path, f"has {len(value)} keys; the limit is {KEYS_MAX}"))
         return INVALID
     count_before = len(faults)
     values = dict(defaults)
@@ -333,12 +336,12 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
             else:
                 values[key] = parsed
         elif not issubclass(model, Model) or model.__struct_config__.forbid_unknown_fields:
-            faults.append(Fault((*path, key), "is not a key here", "unknown-key", key, tuple(fields)))
+            faults.append(DocumentError((*path, key), "is not a key here", "unknown-key", key, tuple(fields)))
             faults.dropped.add((*path, key))
     missing = required - values.keys()
     if missing:
         faults += [
-            Fault((*path, key), "is required", "missing-key")
+            DocumentError((*path, key), "is required", "missing-key")
             for key in fields
             if key in missing and key not in value
         ]
@@ -353,7 +356,7 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
     reported = {fault.path for fault in faults[count_before:]}
     for key, message in problems:
         if key and (*path, key) not in reported:
-            faults.append(Fault((*path, key), message))
+            faults.append(DocumentError((*path, key), message))
         elif not key and not reported:  # a problem of the whole table may follow from a bad key
-            faults.append(Fault(path, message))
+            faults.append(DocumentError(path, message))
     return INVALID

@@ -9,7 +9,7 @@ from typing import Final
 from raft.consensus.core import Core
 from raft.consensus.member_tracker import by_name
 from raft.consensus.pysyncobj_adapter import Node
-from raft.membership import Change, Membership, RefusedChange, apply_change
+from raft.membership import Membership, MembershipChange, RefusedChange, apply_change
 
 BEHIND_MAX: Final = 100
 """A learner with at most this many missing entries becomes a voter, unless it needs a snapshot."""
@@ -34,7 +34,7 @@ class MembershipChanges:
         # could give two majorities that do not overlap. A commit in this term makes sure that it can never win.
         return not core.leadership.has_committed_in_term or core.members.log.index > core.engine.commit_index
 
-    def propose(self, change: Change) -> LogPosition | None:
+    def propose(self, change: MembershipChange) -> LogPosition | None:
         """Append a change; None if it has to wait. Raises ``RefusedChange``."""
         if self.is_pending:
             return None
@@ -73,7 +73,7 @@ class MembershipChanges:
         for member in set(changed.members) - set(self._core.members.log.current.members):
             self._core.transport.check_member(member.name, member.address)
 
-    def _require_reachable(self, change: Change, changed: Membership) -> None:
+    def _require_reachable(self, change: MembershipChange, changed: Membership) -> None:
         """Refuse a change after which no majority can be reached."""
         if change.kind not in ("remove", "replace"):
             return
@@ -105,19 +105,19 @@ class MembershipChanges:
                 core.leadership.append_membership(apply_change(current, change))
                 return
 
-    def _due(self, node: Node) -> Change | None:
+    def _due(self, node: Node) -> MembershipChange | None:
         core, name = self._core, str(node.id)
         member = core.members.log.current.member(name)
         if member is None:
             return None
         if not member.data_dir_id:
             directory = core.transport.data_dir_id_of(node)
-            return Change("record", name, data_dir_id=directory) if directory else None
+            return MembershipChange("record", name, data_dir_id=directory) if directory else None
         matched = core.engine.match_index.get(node, 0)
         needed = max(core.engine.base_index, core.engine.commit_index - BEHIND_MAX)
         # A halted node confirms nothing. As the second voter, it would take the majority from the first.
         # A new connection says nothing about that yet. The node announces a halt before it answers the first ping.
         is_working = node in core.halts.working_peers and node in core.timeouts.round_trips_s
         if member.role == "learner" and matched >= needed and is_working:
-            return Change("promote", name)
+            return MembershipChange("promote", name)
         return None

@@ -15,7 +15,7 @@ from raft.consensus.membership_changes import MembershipChanges
 from raft.consensus.pysyncobj_adapter import LEADER, Message, Node, now_s
 from raft.errors import RaftError
 from raft.future import PendingEntries, RaftFuture, RequestDeadlines
-from raft.membership import BadMembership, Change, RefusedChange, decode_change, encode_change
+from raft.membership import BadMembership, MembershipChange, RefusedChange, decode_change, encode_change
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 from raft.settings import RaftSettings
 
@@ -41,7 +41,7 @@ class _Request:
     """A request that waits for a leader."""
 
     until_s: float
-    command: bytes | Change | None
+    command: bytes | MembershipChange | None
     """None for a read."""
     future: RaftFuture
     not_before_s: float = 0.0
@@ -122,13 +122,13 @@ class RequestDispatcher:
         """Get the leader's commit index, and wait until it is applied on this node."""
         self._accept(None, future, timeout_s, _UNHEARD, _STOPPING)
 
-    def change_members(self, change: Change, future: RaftFuture, timeout_s: float) -> None:
+    def change_members(self, change: MembershipChange, future: RaftFuture, timeout_s: float) -> None:
         """Forward a membership change to the leader, or make it here."""
         self._accept(change, future, timeout_s, _CHANGE_LATE, _CHANGE_ENDED)
 
     def _accept(
         self,
-        command: bytes | Change | None,
+        command: bytes | MembershipChange | None,
         future: RaftFuture,
         timeout_s: float,
         at_deadline: Outcome,
@@ -149,7 +149,7 @@ class RequestDispatcher:
         leader_wait_s = LEADER_WAIT_TIMEOUTS * self.core.election.timeout_s()
         # The wait ends before the deadline, so that the caller gets "no leader" and not an unknown outcome.
         wait_s = timeout_s * 0.9
-        if not isinstance(command, Change):
+        if not isinstance(command, MembershipChange):
             wait_s = min(wait_s, leader_wait_s)
         request = _Request(now_s() + wait_s, command, future)
         try:
@@ -182,7 +182,7 @@ class RequestDispatcher:
             return True
         if core.leadership.is_transferring:
             return False
-        if isinstance(command, Change):
+        if isinstance(command, MembershipChange):
             return self._start_change(request, command)
         if not core.leadership.accepts_commands:
             request.future.set_result(_TOO_MANY_ENTRIES)
@@ -192,7 +192,7 @@ class RequestDispatcher:
         self._wake()  # the next tick sends it
         return True
 
-    def _start_change(self, request: _Request, change: Change) -> bool:
+    def _start_change(self, request: _Request, change: MembershipChange) -> bool:
         try:
             position = self._changes.propose(change)
         except (RefusedChange, RaftError) as refusal:
@@ -392,12 +392,12 @@ def _refusal_in(reply: Message, request: _Request) -> NotCommitted:
         return _NO_LEADER
     if request.command is None:
         return _TOO_MANY_READS
-    return _CHANGE_MUST_WAIT if isinstance(request.command, Change) else _TOO_MANY_ENTRIES
+    return _CHANGE_MUST_WAIT if isinstance(request.command, MembershipChange) else _TOO_MANY_ENTRIES
 
 
-def _request_message(command: bytes | Change | None) -> Message:
+def _request_message(command: bytes | MembershipChange | None) -> Message:
     if command is None:
         return {"type": "read_index"}
-    if isinstance(command, Change):
+    if isinstance(command, MembershipChange):
         return {"type": "change", "change": encode_change(command)}
     return {"type": "propose", "command": command}

@@ -42,7 +42,7 @@ class Hello(msgspec.Struct, array_like=True, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Reply:
+class HandshakeReply:
     """The payload to send back, and the peer's hello if the handshake is complete."""
 
     payload: bytes | None = None
@@ -84,14 +84,14 @@ class Handshake:
             self._check_dialled(self._certified)
         return self._hello(self._dialled)
 
-    def receive(self, payload: bytes) -> Reply:
+    def receive(self, payload: bytes) -> HandshakeReply:
         """Handle the peer's next payload. Raises ``Refusal``."""
         if payload.startswith(_REFUSED):
             raise Refusal.from_peer(payload[1:])
         if payload.startswith(_HELLO) and self._peer is None:
             return self._take_hello(payload)
         if payload == _CONSENT and self._peer is not None:
-            return Reply(peer=self._peer)
+            return HandshakeReply(peer=self._peer)
         raise Refusal("protocol", _first_bytes(payload))
 
     def _hello(self, target: str) -> bytes:
@@ -110,13 +110,13 @@ class Handshake:
         )
         return _HELLO + _MAGIC + bytes((OLDEST_FORMAT, FORMAT)) + msgspec.msgpack.encode(hello)
 
-    def _take_hello(self, payload: bytes) -> Reply:
+    def _take_hello(self, payload: bytes) -> HandshakeReply:
         hello = _decode_hello(payload)
         self._check(hello)
         self._peer = hello
         if self._dialled is None:
-            return Reply(self._hello(hello.node))
-        return Reply(_CONSENT, hello)
+            return HandshakeReply(self._hello(hello.node))
+        return HandshakeReply(_CONSENT, hello)
 
     def _check(self, hello: Hello) -> None:
         if hello.cluster != self._local.cluster:

@@ -12,7 +12,7 @@ from pysyncobj.node import Node
 from raft.errors import Refusal
 from raft.identity import parse_address
 from raft.network.connection import Connection
-from raft.network.resolver import Resolver
+from raft.network.resolver import PeerResolver
 
 DIAL_MAX_S: Final = 2.0
 """Time for the TCP connection to one IP address."""
@@ -33,7 +33,7 @@ class Peer:
     def __init__(
         self,
         node: Node,
-        resolver: Resolver,
+        resolver: PeerResolver,
         dial: Callable[[str, str, int], Awaitable[Connection]],
         report: Callable[[str, str, Refusal], None],
         *,

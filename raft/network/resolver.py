@@ -37,7 +37,7 @@ class Resolution:
     """Why the lookup failed; the addresses are then the known ones, if any."""
 
 
-class Resolver:
+class PeerResolver:
     """Used in the event loop's thread only.
 
     If a lookup fails, the name's last answer stands in. Its ``hints`` follow every answer, which may be wrong. The

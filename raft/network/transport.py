@@ -19,7 +19,7 @@ from raft.network.connection_manager import ConnectionManager
 from raft.network.frames import FRAME_BYTES_MAX, encode_message
 from raft.network.handshake import Handshake, Hello
 from raft.network.peer import Peer
-from raft.network.resolver import Resolver
+from raft.network.resolver import PeerResolver
 from raft.network.tls import CertificateStatus, Credentials, SecretCredentials, TlsReloader
 from raft.settings import RaftSettings, check_secret, check_security
 
@@ -58,7 +58,7 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         if settings.tls is not None:
             self._trust = TlsReloader(settings.tls, NodeIdentity(local.cluster, local.node, local.role))
         self._derived = SecretCredentials(settings.secret)
-        self._resolver = Resolver(loop, settings.lookup, settings.address_hints, settings.data_dir)
+        self._resolver = PeerResolver(loop, settings.lookup, settings.address_hints, settings.data_dir)
         self._refusals = RefusalLog(on_refused, time.monotonic)
         self._connections = ConnectionManager(loop, self, self._hosts)
         self._peers: dict[str, Peer] = {}

@@ -52,7 +52,7 @@ class BadHeader(Exception):
     """The file has no valid journal header; the message says why."""
 
 
-class UnknownVersion(BadHeader):
+class UnknownJournalVersion(BadHeader):
     """A newer version of this program wrote the file."""
 
 
@@ -92,7 +92,7 @@ def decode_header(data: bytes) -> tuple[Header, int]:
         raise BadHeader("it is not a journal")
     _, version, length = _START.unpack_from(data)
     if version != FILE_FORMAT:
-        raise UnknownVersion(describe_mismatch("it", version, FILE_FORMAT, FILE_FORMAT))
+        raise UnknownJournalVersion(describe_mismatch("it", version, FILE_FORMAT, FILE_FORMAT))
     end = _START.size + length
     if length > _HEADER_BYTES_MAX or len(data) < end + _CRC.size:
         raise BadHeader("its header is damaged")
@@ -147,7 +147,7 @@ def encode_mark(salt: bytes, batch_bytes: int = 0) -> bytes:
 MARK_BYTES: Final = len(encode_mark(bytes(SALT_BYTES)))
 
 
-class Record(NamedTuple):
+class JournalRecord(NamedTuple):
     """A decoded record with its start and end offsets."""
 
     offset: int
@@ -156,7 +156,7 @@ class Record(NamedTuple):
     payload: bytes
 
 
-def scan(data: bytes, start: int, salt: bytes) -> Iterator[Record]:
+def scan(data: bytes, start: int, salt: bytes) -> Iterator[JournalRecord]:
     """Yield the records from ``start``. Raises ``Torn`` for an incomplete last batch, ``Damaged`` for damage.
 
     After a crash, any part of the last batch may be missing: its end, single sectors, half a sector. It is
@@ -186,7 +186,7 @@ _SHORT: Final = "the file ends inside a record"
 _KINDS: Final = {kind.value: kind for kind in RecordType}
 
 
-def _record_at(data: bytes, offset: int) -> Record | str:
+def _record_at(data: bytes, offset: int) -> JournalRecord | str:
     """Return the record, or an error text. Raises ``Damaged`` for an unknown type."""
     begin = offset + _HEAD.size
     if len(data) < begin:
@@ -204,7 +204,7 @@ def _record_at(data: bytes, offset: int) -> Record | str:
     kind = _KINDS.get(number)
     if kind is None:
         raise Damaged(offset, f"a record of unknown type {number}")
-    return Record(offset, end, kind, payload)
+    return JournalRecord(offset, end, kind, payload)
 
 
 Entry = tuple[bytes, int, int]
@@ -228,7 +228,7 @@ def read_header(path: Path, data: bytes, cluster: str, node: str) -> tuple[Heade
     """Return the header and the offset of the first record. Raises ``RaftError`` if the file is not this node's."""
     try:
         header, begin = decode_header(data)
-    except UnknownVersion as error:
+    except UnknownJournalVersion as error:
         raise RaftError(
             f"The journal {path} cannot be used: {error}.",
             exit_code=EXIT_WRONG_SETUP,
@@ -266,7 +266,7 @@ def replay(path: Path, data: bytes, begin: int, salt: bytes) -> Replayed:
     return replayed
 
 
-def _take(replayed: Replayed, record: Record) -> None:
+def _take(replayed: Replayed, record: JournalRecord) -> None:
     """Apply one record. Raises ``Damaged`` if it contradicts earlier ones."""
     if record.kind is RecordType.ENTRY:
         command, index, term = decode_entry(record.payload)

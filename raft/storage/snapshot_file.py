@@ -42,7 +42,7 @@ class SnapshotDamaged(Exception):
     """The file is not a complete snapshot of this cluster; the message says why."""
 
 
-class UnknownVersion(SnapshotDamaged):
+class UnknownSnapshotVersion(SnapshotDamaged):
     """A newer version of this program wrote the snapshot."""
 
 
@@ -105,7 +105,7 @@ class SnapshotStore:
             header, digest = self._verified(self._path, size)
         except OSError as error:
             raise self._fault("read", error) from error
-        except UnknownVersion as error:
+        except UnknownSnapshotVersion as error:
             raise RaftError(
                 f"The snapshot {self._path} cannot be used: {error}.",
                 exit_code=EXIT_WRONG_SETUP,
@@ -329,7 +329,7 @@ def _decode_header(data: bytes) -> tuple[_Header, int]:
         raise SnapshotDamaged("it is not a snapshot")
     _, version, length = _START.unpack_from(data)
     if version != FILE_FORMAT:
-        raise UnknownVersion(describe_mismatch("it", version, FILE_FORMAT, FILE_FORMAT))
+        raise UnknownSnapshotVersion(describe_mismatch("it", version, FILE_FORMAT, FILE_FORMAT))
     end = _START.size + length
     if length > _HEADER_BYTES_MAX or len(data) < end + _CRC.size:
         raise SnapshotDamaged("its header is damaged")

@@ -16,7 +16,7 @@ from statistics import median
 from node.dns.message import read_name
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress
-from node.dns.tsig import Key, sign_request
+from node.dns.tsig import SharedKey, sign_request
 from node.zone.name import Name, from_text
 from tests.support.catalog_secondaries import ALLOW_KEY, CATALOG, CatalogSecondary, qdns, running
 from tests.support.netns import Lab
@@ -26,7 +26,7 @@ from tests.support.wait import wait_until
 from tests.support.writers import Client
 
 KINDS = ("bind", "knot", "powerdns")
-KEY = Key(from_text(TSIG_NAME), from_text("hmac-sha256"), base64.b64decode(TSIG_SECRET))
+KEY = SharedKey(from_text(TSIG_NAME), from_text("hmac-sha256"), base64.b64decode(TSIG_SECRET))
 HOST, FIRST_PORT = Lab.extra(2), 5_300
 POLL_S = 0.1
 """Seconds between two queries to a real secondary. Its lag appears longer by up to this time."""

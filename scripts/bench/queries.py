@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass, replace
 
 from node.dns import zone_chain
 from node.dns.message import opt_record
-from node.dns.query_types import Client
+from node.dns.query_types import QueryClient
 from node.dns.respond import respond
 from node.dns.worker.batch import SocketBatch
 from node.zone.dnssec.name_hash import hash_label
@@ -181,7 +181,7 @@ def _time_worker(table: AnswerTable, query: bytes) -> float | None:
     return min(times)
 
 
-def _time_main_process(zone_map: dict[Name, Zone], query: bytes, client: Client) -> float:
+def _time_main_process(zone_map: dict[Name, Zone], query: bytes, client: QueryClient) -> float:
     seen, times = view(zone_map), []
     for _ in range(_ROUNDS):
         zone_chain.cached_owner.cache_clear()  # an attacker would ask for other names
@@ -200,7 +200,7 @@ def _worker_timer(zone_map: dict[Name, Zone], queries: dict[str, bytes]) -> tupl
     return max((_time_worker(table, query) or 0.0, text) for text, query in queries.items())
 
 
-def _main_timer(client: Client) -> Timer:
+def _main_timer(client: QueryClient) -> Timer:
     return lambda zone_map, queries: max(
         (_time_main_process(zone_map, query, client), text) for text, query in queries.items()
     )
@@ -232,8 +232,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     timers = {
         "UDP worker": _worker_timer,
-        "main process, UDP": _main_timer(Client("192.0.2.1", "udp")),
-        "main process, TCP": _main_timer(Client("192.0.2.1", "tcp")),
+        "main process, UDP": _main_timer(QueryClient("192.0.2.1", "udp")),
+        "main process, TCP": _main_timer(QueryClient("192.0.2.1", "tcp")),
     }
     for place, timer in timers.items():
         worst_s, text, shape = _search(timer, arguments.seconds, random.Random(arguments.seed))

@@ -9,7 +9,7 @@ from node.metrics.counters import NodeCounters, ProbeSummary
 from node.monitoring.metrics import expose
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.model.command_types import ReportPush, SignZone
-from node.state.state import Receiver
+from node.state.state import ReceiverProgress
 from node.zone.name import from_text
 from raft.status import CertificateStatus
 from tests.node.api.conftest import KEYRING, NOW_MS, SEED, ZONE, FakeCluster, Peer
@@ -51,7 +51,9 @@ def everything() -> str:
         prober__summary=lambda: ProbeSummary(endpoints=3, overdue=2),
         counters=counters(),
         findings__counts={("no_quorum", "critical"): 1, ("node_unreachable", "warning"): 2},
-        notifier__status=lambda: (ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9)),),
+        notifier__status=lambda: (
+            ReceiverStatus("ops", "webhook", "hooks.example.net", ReceiverProgress(7, 9)),
+        ),
     )
     context.requests.count("GET", 200)
     return expose(context).decode()

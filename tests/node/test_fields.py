@@ -10,7 +10,7 @@ import pytest
 from node.util import fields
 from node.util.field_types import Duration, Word
 from node.util.fields import HIDDEN, Key, Spec
-from node.util.validation import Faults, Listed, Text, read
+from node.util.validation import DocumentErrors, Listed, Text, read
 
 
 class Login(Spec, frozen=True):
@@ -38,11 +38,11 @@ def test_written_form_is_read_again() -> None:
     data = fields.to_data(SHOP)
     login = {"user": "ann", "password": "hunter2"}
     assert {"name": "shop", "interval": "90s", "ports": [80], "tags": ["a"], "login": login} == data
-    assert read(Monitor, data | {"tags": "a"}, Faults()) == SHOP
+    assert read(Monitor, data | {"tags": "a"}, DocumentErrors()) == SHOP
 
 
 def test_all_errors_are_reported_with_keys_and_units() -> None:
-    faults = Faults()
+    faults = DocumentErrors()
     read(Monitor, {"name": "shop", "interval": "5ms", "revision": 1, "ports": [0], "login": {}}, faults)
     assert {
         ("interval",): "must be at least 100ms",
@@ -90,6 +90,6 @@ def test_a_reference_to_a_file_keeps_its_text() -> None:
     class Certificate(Spec, frozen=True):
         file: Annotated[Annotated[Path, Text(Path, str)] | None, Key("PEM file")] = None
 
-    certificate = read(Certificate, {"file": "tls/a.pem"}, Faults())
+    certificate = read(Certificate, {"file": "tls/a.pem"}, DocumentErrors())
     assert Certificate(Path("tls/a.pem")) == certificate
     assert {"file": "tls/a.pem"} == fields.to_data(certificate)

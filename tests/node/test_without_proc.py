@@ -55,11 +55,11 @@ def test_the_socket_where_they_meet() -> None:
 def test_a_process_is_known_by_its_words(tmp_path: Path) -> None:
     """``ps`` tells them: one with others is not ours, nor one that has ended."""
     words = (sys.executable, "-c", "import time; time.sleep(60)")
-    program = local_cluster.Program("sleeper", words, tmp_path / "pid", tmp_path / "log")
+    program = local_cluster.NodeProcess("sleeper", words, tmp_path / "pid", tmp_path / "log")
     child = program.start(tmp_path, {})
     try:
         assert child.pid == program.pid()
-        other = local_cluster.Program("other", (*words, "more"), tmp_path / "pid", tmp_path / "log")
+        other = local_cluster.NodeProcess("other", (*words, "more"), tmp_path / "pid", tmp_path / "log")
         assert other.pid() is None
         assert program.send(signal.SIGTERM)
         wait_until(lambda: program.pid() is None, "a zombie is none of ours")

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from raft.consensus.core import Core
-from raft.membership import Change, Membership
+from raft.membership import Membership, MembershipChange
 from raft.node import RaftNode
 from raft.proposal import Committed, Outcome
 from raft.settings import RaftSettings
@@ -149,7 +149,7 @@ class RaftCluster:
         assert driver is not None
         return driver.core
 
-    def change(self, by: str, change: Change) -> Outcome:
+    def change(self, by: str, change: MembershipChange) -> Outcome:
         return self.nodes[by].change_members(change).result(12)
 
     def propose(self, by: str, text: str) -> Outcome:
@@ -163,8 +163,8 @@ class RaftCluster:
     def voters(self, name: str) -> tuple[str, ...]:
         return self.nodes[name].status().voters
 
-    def add(self, name: str) -> Change:
-        return Change("add", name, self.addresses[name])
+    def add(self, name: str) -> MembershipChange:
+        return MembershipChange("add", name, self.addresses[name])
 
 
 def wait_for_voters(cluster: RaftCluster, *names: str) -> None:

@@ -10,7 +10,7 @@ from raft.consensus.election import DEGRADED_TIMEOUTS
 from raft.consensus.messages import TERM_STEP_MAX
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node
 from raft.consensus.timeouts import ELECTION_TIMEOUT_S
-from raft.membership import Change
+from raft.membership import MembershipChange
 from raft.network.frames import FRAME_BYTES_MAX
 from raft.proposal import Committed
 from tests.raft.nodes import RaftCluster
@@ -23,7 +23,7 @@ def add_replica(cluster: FaultFreeCluster, name: str) -> None:
     leader = cluster.find_leader()
     cluster.fresh_machine(name, "replica")
     cluster.start(name)
-    change = Change("add", name, cluster.address(name), "replica")
+    change = MembershipChange("add", name, cluster.address(name), "replica")
     assert isinstance(cluster.outcome(cluster.change(leader, change)), Committed)
     cluster.run_until(cluster.now_s + 2.0)
 
@@ -33,7 +33,7 @@ def assert_leader_survives(folder: Path, messages: list[Message]) -> None:
     cluster = RaftCluster(folder)
     try:
         cluster.bootstrap("n1")
-        change = Change("add", "n2", cluster.addresses["n2"], "replica")
+        change = MembershipChange("add", "n2", cluster.addresses["n2"], "replica")
         assert isinstance(cluster.change("n1", change), Committed)
         replica = cluster.start("n2", "n1", replica="n2")
         wait_until(lambda: replica.status().ready, "the replica")

@@ -7,7 +7,7 @@ from typing import Any
 from node.state.model.command import Entry, encode
 from raft.consensus.pysyncobj_adapter import Node
 from raft.future import RaftFuture
-from raft.membership import Change
+from raft.membership import MembershipChange
 from raft.proposal import Committed, Outcome
 from tests.sim.network import NetworkConditions
 from tests.sim.records import put
@@ -48,7 +48,7 @@ class FaultFreeCluster(SimulatedCluster):
         self.in_node(name, lambda: self.propose_checked(driver, command, future, timeout_s))
         return future
 
-    def change(self, name: str, change: Change) -> RaftFuture:
+    def change(self, name: str, change: MembershipChange) -> RaftFuture:
         future: RaftFuture = RaftFuture()
         driver = self.driver(name)
         self.in_node(name, lambda: driver.dispatcher.change_members(change, future, 3.0))

@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable
 
 from raft.future import RaftFuture
-from raft.membership import Change
+from raft.membership import MembershipChange
 from raft.proposal import Committed, Outcome, Unknown
 from tests.sim.checker import Violation
 from tests.sim.simulation import SimulatedCluster
@@ -78,7 +78,7 @@ class Operators:
             if isinstance(outcome, Committed | Unknown) and machine.process is None:
                 cluster.start(name)
 
-        self._propose(Change("add", name, cluster.address(name), role), joined)  # type: ignore[arg-type]
+        self._propose(MembershipChange("add", name, cluster.address(name), role), joined)  # type: ignore[arg-type]
 
     def _remove(self) -> None:
         roles = self._cluster.checker.members()
@@ -94,11 +94,11 @@ class Operators:
             if isinstance(outcome, Committed):
                 self._cluster.after(SWITCH_OFF_S, lambda: self._cluster.switch_off(machine))
 
-        self._propose(Change("remove", name), removed)
+        self._propose(MembershipChange("remove", name), removed)
 
     def _lead(self) -> None:
         name = self._rng.choice(self._cluster.names)
-        self._propose(Change("lead", name), lambda _outcome: None)
+        self._propose(MembershipChange("lead", name), lambda _outcome: None)
 
     def _wipe(self) -> None:
         """Lose a disk, if all other nodes know the cluster. Two lost disks at a time are more than Raft survives."""
@@ -127,7 +127,7 @@ class Operators:
         if member is None or (member.role == "voter" and member.data_dir_id not in ("", self._lost_directory)):
             self._wiped = None
         elif member.role == "voter":
-            self._propose(Change("replace", name), lambda _outcome: None)
+            self._propose(MembershipChange("replace", name), lambda _outcome: None)
         else:
             self._bring_up_to_date(name)
 
@@ -142,7 +142,7 @@ class Operators:
 
     # --- asking ---------------------------------------------------------------------------------------
 
-    def _propose(self, change: Change, then: Callable[[Outcome], None]) -> None:
+    def _propose(self, change: MembershipChange, then: Callable[[Outcome], None]) -> None:
         """Ask a running voter."""
         cluster = self._cluster
         asked = [name for name in cluster.running() if cluster.checker.members().get(name) == "voter"]
@@ -172,7 +172,7 @@ class Operators:
 
         cluster.after(2 * TIMEOUT_S, fail)
 
-    def _check(self, change: Change, outcome: Outcome) -> None:
+    def _check(self, change: MembershipChange, outcome: Outcome) -> None:
         """A committed change is in the membership."""
         if not isinstance(outcome, Committed) or change.kind not in ("add", "remove"):
             return

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raft.consensus.timeouts import ELECTION_TIMEOUT_S
-from raft.membership import Change
+from raft.membership import MembershipChange
 from raft.proposal import Committed, NotCommitted
 from tests.sim.fault_free import NO_FAULTS, FaultFreeCluster, fault_free_cluster
 
@@ -117,7 +117,9 @@ def test_halted_node_does_not_vote() -> None:
         wait_for_halt(cluster, full)
         cluster.run_until(cluster.now_s + 0.1)
         sent = cluster.sent_by(full)
-        assert isinstance(cluster.outcome(cluster.change(leader, Change("remove", other))), NotCommitted)
+        assert isinstance(
+            cluster.outcome(cluster.change(leader, MembershipChange("remove", other))), NotCommitted
+        )
         cluster.crash(leader, power=True)
         cluster.run_until(cluster.now_s + 5.0)
         assert cluster.leader() is None
@@ -255,7 +257,7 @@ def test_snapshot_can_be_sent_after_its_name_could_not_be_synced(monkeypatch: py
         cluster.wait(lambda: cluster.leader() is not None)
         if cluster.leader() != leader:
             cluster.run_until(cluster.now_s + 0.5)
-            cluster.outcome(cluster.change(cluster.find_leader(), Change("lead", leader)))
+            cluster.outcome(cluster.change(cluster.find_leader(), MembershipChange("lead", leader)))
             cluster.wait(lambda: cluster.leader() == leader)
         cluster.start(name)
         wait_until_equal(cluster)
@@ -267,7 +269,7 @@ def test_learner_whose_disk_fills_near_the_end_gets_no_vote(monkeypatch: pytest.
         disk = cluster.fresh_machine("n2", "voter").disk
         with monkeypatch.context() as patch:
             patch.setattr("raft.consensus.membership_changes.BEHIND_MAX", -1)  # it has not caught up yet
-            added = cluster.change(leader, Change("add", "n2", cluster.address("n2")))
+            added = cluster.change(leader, MembershipChange("add", "n2", cluster.address("n2")))
             assert isinstance(cluster.outcome(added), Committed)
             cluster.start("n2")
             cluster.wait(lambda: any(cluster.driver(leader).core.engine.match_index.values()))
@@ -289,7 +291,7 @@ def test_halted_learner_gets_no_vote_when_it_connects_again(monkeypatch: pytest.
         disk = cluster.fresh_machine("n2", "voter").disk
         with monkeypatch.context() as patch:
             patch.setattr("raft.consensus.membership_changes.BEHIND_MAX", -1)  # it has not caught up yet
-            added = cluster.change(leader, Change("add", "n2", cluster.address("n2")))
+            added = cluster.change(leader, MembershipChange("add", "n2", cluster.address("n2")))
             assert isinstance(cluster.outcome(added), Committed)
             cluster.start("n2")
             cluster.wait(lambda: any(cluster.driver(leader).core.engine.match_index.values()))

@@ -11,7 +11,7 @@ from node.state import machine, snapshot
 from node.state.model.command import Entry
 from node.state.state import Refused
 from raft.errors import DiskFault
-from raft.membership import Change
+from raft.membership import MembershipChange
 from raft.proposal import Committed
 from raft.settings import PROGRAM_TAG
 from raft.state_comparison import INTERVAL_S, Divergence
@@ -123,7 +123,7 @@ def test_leader_steps_down_if_the_transfer_fails() -> None:
 def test_replica_repairs_itself() -> None:
     with cluster_to_damage() as cluster:
         cluster.fresh_machine("n4", "replica")
-        added = Change("add", "n4", cluster.address("n4"), "replica")
+        added = MembershipChange("add", "n4", cluster.address("n4"), "replica")
         assert isinstance(cluster.outcome(cluster.change(cluster.find_leader(), added)), Committed)
         cluster.start("n4")
         cluster.wait(lambda: all_agree(cluster))
@@ -269,7 +269,7 @@ def test_late_digest_of_a_replica_does_not_vouch_for_a_newer_snapshot() -> None:
     with cluster_to_damage() as cluster:
         leader = cluster.find_leader()
         cluster.fresh_machine("n4", "replica")
-        added = Change("add", "n4", cluster.address("n4"), "replica")
+        added = MembershipChange("add", "n4", cluster.address("n4"), "replica")
         assert isinstance(cluster.outcome(cluster.change(leader, added)), Committed)
         cluster.start("n4")
         sent = cluster.sent_by("n4")

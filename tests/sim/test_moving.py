@@ -3,12 +3,12 @@
 from typing import Any
 
 from raft.consensus.pysyncobj_adapter import Node
-from raft.membership import Change
+from raft.membership import MembershipChange
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
 from tests.support.sim.members import wait_for_data_dir_ids
 
 
-def change_members(cluster: FaultFreeCluster, requested: Change) -> None:
+def change_members(cluster: FaultFreeCluster, requested: MembershipChange) -> None:
     """Commit a membership change."""
     driver = cluster.driver(cluster.find_leader())
     cluster.wait(lambda: not driver.changes.is_pending)
@@ -22,7 +22,9 @@ def test_old_memberships_are_removed_by_snapshots() -> None:
     with fault_free_cluster(snapshot_entries=20) as cluster:
         wait_for_data_dir_ids(cluster)
         for number in range(40):
-            change_members(cluster, Change("add", cluster.followers()[0], f"127.0.0.1:{8000 + number}"))
+            change_members(
+                cluster, MembershipChange("add", cluster.followers()[0], f"127.0.0.1:{8000 + number}")
+            )
             cluster.write(cluster.find_leader(), 2)
         cluster.wait(
             lambda: all(len(cluster.driver(name).core.members.log._entries) < 25 for name in cluster.names)
@@ -36,7 +38,7 @@ def test_learner_is_promoted_only_after_its_snapshot() -> None:
         core = cluster.driver(leader).core
         cluster.write(leader, 60)
         cluster.wait(lambda: core.engine.base_index > 1)
-        change_members(cluster, Change("add", "n4", cluster.address("n4")))
+        change_members(cluster, MembershipChange("add", "n4", cluster.address("n4")))
         transport = cluster.network.transports[leader]
         send = transport.send
 
@@ -60,12 +62,12 @@ def test_node_added_again_starts_without_acknowledged_entries() -> None:
         node = cluster.peer(cluster.find_leader(), name)
         cluster.write(cluster.find_leader(), 5)
         cluster.wait(lambda: core.engine.match_index[node] > 5)
-        change_members(cluster, Change("remove", name))
+        change_members(cluster, MembershipChange("remove", name))
         cluster.crash(name, power=True)
         driver = cluster.driver(cluster.find_leader())
         cluster.wait(lambda: not driver.changes.is_pending)
         with cluster.in_turn(cluster.find_leader()):
-            assert driver.changes.propose(Change("add", name, cluster.address(name))) is not None
+            assert driver.changes.propose(MembershipChange("add", name, cluster.address(name))) is not None
         assert 0 == core.engine.match_index[node]
         assert node not in core.members.connected
 
@@ -79,7 +81,7 @@ def test_node_may_lead_until_its_removal_is_committed() -> None:
         for name in rest:
             cluster.network.block(old, name)
         with cluster.in_turn(old):
-            assert cluster.driver(old).changes.propose(Change("remove", gone)) is not None
+            assert cluster.driver(old).changes.propose(MembershipChange("remove", gone)) is not None
         cluster.wait(lambda: cluster.driver(gone).core.members.log.current.member(gone) is None, 1.0)
         cluster.crash(old, power=True)
         cluster.wait(

@@ -24,7 +24,7 @@ from node.api.http.json_encoding import as_dict, encode
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route, find_route
-from node.api.v1.models import BatchBody, Operation
+from node.api.v1.models import BatchBody, BatchOperation
 from node.api.v1.responses import write_response
 from node.responses.builders.zones import settings_row
 from node.responses.field_types import Row
@@ -116,7 +116,7 @@ def with_state(context: ApiContext, state: State) -> ApiContext:
     return replace(context, state=lambda: state)
 
 
-def _step(context: ApiContext, request: Request, operation: Operation) -> Step:
+def _step(context: ApiContext, request: Request, operation: BatchOperation) -> Step:
     """Return the command of an operation. Raises ``Problem``."""
     if "?" in operation.path:  # it would become a part of the name, and ``?dry_run=true`` would make a change
         raise Problem("invalid", "the path of an operation cannot have a query", "add it to /v1/batch itself")

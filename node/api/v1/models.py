@@ -103,7 +103,7 @@ class NodeBody(Body):
     role: Annotated[Literal["voter", "replica"], Meta(description="a replica serves and never votes")] = "voter"
 
 
-class Operation(Body):
+class BatchOperation(Body):
     """One write of ``/v1`` in a batch."""
 
     method: Literal["PUT", "PATCH", "DELETE", "POST"]
@@ -118,7 +118,7 @@ class Operation(Body):
 class BatchBody(Body):
     """Writes that are applied together, in this order, or not at all."""
 
-    operations: Annotated[list[Operation], Meta(min_length=1, max_length=OPERATIONS_MAX)]
+    operations: Annotated[list[BatchOperation], Meta(min_length=1, max_length=OPERATIONS_MAX)]
 
 
 class ReplaceBody(Body):

@@ -16,7 +16,7 @@ from node.responses.times import format_time
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.notification import NotificationError
-from node.state.state import Receiver, State
+from node.state.state import ReceiverProgress, State
 
 
 def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[NotifyStatus]:
@@ -24,7 +24,7 @@ def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> It
     usable = {receiver.name: receiver for receiver in context.receivers()}
     for name in keys:
         receiver = usable.get(name) or ReceiverStatus(name, "", "", None)
-        progress = receiver.progress or Receiver(0, 0)
+        progress = receiver.progress or ReceiverProgress(0, 0)
         problem = context.unreadable().get(("receiver", name), "")
         yield NotifyStatus(
             name=name,
@@ -41,7 +41,7 @@ def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> It
         )
 
 
-def _describe_progress(progress: Receiver | None) -> ReceiverCondition:
+def _describe_progress(progress: ReceiverProgress | None) -> ReceiverCondition:
     if progress is None:
         return "new"
     if progress.failures:

@@ -12,7 +12,7 @@ from node.api.http.request_body import read_named
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.sealed_tables import require_not_in_file
-from node.push.delivery import Replacement
+from node.push.delivery import PushReplacement
 from node.push.errors import PushError
 from node.responses.builders.push import iter_target_statuses
 from node.responses.push import PushChange, PushDiff, Records, TargetStatus
@@ -81,7 +81,7 @@ async def diff_rows(context: ApiContext, target: str) -> list[PushChange]:
     return [_show_change(zone, change) for zone, change in changes or ()]
 
 
-def _show_change(zone: Name, change: Replacement) -> PushChange:
+def _show_change(zone: Name, change: PushReplacement) -> PushChange:
     return PushChange(
         zone=plain(zone),
         name=plain(change.name),

@@ -13,7 +13,7 @@ from node.api.v1.models import RecordsBody
 from node.health.service import canonical_address
 from node.responses.plans import AppliedPlan, PlanRow
 from node.state.changes.plan import Plan, TooManyDifferences
-from node.state.changes.record_changes import Selection, plan_change
+from node.state.changes.record_changes import RecordSelection, plan_change
 from node.state.state import State
 from node.util.cancellation import raise_if_cancelled
 from node.zone.rrset import AAAA, A
@@ -52,7 +52,7 @@ def plan_records(state: State, body: RecordsBody) -> Plan:
             read_rdatas(type_, [text], zone, f"/{key}")[0] if type_ and text else None
             for key, text in (("data", body.data), ("new_data", body.new_data))
         )
-        selection = Selection(zone, body.name.lower().removesuffix("."), type_, old)
+        selection = RecordSelection(zone, body.name.lower().removesuffix("."), type_, old)
         return plan_change(state, selection, new, body.new_ttl, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error), "select fewer records: add a zone or a name") from None

@@ -22,7 +22,7 @@ from node.responses.stats import (
 )
 from node.responses.times import format_time
 from node.stats.database import Topic
-from node.stats.reader import Question
+from node.stats.reader import TrafficQuestion
 from node.stats.samples import DAY_S, RCODES
 from node.zone.name import is_within, plain
 from node.zone.rrset import type_to_text
@@ -36,10 +36,10 @@ _FILTERS = (
 )
 
 
-def _read_filters(context: ApiContext, request: Request) -> Question:
+def _read_filters(context: ApiContext, request: Request) -> TrafficQuestion:
     state, zone_text = context.state(), request.query.get("zone")
     zone = None if zone_text is None else names.named_zone(state, zone_text).name
-    return Question(
+    return TrafficQuestion(
         context.cluster.now_ms() // 1000,
         zones=visible_zones(state, zone),
         name=read_name_pattern(request).removesuffix("."),
@@ -175,7 +175,7 @@ async def get_last_queried(context: ApiContext, request: Request) -> Response:
 async def get_own_report(context: ApiContext, request: Request) -> Response:
     """Answer another node's question about the traffic of this one."""
     try:
-        question = msgspec.json.decode(request.query.get("question", ""), type=Question)
+        question = msgspec.json.decode(request.query.get("question", ""), type=TrafficQuestion)
     except msgspec.DecodeError as error:
         raise Problem("bad_request", f"the question is invalid: {error}", "read /v1/stats") from None
     report = await read_own_report(context, question)

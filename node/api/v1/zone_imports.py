@@ -26,7 +26,7 @@ from node.imports.services import iter_steps
 from node.imports.zone_file import TRIED_CHANGES_MAX
 from node.imports.zones import (
     ZoneFile,
-    ZonePlan,
+    ZoneImportPlan,
     ZonesPlanner,
     build_reports,
     class_steps,
@@ -74,7 +74,12 @@ async def put_files(context: ApiContext, request: Request) -> Response:
 
 
 async def _apply_all(
-    context: ApiContext, request: Request, plans: list[ZonePlan], refused: dict[str, str], *, is_dry_run: bool
+    context: ApiContext,
+    request: Request,
+    plans: list[ZoneImportPlan],
+    refused: dict[str, str],
+    *,
+    is_dry_run: bool,
 ) -> Response:
     """Propose the changes of all zones unless it is a dry run. Raises ``Problem``."""
     if refused and not is_dry_run:
@@ -120,7 +125,7 @@ async def _find_missing_addresses(
     return await asyncio.to_thread(list_missing_addresses, context.state(), zones, first_lookups)
 
 
-def _require_service_rights(context: ApiContext, request: Request, plans: list[ZonePlan]) -> None:
+def _require_service_rights(context: ApiContext, request: Request, plans: list[ZoneImportPlan]) -> None:
     """Refuse early what the last entry would be refused for: staged zones stay until they expire. Raises ``Problem``."""
     with translate_import_refusal():
         steps = class_steps(context.state(), plans) + list(iter_steps([plan.services for plan in plans]))
@@ -130,8 +135,8 @@ def _require_service_rights(context: ApiContext, request: Request, plans: list[Z
 
 
 def _try_all(
-    context: ApiContext, request: Request, plans: list[ZonePlan], refused: dict[str, str]
-) -> list[ZonePlan]:
+    context: ApiContext, request: Request, plans: list[ZoneImportPlan], refused: dict[str, str]
+) -> list[ZoneImportPlan]:
     """Run the import on copies of the State. Return the plans that pass, and add the others to ``refused``.
 
     Raises ``Problem`` if zones are only refused together, as by the quota of a client.
@@ -153,7 +158,7 @@ def _try_all(
     return passed
 
 
-def _plan_all(state: State, request: Request) -> tuple[list[ZonePlan], dict[str, str]]:
+def _plan_all(state: State, request: Request) -> tuple[list[ZoneImportPlan], dict[str, str]]:
     """Compare all zones with their files; return the reasons for those that cannot be imported. Raises ``Problem``."""
     planner = ZonesPlanner(
         state, zone_files.start_counting(state, request.identity), _read_service_names(request.body)
@@ -174,7 +179,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[ZonePlan], dict[str,
     return planner.finish(), planner.refused
 
 
-def _iter_commands(state: State, plans: list[ZonePlan]) -> Iterator[BatchCommand]:
+def _iter_commands(state: State, plans: list[ZoneImportPlan]) -> Iterator[BatchCommand]:
     """Yield the commands of an import. Raises ``Problem``."""
     with translate_import_refusal():
         yield from iter_commands(state, plans)

@@ -11,7 +11,7 @@ import click
 
 from node.cli.errors import ExitCode, Failure
 from node.cli.machine import local_cluster
-from node.cli.machine.local_cluster import LocalCluster, Member, Ready
+from node.cli.machine.local_cluster import LocalCluster, LocalNode, Ready
 from node.cli.main import Group
 from node.cli.options import CONFIG, complete_nodes, daemon_options, output_options
 from node.cli.output import Column
@@ -115,7 +115,7 @@ def _show_started(session: Session, nodes: LocalCluster, ready: Ready, *, detach
     out.flush()
 
 
-def _host(member: Member) -> str:
+def _host(member: LocalNode) -> str:
     return member.api.partition("://")[2].rpartition(":")[0] or member.api
 
 
@@ -152,7 +152,7 @@ def status(session: Session) -> None:
     session.out.rows(rows, columns, lambda row: str(row["name"]))
 
 
-def _row(member: Member) -> dict[str, object]:
+def _row(member: LocalNode) -> dict[str, object]:
     pid, started_s = member.program.pid(), member.program.started_s()
     uptime_s = max(0, int(now_s() - started_s)) if pid is not None and started_s is not None else None
     return {
@@ -216,11 +216,11 @@ def logs(session: Session, node: str | None, follow: bool, lines: int) -> None:
         time.sleep(FOLLOW_S)
 
 
-def _log_size(member: Member) -> int:
+def _log_size(member: LocalNode) -> int:
     return member.program.log_path.stat().st_size if member.program.log_path.exists() else 0
 
 
-def _print_new_lines(session: Session, member: Member, position: int, width: int) -> int:
+def _print_new_lines(session: Session, member: LocalNode, position: int, width: int) -> int:
     """Print the complete lines that came after a position in the log; return the new position."""
     if _log_size(member) <= position:
         return position

@@ -18,7 +18,7 @@ from node.cli.writes import change_line
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
-    from node.cli.client import Answer
+    from node.cli.client import NodeReply
 
 
 def show(entry: Json, out: Printer) -> None:
@@ -292,7 +292,7 @@ def _follow(
         index = 0 if answer.value.get("next") else answer.index
 
 
-def _request_until_answered(session: Session, params: dict[str, str]) -> "Answer":
+def _request_until_answered(session: Session, params: dict[str, str]) -> "NodeReply":
     """Request events until a node answers. Raises ``Failure``."""
     has_printed = False
     while True:

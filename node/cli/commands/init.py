@@ -35,7 +35,7 @@ from node.cli.machine.join_token import create_join_token, join_command
 from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE
 from node.cli.session import Session
-from node.config.machine import Machine, created_mark, for_machine
+from node.config.machine import LocalMachine, created_mark, for_machine
 from node.config.model import Config
 from node.config.nodes import API_PORT, DNS_PORT, RAFT_PORT
 from node.config.toml import toml_value
@@ -379,7 +379,7 @@ def _create_first_node(
     say(f"Keep a copy of {installation.directory / 'secrets/encryption'} with your backups.")
 
 
-def _rehearsal_options(machine: Machine, installation: Installation, number: int) -> str:
+def _rehearsal_options(machine: LocalMachine, installation: Installation, number: int) -> str:
     """Return the options with which a further node runs on the next loopback address of this machine."""
     if not machine.host.startswith("127.") or is_host_name(machine.host):
         return ""

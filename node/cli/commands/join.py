@@ -41,7 +41,7 @@ from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE
 from node.cli.output import Json, write_stderr
 from node.cli.session import Session
-from node.config.machine import Machine, for_machine
+from node.config.machine import LocalMachine, for_machine
 from node.config.nodes import API_PORT, is_own_host
 from node.config.secret import SecretError
 from node.util.addresses import host_of, is_host_name, parse_node_address, port_of
@@ -73,7 +73,7 @@ class _VoterSocket(ssl.SSLSocket):
             raise refused_certificate("it does not belong to a voter")
 
 
-class Voter:
+class ContactVoter:
     """The node through which this machine joins. It has proved that it is a voter under the CA of the token."""
 
     def __init__(self, address: str, token: JoinTokenText) -> None:
@@ -178,7 +178,7 @@ def join(
             installation.start()
             installation.wait_ready(name)
     else:
-        name = _join(installation, Voter(voter_address, token), token, options)
+        name = _join(installation, ContactVoter(voter_address, token), token, options)
     attempt_path.unlink()
     if options.no_start:
         session.out.line(f"{name} was added to the cluster. Start it: {installation.start_command}")
@@ -195,7 +195,9 @@ def _read_token(session: Session, text: str | None) -> JoinTokenText:
     return parse_join_token(text)
 
 
-def _join(installation: Installation, voter: Voter, token: JoinTokenText, options: MachineOptions) -> str:
+def _join(
+    installation: Installation, voter: ContactVoter, token: JoinTokenText, options: MachineOptions
+) -> str:
     """Become a member, write the files and start the node; return its name. Raises ``Failure``."""
     machine = installation.machine(options, voter.own_address)
     dns_port = options.dns_port or voter.dns_port
@@ -240,7 +242,7 @@ def _join(installation: Installation, voter: Voter, token: JoinTokenText, option
     return machine.name
 
 
-def _describe(machine: Machine) -> Json:
+def _describe(machine: LocalMachine) -> Json:
     return {
         "name": machine.name,
         "raft": machine.raft,
@@ -254,7 +256,7 @@ def _describe(machine: Machine) -> Json:
 
 def _files(
     installation: Installation,
-    machine: Machine,
+    machine: LocalMachine,
     dns_port: int,
     admission: Json,
     raft_key: bytes,
@@ -304,7 +306,11 @@ def _leftovers(files: dict[Path, NewFile], name: str) -> Iterator[Path]:
 
 
 def _cancel(
-    installation: Installation, voter: Voter, credentials: Json, machine: Machine, files: dict[Path, NewFile]
+    installation: Installation,
+    voter: ContactVoter,
+    credentials: Json,
+    machine: LocalMachine,
+    files: dict[Path, NewFile],
 ) -> str:
     """Undo a join that has failed, if the cluster agrees; return what the operator can do next."""
     try:

@@ -75,7 +75,7 @@ class Move:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class OperatorStep:
     """Something that the operator must do, with its shell commands."""
 
     text: str
@@ -145,13 +145,13 @@ def _prepare(session: Session, move: Move, status: Json) -> None:
     steps = [
         *_access_steps(session, move, others),
         *_quorum_steps(others),
-        Step(f"Stop {name}. On its machine:", ["systemctl stop quorumdns"]),
-        Step(
+        OperatorStep(f"Stop {name}. On its machine:", ["systemctl stop quorumdns"]),
+        OperatorStep(
             f"Give the machine the address {new}. For another machine, install quorumdns there and move {HOME} and the "
             "data directory (/var/lib/quorumdns) to it. Never start the old copy again."
         ),
         *_certificate_steps(session, move, status),
-        Step(
+        OperatorStep(
             f"Change the addresses in the configuration of {name}, and start it. On its machine:",
             [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl start quorumdns"],
         ),
@@ -159,11 +159,11 @@ def _prepare(session: Session, move: Move, status: Json) -> None:
     sharing = [row["name"] for row in others if row["has_shared_config"]]
     if sharing:
         text = f"Change the configuration of {_listed(sharing)}, one at a time and while all are ready. On each of them:"
-        steps.append(Step(text, [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl restart quorumdns"]))
+        steps.append(OperatorStep(text, [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl restart quorumdns"]))
     if sharing or move.node["has_shared_config"]:
         text = f"If you keep other copies of {CONFIG_NAME}, change them. Beside each copy:"
-        steps.append(Step(text, [f"{edit} {CONFIG_NAME}"]))
-    steps.append(Step(f"Finish the move here, when {name} is ready:", [again]))
+        steps.append(OperatorStep(text, [f"{edit} {CONFIG_NAME}"]))
+    steps.append(OperatorStep(f"Finish the move here, when {name} is ready:", [again]))
     if move.node["configured_raft"] == move.new_raft or move.node["state"] != "ready":
         state = ": ".join(filter(None, (move.node["state"], move.node["error"])))
         headline = f"{name} is not ready at {new} ({state}). The steps from {old} to {new} are:"
@@ -180,33 +180,33 @@ def _substitution(old: str, new: str) -> str:
     return rf"s/\b{pattern}\b/{new}/g"
 
 
-def _access_steps(session: Session, move: Move, others: Sequence[Json]) -> Iterator[Step]:
+def _access_steps(session: Session, move: Move, others: Sequence[Json]) -> Iterator[OperatorStep]:
     """Yield the steps on other machines that know the node by its address."""
     if others:
         ports = {port_of(row["raft"]) for row in (move.node, *others) if row["raft"]}
         ports |= {urlsplit(row["api"]).port or 0 for row in (move.node, *others)} - {0}
-        yield Step(
+        yield OperatorStep(
             f"In the firewalls, allow TCP ports {_listed([str(port) for port in sorted(ports)])} in both directions between "
             f"{move.new} and the other nodes ({_listed([row['name'] for row in others])})."
         )
-    yield Step(
+    yield OperatorStep(
         f"Open DNS (UDP and TCP) at {move.new}. Allow {move.new} wherever {move.old} is allowed: at endpoints with health "
         "checks, at push targets, and at the primaries of secondary zones."
     )
     secondaries = sorted({row["secondary"] for row in session.client.items("/v1/secondaries")})
     secondaries_text = f" ({_listed(secondaries)})" if secondaries else ", if there are any"
-    yield Step(f"Add {move.new} as a primary on the secondaries{secondaries_text}.")
+    yield OperatorStep(f"Add {move.new} as a primary on the secondaries{secondaries_text}.")
 
 
-def _quorum_steps(others: Sequence[Json]) -> Iterator[Step]:
+def _quorum_steps(others: Sequence[Json]) -> Iterator[OperatorStep]:
     absent = [row["name"] for row in others if row["member_role"] == "voter" and row["state"] != "ready"]
     if absent:
-        yield Step(
+        yield OperatorStep(
             f"Make {_listed(absent)} ready first: without a majority, changes and failover stop during the move."
         )
 
 
-def _certificate_steps(session: Session, move: Move, status: Json) -> Iterator[Step]:
+def _certificate_steps(session: Session, move: Move, status: Json) -> Iterator[OperatorStep]:
     """Renew the certificate of the API if the key of its CA is here, and yield what is left to do."""
     if not move.needs_certificate:
         return
@@ -224,7 +224,7 @@ def _certificate_steps(session: Session, move: Move, status: Json) -> Iterator[S
     path = config_path(session.settings.config, session.environ)
     files = None if path is None or session.settings.dry_run else _renew_certificate(path, move)
     if path is None or files is None:
-        yield Step(
+        yield OperatorStep(
             f"Give {move.name} an API certificate that also names {move.new}. If it is from the cluster's CA, run this "
             f"beside {CA_KEY}, and copy the files that it names:",
             [f"qdns cert renew {move.name} --api-host {move.new}"],
@@ -233,7 +233,7 @@ def _certificate_steps(session: Session, move: Move, status: Json) -> Iterator[S
     folder = path.absolute().parent
     names = shlex.join(str(file.relative_to(folder)) for file in (files.cert, files.key))
     unpack = f"tar -x --no-same-owner -C {HOME} && chown -R quorumdns: {HOME}"
-    yield Step(
+    yield OperatorStep(
         f"{files.cert} now also names {move.new}. Copy it to {move.name}. Here:",
         [f"tar -C {shlex.quote(str(folder))} -c {names} | ssh root@{move.new} {shlex.quote(unpack)}"],
     )
@@ -278,22 +278,22 @@ def _finish(session: Session, move: Move) -> int:
     return ExitCode.DONE
 
 
-def _last_steps(move: Move, servers: Sequence[str], left: Sequence[str]) -> Iterator[Step]:
+def _last_steps(move: Move, servers: Sequence[str], left: Sequence[str]) -> Iterator[OperatorStep]:
     old, new = move.old, move.new
     if servers:
-        yield Step(f"At the registrar, change the glue records of {_listed(servers)} to {new}.")
+        yield OperatorStep(f"At the registrar, change the glue records of {_listed(servers)} to {new}.")
     else:
-        yield Step(
+        yield OperatorStep(
             f"No name server in your zones had the address {old}. If {move.name} has a name elsewhere, or a public "
             "address behind NAT, change it there and at the registrar."
         )
     if left:
-        yield Step(
+        yield OperatorStep(
             f"These names still have the address {old}: {_listed(left)}. If they have moved too:",
             [f"qdns record replace {move.record_type} {old} {new}"],
         )
-    yield Step(f"Give monitoring and API clients the new URL, {move.node['api']}.")
-    yield Step(f"Remove {old} from firewalls, secondaries and other lists of allowed addresses.")
+    yield OperatorStep(f"Give monitoring and API clients the new URL, {move.node['api']}.")
+    yield OperatorStep(f"Remove {old} from firewalls, secondaries and other lists of allowed addresses.")
 
 
 def _find_records(session: Session, type_: str, data: str) -> list[Json]:
@@ -316,7 +316,7 @@ def _listed(names: Sequence[str]) -> str:
     return ", ".join(names[:NAMES_SHOWN_MAX]) + more
 
 
-def _show(session: Session, headline: str, steps: Sequence[Step], *, is_done: bool) -> None:
+def _show(session: Session, headline: str, steps: Sequence[OperatorStep], *, is_done: bool) -> None:
     out = session.out
     if not out.is_for_people:
         rows = [{"text": step.text, "commands": list(step.commands)} for step in steps]

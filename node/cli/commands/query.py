@@ -14,7 +14,7 @@ from node.cli.main import Command
 from node.cli.options import LogIndex, client_options, complete_services
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
-from node.dns_client import BadResponse, LookupFailed, Record, ask, rcode_to_text, resolve_name_servers
+from node.dns_client import BadResponse, LookupFailed, ResponseRecord, ask, rcode_to_text, resolve_name_servers
 from node.util.addresses import host_of, port_of, read_plain
 from node.zone.name import BadName, from_text, plain, to_text
 from node.zone.rrset import BadRdata, rdata_to_text, type_from_text, type_to_text
@@ -97,7 +97,7 @@ def _reason(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-def _record_row(record: Record) -> Json:
+def _record_row(record: ResponseRecord) -> Json:
     return {
         "name": to_text(record.name),
         "ttl": record.ttl,

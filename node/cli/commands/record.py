@@ -50,7 +50,7 @@ _ZONE = click.option(
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class ListedRecord:
     """A record with its RRset."""
 
     rrset: Json
@@ -86,7 +86,7 @@ def _lease(row: Json) -> str:
     return f"lease {row['lease_s']} s, {int(row.get('lease_left_s') or 0)} s left"
 
 
-def _record_note(record: "Record") -> str:
+def _record_note(record: "ListedRecord") -> str:
     """Return the note of the RRset, with the record's own lease."""
     leases = [lease for lease in record.rrset.get("record_leases") or () if lease["rdata"] == record.rdata]
     return "; ".join(part for part in (*map(_lease, leases), note(record.rrset)) if part)
@@ -438,7 +438,7 @@ def write_rrsets(out: Printer, rrsets: Iterable[Json]) -> None:
         return
     records = []
     for rrset in rrsets:
-        records += [Record(rrset, rdata) for rdata in rrset["rdatas"]]
+        records += [ListedRecord(rrset, rdata) for rdata in rrset["rdatas"]]
     if out.format == "name":
         keys = dict.fromkeys(f"{row.rrset['name']} {row.rrset['type']}" for row in records)
         for key in keys:

@@ -25,7 +25,7 @@ from node.cli.machine.atomic_files import PRIVATE, NewFile, create_folder, remov
 from node.cli.options import combine_options
 from node.cli.output import Json, Printer
 from node.config.errors import ConfigError
-from node.config.machine import Machine
+from node.config.machine import LocalMachine
 from node.config.model import Config
 from node.config.nodes import API_PORT, RAFT_PORT, is_own_address
 from node.config.parse import Source
@@ -161,7 +161,7 @@ class Installation:
         out.line(f"  stop:  qdns cluster down{self.config_option}")
         out.line(f"  start: {self.start_command}")
 
-    def machine(self, options: MachineOptions, detect_address: Callable[[], str]) -> Machine:
+    def machine(self, options: MachineOptions, detect_address: Callable[[], str]) -> LocalMachine:
         """Return the node that the options describe. Raises ``Failure``."""
         name = options.name or socket.gethostname().partition(".")[0].lower()
         if not WORD.fullmatch(name) or "." in name:
@@ -183,9 +183,9 @@ class Installation:
                 f"{host} is not an address of this machine", f"correct --address; behind NAT, add --bind {own}"
             )
         api_port = options.api_port or API_PORT
-        return Machine(name, raft, api_port, bind, options.site or "", self.data_root, self.uses_systemd)
+        return LocalMachine(name, raft, api_port, bind, options.site or "", self.data_root, self.uses_systemd)
 
-    def require_unused(self, machine: Machine) -> None:
+    def require_unused(self, machine: LocalMachine) -> None:
         """Refuse to set up a node over the files or data of another one. Raises ``Failure``."""
         data_dir = self.data_root / machine.name
         if self.config_path.exists():
@@ -201,7 +201,7 @@ class Installation:
                 f"the path {self._socket(machine.name)} is too long for a Unix socket", "use a shorter --out"
             )
 
-    def require_free_ports(self, machine: Machine, dns_port: int) -> None:
+    def require_free_ports(self, machine: LocalMachine, dns_port: int) -> None:
         """Refuse addresses on which the node could not listen. Raises ``Failure``.
 
         This matters most for the second node: if it got its vote and then ended, the first would have no majority.

@@ -36,7 +36,7 @@ PROC = Path("/proc")
 
 
 @dataclass(frozen=True, slots=True)
-class Program:
+class NodeProcess:
     """A process with its command, pid file and log file."""
 
     name: str
@@ -160,8 +160,8 @@ def reap(pid: int = -1) -> int | None:
 
 
 def stop_all(
-    programs: Sequence[Program], timeout_s: float, stop_signal: signal.Signals = signal.SIGTERM
-) -> list[Program]:
+    programs: Sequence[NodeProcess], timeout_s: float, stop_signal: signal.Signals = signal.SIGTERM
+) -> list[NodeProcess]:
     """Stop programs with ``stop_signal``, after the timeout with SIGKILL. Return those that needed SIGKILL."""
     for program in programs:
         program.send(stop_signal)
@@ -175,7 +175,7 @@ def stop_all(
     return remaining
 
 
-def _wait_ended(programs: Sequence[Program], timeout_s: float) -> list[Program]:
+def _wait_ended(programs: Sequence[NodeProcess], timeout_s: float) -> list[NodeProcess]:
     """Wait for programs to end; return those that still run after the timeout."""
     deadline_s = time.monotonic() + timeout_s
     running = list(programs)
@@ -200,7 +200,7 @@ NO_FILE = "no cluster.toml found in this directory"
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class LocalNode:
     """A node and its process."""
 
     name: str
@@ -208,7 +208,7 @@ class Member:
     dns: tuple[str, ...]
     listens: tuple[tuple[str, str], ...]
     """Addresses to listen on: (``udp`` or ``tcp``, ``ip:port``)."""
-    program: Program
+    program: NodeProcess
     data_dir: Path
 
 
@@ -226,7 +226,7 @@ class LocalCluster:
 
     def __init__(
         self,
-        members: Sequence[Member],
+        members: Sequence[LocalNode],
         directory: Path,
         environ: Mapping[str, str],
         ca: Path | None = None,
@@ -238,7 +238,7 @@ class LocalCluster:
         """Directory for pid files, logs and the lock."""
         self._environ = environ
 
-    def member(self, name: str) -> Member:
+    def member(self, name: str) -> LocalNode:
         """Return the node with this name. Raises ``Failure``."""
         for member in self.members:
             if member.name == name:
@@ -246,7 +246,7 @@ class LocalCluster:
         names = ", ".join(member.name for member in self.members)
         raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
 
-    def running(self) -> list[Member]:
+    def running(self) -> list[LocalNode]:
         """Return the running nodes."""
         return [member for member in self.members if member.program.pid() is not None]
 
@@ -263,7 +263,7 @@ class LocalCluster:
                 ) from None
             yield
 
-    def start(self, members: Sequence[Member]) -> None:
+    def start(self, members: Sequence[LocalNode]) -> None:
         """Start nodes. Raises ``Failure`` if an address is in use."""
         unavailable: list[str] = []
         for member in members:
@@ -278,7 +278,7 @@ class LocalCluster:
         for member in members:
             member.program.start(_code_directory(), self._environ)
 
-    def restart(self, member: Member) -> None:
+    def restart(self, member: LocalNode) -> None:
         """Start a node again; its UDP workers keep answering meanwhile. Raises ``Failure`` as ``start`` does."""
         if member.program.pid() is None:
             self.start([member])
@@ -289,7 +289,7 @@ class LocalCluster:
 
     def wait_ready(
         self,
-        members: Sequence[Member],
+        members: Sequence[LocalNode],
         timeout_s: float = START_TIMEOUT_S,
         is_interrupted: Callable[[], bool] = lambda: False,
     ) -> Ready:
@@ -314,14 +314,14 @@ class LocalCluster:
             hint="qdns cluster logs",
         )
 
-    def _require_alive(self, members: Sequence[Member]) -> None:
+    def _require_alive(self, members: Sequence[LocalNode]) -> None:
         reap()
         dead = [member for member in members if member.program.pid() is None]
         if dead:
             names = ", ".join(member.name for member in dead)
             raise Failure(f"{names} stopped right after starting", ExitCode.UNREACHABLE, facts=log_facts(dead))
 
-    def stop(self, members: Sequence[Member] | None = None) -> list[Member]:
+    def stop(self, members: Sequence[LocalNode] | None = None) -> list[LocalNode]:
         """Stop nodes, all by default; return those that were running."""
         running = [member for member in members or self.members if member.program.pid() is not None]
         stop_all([member.program for member in members or self.members], STOP_TIMEOUT_S)
@@ -330,7 +330,7 @@ class LocalCluster:
                 _stop_workers(member)
         return running
 
-    def kill(self, member: Member) -> bool:
+    def kill(self, member: LocalNode) -> bool:
         """Kill a node with SIGKILL; return False if it does not run."""
         was_running = member.program.send(signal.SIGKILL)
         stop_all([member.program], STOP_TIMEOUT_S)
@@ -350,7 +350,7 @@ class LocalCluster:
             time.sleep(POLL_S)
 
 
-def _stop_workers(member: Member) -> None:
+def _stop_workers(member: LocalNode) -> None:
     """Stop the UDP workers that a killed node has left."""
     from node.dns.worker.process import stop_orphans
 
@@ -386,14 +386,14 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
 
 def _member(
     node: "Node", path: Path, directory: Path, command: Sequence[str], environ: Mapping[str, str]
-) -> Member:
+) -> LocalNode:
     words = (*command, "run", "-c", str(path), "--node", node.name)
-    program = Program(node.name, words, directory / f"{node.name}.pid", directory / f"{node.name}.log")
+    program = NodeProcess(node.name, words, directory / f"{node.name}.pid", directory / f"{node.name}.log")
     listens = [("tcp", node.bind), ("tcp", node.api_listen)]
     for address in node.dns:
         listens += [("udp", address), ("tcp", address)]
     data_dir = load_config(path, environ, node.name).data_dir
-    return Member(node.name, node.api, node.dns, tuple(listens), program, data_dir)
+    return LocalNode(node.name, node.api, node.dns, tuple(listens), program, data_dir)
 
 
 def _code_directory() -> Path:
@@ -441,12 +441,12 @@ def _get(url: str, api_token: str | None, ca: Path | None) -> "requests.Response
         return None
 
 
-def _is_ready(member: Member, api_token: str | None, ca: Path | None) -> bool:
+def _is_ready(member: LocalNode, api_token: str | None, ca: Path | None) -> bool:
     response = _get(f"{member.api}/readyz", api_token, ca)
     return response is not None and response.status_code == 200
 
 
-def _leader(members: Sequence[Member], api_token: str | None, ca: Path | None) -> str | None:
+def _leader(members: Sequence[LocalNode], api_token: str | None, ca: Path | None) -> str | None:
     """Return the leader if a node knows it, an empty name without a valid token, and otherwise None."""
     is_refused = False
     for member in members:
@@ -463,7 +463,7 @@ def _leader(members: Sequence[Member], api_token: str | None, ca: Path | None) -
     return "" if is_refused else None
 
 
-def log_facts(members: Sequence[Member]) -> list[str]:
+def log_facts(members: Sequence[LocalNode]) -> list[str]:
     """Return the path and the last lines of each log, for an error."""
     facts = []
     for member in members:

@@ -204,7 +204,7 @@ _PROTOCOLS = (b"_tcp", b"_udp", b"_sctp", b"_dccp", b"_tls")
 
 
 @dataclass(frozen=True, slots=True)
-class Key:
+class EtcdKey:
     """A key: a name, perhaps with a type, and perhaps with the key of one of several records."""
 
     name: Name
@@ -216,7 +216,7 @@ class Key:
         return key_text(self.name, self.type, self.member)
 
 
-def read_key(raw: str) -> Key:
+def read_key(raw: str) -> EtcdKey:
     """Read a key from the raw path behind ``/v2/keys/``. Raises ``EtcdProblem``."""
     steps = [_step(raw, step) for step in raw.split("/") if step]
     if steps[:1] != [ROOT_STEP]:
@@ -232,8 +232,8 @@ def read_key(raw: str) -> Key:
         behind = steps[position + 1 :]
         if len(behind) > 1:
             raise EtcdProblem(INVALID_FIELD, f"/{raw}: at most one path segment can follow the type {step}")
-        return Key(_name(raw, labels), type_, behind[0] if behind else None)
-    return Key(_name(raw, labels))
+        return EtcdKey(_name(raw, labels), type_, behind[0] if behind else None)
+    return EtcdKey(_name(raw, labels))
 
 
 def key_text(name: Name, type_: int | None = None, member: str | None = None) -> str:
@@ -246,7 +246,7 @@ def key_text(name: Name, type_: int | None = None, member: str | None = None) ->
     return "/".join(["", ROOT_STEP, *steps])
 
 
-def srv_order_problem(key: Key) -> str | None:
+def srv_order_problem(key: EtcdKey) -> str | None:
     """Return a sentence when the steps of an SRV key are in the order of the name instead of reversed."""
     first = next(iter_labels(key.name), b"")
     if key.type != SRV or first not in _PROTOCOLS:

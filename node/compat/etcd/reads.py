@@ -24,7 +24,7 @@ from node.api.http.json_encoding import JSON
 from node.api.http.names import closest_zone
 from node.api.v1.rrsets import lease_left_s
 from node.compat.etcd import keys
-from node.compat.etcd.keys import EtcdProblem, Form, Key
+from node.compat.etcd.keys import EtcdKey, EtcdProblem, Form
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.state import State
 from node.util.cancellation import until_cancelled
@@ -48,7 +48,7 @@ class KeyTree:
         self._state = state
         self._shown = 0
 
-    def find(self, key: Key, *, recursive: bool = False) -> Node:
+    def find(self, key: EtcdKey, *, recursive: bool = False) -> Node:
         """Return the node of a key, a directory with its children. Raises ``EtcdProblem``."""
         if key.type is None:
             node = self._directory(key.name, recursive=recursive)
@@ -101,7 +101,7 @@ class KeyTree:
             node |= self._lease(LeaseKey(zone, rrset.name, rrset.type, rrset.rdatas[0]))
         return node
 
-    def rrset(self, key: Key) -> tuple[RRset | None, int]:
+    def rrset(self, key: EtcdKey) -> tuple[RRset | None, int]:
         """Return the RRset of a key, unless it is disabled, and the index of its name's last change."""
         zone = closest_zone(self._state, key.name)
         node = zone.node(key.name) if zone is not None else None
@@ -239,7 +239,7 @@ def headers(context: ApiContext, index: int) -> dict[str, str]:
 
 
 def written_node(
-    context: ApiContext, state: State, key: Key, value: str, index: int, ttl_s: int | None
+    context: ApiContext, state: State, key: EtcdKey, value: str, index: int, ttl_s: int | None
 ) -> Node:
     """Return the node of a key after the write at this log index."""
     # A write that changed nothing leaves the earlier index of the name in place.
@@ -247,7 +247,7 @@ def written_node(
     return node | (expiration(ttl_s, context.cluster.now_ms()) if ttl_s else {})
 
 
-def rrset_at(state: State, key: Key, index: int) -> tuple[RRset | None, int]:
+def rrset_at(state: State, key: EtcdKey, index: int) -> tuple[RRset | None, int]:
     """Return the RRset of a key and the index of its name's last change, right after the entry at this log index.
 
     (None, 0) if there was none, or if the zone's history is too short.
@@ -261,7 +261,7 @@ def rrset_at(state: State, key: Key, index: int) -> tuple[RRset | None, int]:
     return rrset, min(node.index or index, index)
 
 
-def find_change(state: State, key: Key, since: int, *, recursive: bool) -> Change | None:
+def find_change(state: State, key: EtcdKey, since: int, *, recursive: bool) -> Change | None:
     """Return the first change of the key at this log index or later, or None.
 
     Raises ``EtcdProblem`` if older changes may be missing.
@@ -277,7 +277,7 @@ def find_change(state: State, key: Key, since: int, *, recursive: bool) -> Chang
     return earliest[1] if earliest is not None else None
 
 
-def _in_zone(zone: Zone, key: Key, since: int, recursive: bool) -> tuple[int, Change] | None:
+def _in_zone(zone: Zone, key: EtcdKey, since: int, recursive: bool) -> tuple[int, Change] | None:
     if not zone.history or zone.history[-1].index < since:
         return None
     # A history that begins at serial 1 is taken as complete: the zone had no earlier changes.
@@ -293,7 +293,7 @@ def _in_zone(zone: Zone, key: Key, since: int, recursive: bool) -> tuple[int, Ch
     return None
 
 
-def _in_delta(delta: Delta, key: Key, recursive: bool) -> Change | None:
+def _in_delta(delta: Delta, key: EtcdKey, recursive: bool) -> Change | None:
     """Return the first watched change in a delta. A replaced RRset is both removed and added, and is reported as "set"."""
     if delta.expired:
         return _expired(delta, key, recursive)
@@ -309,7 +309,7 @@ def _in_delta(delta: Delta, key: Key, recursive: bool) -> Change | None:
     return None
 
 
-def _expired(delta: Delta, key: Key, recursive: bool) -> Change | None:
+def _expired(delta: Delta, key: EtcdKey, recursive: bool) -> Change | None:
     """Return the first watched lease that expired: of a key, or of a directory above or below it."""
     before = {(rrset.name, rrset.type): rrset for rrset in delta.removed}
     for lease in delta.expired:
@@ -330,7 +330,7 @@ def _expired(delta: Delta, key: Key, recursive: bool) -> Change | None:
     return None
 
 
-def _is_watched(rrset: RRset, key: Key, recursive: bool) -> bool:
+def _is_watched(rrset: RRset, key: EtcdKey, recursive: bool) -> bool:
     if rrset.type in GENERATED_TYPES:
         return False
     if key.type is not None:
@@ -367,7 +367,7 @@ def get_key(context: ApiContext, request: Request) -> Reply:
     return _watch(context, request, key, form)
 
 
-async def _watch(context: ApiContext, request: Request, key: Key, form: Form) -> Response:
+async def _watch(context: ApiContext, request: Request, key: EtcdKey, form: Form) -> Response:
     """Answer with the first change, or without a body after ``WATCH_S``. Raises ``Problem``."""
     since = form.wait_index if form.wait_index is not None else context.state().index + 1
     ends_s = time.monotonic() + WATCH_S

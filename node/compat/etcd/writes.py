@@ -18,7 +18,7 @@ from node.api.http.http_types import Proposal, Request
 from node.api.http.names import closest_zone, default_settings, named_zone
 from node.api.http.problem_details import Problem, refusal_problem
 from node.compat.etcd import keys, reads
-from node.compat.etcd.keys import EtcdProblem, Form, Key
+from node.compat.etcd.keys import EtcdKey, EtcdProblem, Form
 from node.compat.etcd.reads import Change, KeyTree, Node
 from node.state.apply.signing import own_rrsets
 from node.state.model.command import ChangeZone, ZoneSettings
@@ -35,7 +35,7 @@ HELIXDNS_TTL = 5
 class KeyWrite:
     """A write of a key with a record type, and what this node knows of its RRset."""
 
-    def __init__(self, context: ApiContext, key: Key, form: Form) -> None:
+    def __init__(self, context: ApiContext, key: EtcdKey, form: Form) -> None:
         """Look up the zone and the RRset of the key. Raises ``Problem`` if there is no zone."""
         assert key.type is not None
         self.context, self.key, self.type, self.form = context, key, key.type, form
@@ -231,7 +231,7 @@ class KeyWrite:
         return EtcdProblem(keys.COMPARE_FAILED, f"[{self.form.prev_index} != {index}]")
 
 
-def _put_directory(context: ApiContext, key: Key, form: Form) -> Proposal:
+def _put_directory(context: ApiContext, key: EtcdKey, form: Form) -> Proposal:
     """Create a directory, or renew its lease."""
     if key.name == ROOT and key.type is None:
         raise EtcdProblem(keys.ROOT_READ_ONLY, str(key))
@@ -256,7 +256,7 @@ def _put_directory(context: ApiContext, key: Key, form: Form) -> Proposal:
     return _directory_proposal(context, key, form, command, action)
 
 
-def _refresh_records(context: ApiContext, key: Key, form: Form) -> Proposal:
+def _refresh_records(context: ApiContext, key: EtcdKey, form: Form) -> Proposal:
     """Renew the lease of an RRset with several records."""
     write = KeyWrite(context, key, form)
     if key.member is not None or write.present is None:
@@ -270,7 +270,7 @@ def _refresh_records(context: ApiContext, key: Key, form: Form) -> Proposal:
 
 
 def _directory_proposal(
-    context: ApiContext, key: Key, form: Form, command: ChangeZone, action: str, index: int = 0
+    context: ApiContext, key: EtcdKey, form: Form, command: ChangeZone, action: str, index: int = 0
 ) -> Proposal:
     """Answer with the directory, without its children; ``index`` is that of its last change, if known."""
 
@@ -290,7 +290,7 @@ def _directory_proposal(
     return Proposal(command, answer, refuse)
 
 
-def _delete_directory(context: ApiContext, key: Key, form: Form, *, is_empty: bool) -> Proposal:
+def _delete_directory(context: ApiContext, key: EtcdKey, form: Form, *, is_empty: bool) -> Proposal:
     """Delete an empty directory, or with ``recursive=true`` one with everything below it, in one entry.
 
     A zone's own SOA and NS records stay.
@@ -331,7 +331,7 @@ def _delete_directory(context: ApiContext, key: Key, form: Form, *, is_empty: bo
     return Proposal(ChangeZone(zone.name, tuple(changes), leases=leases), answer)
 
 
-def _require_record(key: Key) -> None:
+def _require_record(key: EtcdKey) -> None:
     """Refuse a key that cannot hold a record. Raises ``EtcdProblem``."""
     if key.type is None:
         detail = f"{key}: the last path segment must be a record type in upper case, such as {key}/A"
@@ -370,7 +370,7 @@ def post_key(context: ApiContext, request: Request) -> Proposal:
         raise EtcdProblem(keys.NOT_FILE, f"{key}: post to the key of the type")
     # Like etcd's, the key has 20 digits, so that it also sorts correctly as text.
     member = f"{context.state().index + 1:020d}"
-    return KeyWrite(context, Key(key.name, key.type, member), form).put_member("create")
+    return KeyWrite(context, EtcdKey(key.name, key.type, member), form).put_member("create")
 
 
 @keys.etcd_route("DELETE", "/v2/keys/{key...}", "records:write", is_heavy=True)

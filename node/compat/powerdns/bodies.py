@@ -41,7 +41,7 @@ def _field_names(body: type[msgspec.Struct]) -> frozenset[str]:
     return frozenset(body.__struct_encode_fields__)
 
 
-class Record(PowerDnsBody):
+class PowerDnsRecord(PowerDnsBody):
     """One record in zone file format."""
 
     echoed = frozenset({"name", "type", "ttl", "modified_at"})  # lego and Terraform repeat those of the RRset
@@ -67,7 +67,7 @@ class RRsetChange(PowerDnsBody):
     type: str
     changetype: str = ""
     ttl: Annotated[int, Meta(ge=0, le=TTL_MAX)] | None = None
-    records: Annotated[list[Record], Meta(max_length=RDATAS_MAX)] | None = None
+    records: Annotated[list[PowerDnsRecord], Meta(max_length=RDATAS_MAX)] | None = None
     comments: Annotated[list[Comment], Meta(max_length=RDATAS_MAX)] | None = None
 
 

@@ -15,7 +15,7 @@ import structlog
 from node.dns.client_subnet import classify_client, deciding_address, read_subnet
 from node.dns.lookup import zone_for
 from node.dns.query import QUERY, parse
-from node.dns.query_types import Client, Send, View
+from node.dns.query_types import QueryClient, Send, View
 from node.dns.worker.process import describe_exit, read_stderr, start_module
 from node.stats.memory import MAIN_LINE, STOP, WORD_DNSTAP_INTERVAL, CaptureMemory
 from node.stats.recorder import AnsweredQuery, Recorder
@@ -67,7 +67,7 @@ class Capture:
         dnstap = self._view().settings.table.dnstap
         self.memory.words[WORD_DNSTAP_INTERVAL] = 0 if dnstap is None else dnstap.sample
 
-    def record(self, packet: bytes, client: Client, view: View, result: Send, response: bytes) -> None:
+    def record(self, packet: bytes, client: QueryClient, view: View, result: Send, response: bytes) -> None:
         """Record a query with its result. ``response`` is what the rate limit has left of that."""
         if result.opcode != QUERY:
             return
@@ -166,12 +166,12 @@ class Capture:
         self._dropped = dropped
 
 
-def _packed_address(client: Client) -> bytes:
+def _packed_address(client: QueryClient) -> bytes:
     """A TCP client that has disconnected at once has no address."""
     return read_plain(client.address).packed if client.address else bytes(4)
 
 
-def _find_class(packet: bytes, client: Client, view: View) -> int:
+def _find_class(packet: bytes, client: QueryClient, view: View) -> int:
     if not view.classes.numbers:
         return 0
     query = parse(packet) if view.settings.table.client_subnet else None

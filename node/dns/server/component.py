@@ -29,7 +29,7 @@ from node.dns.server import capture
 from node.dns.server.counters import dns_metrics
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder, ForwardSettings
-from node.dns.server.notify import Notifier, Zones
+from node.dns.server.notify import NotifySender, Zones
 from node.dns.server.refresher import Refresher
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.server.settings import DnsComponentSettings
@@ -88,7 +88,7 @@ class DnsComponent:
         self._cookies = _Cookies(settings)
         self._classes = ClassViews(settings.node.name, cluster.keyring)
         self._forwarder = _make_forwarder(settings.table)
-        self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader, egress)
+        self._notifier = NotifySender(settings.notify, lambda: cluster.state, self._is_leader, egress)
         self.monitor = SecondaryMonitor(
             lambda: cluster.state, lambda: self.settings.notify, cluster.now_ms, egress
         )

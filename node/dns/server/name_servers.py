@@ -19,7 +19,7 @@ from node.dns.message import notify_message
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress
 from node.dns.tree_walk import enabled_rrset
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 from node.state.state import State, is_loaded
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
@@ -117,7 +117,7 @@ class _Notification:
 
     zone: Name
     target: ListenAddress
-    key: Key | None
+    key: SharedKey | None
     retries: int = 0
     is_reminder: bool = False
     timer: asyncio.TimerHandle | None = None
@@ -163,7 +163,7 @@ class NameServerNotifier:
         self._task: asyncio.Task[None] | None = None
 
     def announce(
-        self, zone: Name, servers: NameServers, keys: Mapping[ListenAddress, Key], *, is_change: bool
+        self, zone: Name, servers: NameServers, keys: Mapping[ListenAddress, SharedKey], *, is_change: bool
     ) -> None:
         """Replace the unfinished notifications of a zone. ``is_change`` is False if a new leader repeats them."""
         # Targets that still wait for an earlier change stay in front, or frequent changes would starve the last ones.

@@ -27,7 +27,7 @@ from node.dns.message import notify_message
 from node.dns.server.name_servers import NameServerNotifier, NameServers, Timing, find_name_servers
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 from node.state.apply.catalogs import catalog_of
 from node.state.state import State, is_loaded
 from node.util.egress import EgressPolicy
@@ -53,7 +53,7 @@ class NotifySettings:
     """This node's DNS addresses, from which it sends."""
     name_servers: bool = True
     """Notify the zone's name servers whose addresses are in our zones."""
-    keys: Mapping[ListenAddress, Key] = field(default_factory=dict)
+    keys: Mapping[ListenAddress, SharedKey] = field(default_factory=dict)
     """TSIG keys by target; others get unsigned messages."""
     reminder_s: float = 10.0
     """Delay of the repeated NOTIFY. NSD may reject a newer serial after an older NOTIFY; a secondary whose
@@ -140,7 +140,7 @@ class _Secondary:
         return None
 
 
-class Notifier:
+class NotifySender:
     """Sends notifications with the newest serial, on the schedule in the module's docstring."""
 
     def __init__(

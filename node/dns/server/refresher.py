@@ -17,8 +17,14 @@ from uuid import uuid4
 import structlog
 from msgspec.structs import replace
 
-from node.dns.server.transfer_client import BadResponse, IncomingTransfer, TransferFailed, Unreachable, receive
-from node.dns.tsig import Key
+from node.dns.server.transfer_client import (
+    BadTransferResponse,
+    IncomingTransfer,
+    TransferFailed,
+    Unreachable,
+    receive,
+)
+from node.dns.tsig import SharedKey
 from node.state.apply import secondary_zones
 from node.state.apply.health_evaluation import format_some
 from node.state.apply.quotas import zone_limits
@@ -76,7 +82,7 @@ class Refresher:
         state: Callable[[], State],
         propose: Callable[..., Awaitable[Outcome]],
         is_leader: Callable[[], bool],
-        keys: Callable[[], Mapping[Name, Key]],
+        keys: Callable[[], Mapping[Name, SharedKey]],
         tls: Callable[[], ssl.SSLContext],
         now_ms: Callable[[], int],
     ) -> None:
@@ -336,7 +342,7 @@ class Refresher:
         limits = zone_limits(state, zone.name)
         if not is_forced:
             # Try IXFR first, and AXFR if the primary cannot give the differences.
-            with contextlib.suppress(BadResponse):
+            with contextlib.suppress(BadTransferResponse):
                 return await receive(
                     IncomingTransfer(zone, key, is_whole=False, limits=limits), primary, tls, source.tls
                 )

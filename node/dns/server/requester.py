@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from node.dns.query import HEADER_BYTES
 from node.dns.sockets import ListenAddress
-from node.dns.tsig import Key, sign_request
+from node.dns.tsig import SharedKey, sign_request
 
 _RESPONSE_BYTES_MAX = 4096
 _BUFFER_BYTES = 2 * 1024 * 1024
@@ -61,7 +61,7 @@ class Requester:
         self._pending: dict[_RequestKey, tuple[asyncio.Future[bytes | None], asyncio.TimerHandle]] = {}
 
     def ask(
-        self, server: ListenAddress, packet: bytes, key: Key | None, timeout_s: float
+        self, server: ListenAddress, packet: bytes, key: SharedKey | None, timeout_s: float
     ) -> asyncio.Future[bytes | None]:
         """Send a message with a new ID. The result is its response; None after the timeout or a network error."""
         loop = asyncio.get_running_loop()

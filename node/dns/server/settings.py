@@ -18,7 +18,7 @@ from node.dns.query_types import RespondSettings
 from node.dns.rate_limit import LimiterSettings
 from node.dns.server.notify import NotifySettings
 from node.dns.sockets import read_address
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 from node.dns.worker.policy import Policy
 from node.util.addresses import Network, host_of
 from node.zone.name import Name, from_text
@@ -130,8 +130,8 @@ def with_secondaries(
     return replace(settings, notify=replace(settings.notify, also=also, keys=keys_by_address))
 
 
-def _key(name: str, secret: TsigSecret) -> Key:
-    return Key(from_text(name), from_text(secret.algorithm), base64.b64decode(secret.secret))
+def _key(name: str, secret: TsigSecret) -> SharedKey:
+    return SharedKey(from_text(name), from_text(secret.algorithm), base64.b64decode(secret.secret))
 
 
 def _access(dns: DnsTable) -> Access:

@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Iterator, Mapping
 
 from node.dns.query import IN
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 from node.state.apply.quotas import Excess, zone_size
 from node.state.apply.zone_import import IMPORT_RRSETS_MAX
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
@@ -44,7 +44,7 @@ class Unreachable(TransferFailed):
     """The primary did not start to answer in time."""
 
 
-class BadResponse(TransferFailed):
+class BadTransferResponse(TransferFailed):
     """The primary answered with an error, or with records that do not fit. AXFR may work where IXFR does not."""
 
 
@@ -57,7 +57,7 @@ class IncomingTransfer:
     def __init__(
         self,
         zone: Zone,
-        key: Key | None,
+        key: SharedKey | None,
         *,
         is_whole: bool,
         is_forced: bool = False,
@@ -108,12 +108,12 @@ class IncomingTransfer:
             raise TransferFailed(f"its response is unusable: {error}") from None
         if response.id != query.id or response.rcode() != dns.rcode.NOERROR:
             fault = dns.rcode.to_text(response.rcode()) if response.rcode() else "with another ID"
-            raise BadResponse(f"it answers {fault}")
+            raise BadTransferResponse(f"it answers {fault}")
         if not response.answer:
-            raise BadResponse("it answers without records")
+            raise BadTransferResponse("it answers without records")
         for record in response.answer:
             if record.rdclass != IN or not record:
-                raise BadResponse(f"{record.name} has a record that is not of class IN")
+                raise BadTransferResponse(f"{record.name} has a record that is not of class IN")
             if not self.is_done:
                 name = Name(record.name.to_digestable())
                 self._add(RRset(name, int(record.rdtype), record.ttl, (record[0].to_wire(),)))
@@ -130,7 +130,7 @@ class IncomingTransfer:
         is_soa = (record.name, record.type) == (self.zone.name, SOA)
         if self._records == 1:
             if not is_soa:
-                raise BadResponse("the transfer does not start with the SOA record")
+                raise BadTransferResponse("the transfer does not start with the SOA record")
             self.serial = serial_of(record)
             self.has_version = self._is_forced or is_newer(self.serial, self.zone.serial)
             self.is_done = not self.has_version
@@ -150,8 +150,8 @@ class IncomingTransfer:
         self._received["bytes"] += len(record.name) + len(record.rdatas[0])
         for limit, amount in self._received.items():
             if amount > self._limits[limit] and amount > self._present[limit]:
-                # After ``BadResponse`` the caller tries AXFR: the zone may be smaller than its differences.
-                error = TransferFailed if self._is_whole else BadResponse
+                # After ``BadTransferResponse`` the caller tries AXFR: the zone may be smaller than its differences.
+                error = TransferFailed if self._is_whole else BadTransferResponse
                 raise error(Excess(self.zone.name, limit, amount, self._limits[limit]).detail)
 
     def _handle_soa(self, serial: int) -> None:
@@ -162,7 +162,7 @@ class IncomingTransfer:
         if self._is_deleting:
             self._is_deleting, self._reached = False, serial
         elif serial != (self.serial if self._is_whole else self._reached):
-            raise BadResponse(f"serial {serial} does not fit the records before it")
+            raise BadTransferResponse(f"serial {serial} does not fit the records before it")
         elif serial == self.serial:
             self.is_done = True
         else:
@@ -184,7 +184,7 @@ class IncomingTransfer:
             is_lowest = self._is_whole or record.type == RRSIG  # RFC 2181 section 5.2
             self._rrsets[place] = min(ttl, record.ttl) if is_lowest else record.ttl, rdatas
         elif rdatas.pop(key, None) is None:
-            raise BadResponse(
+            raise BadTransferResponse(
                 f"it deletes a record of {plain(record.name)} {type_to_text(record.type)} that is not there"
             )
 
@@ -231,7 +231,7 @@ async def receive(
             raise TransferFailed("timed out") from None
         raise Unreachable("timed out") from None
     except EOFError:
-        raise BadResponse("it closed the connection before the end") from None
+        raise BadTransferResponse("it closed the connection before the end") from None
     except ssl.SSLError as error:
         raise TransferFailed(f"TLS failed: {getattr(error, 'verify_message', None) or error.reason}") from None
     except OSError as error:

@@ -14,7 +14,7 @@ import termios
 from collections.abc import Callable
 from pathlib import Path
 
-from node.dns.worker.seccomp import INSTRUCTION, MACHINES, Rule, build_filter
+from node.dns.worker.seccomp import INSTRUCTION, MACHINES, SyscallRule, build_filter
 
 PROTECTIONS = ("no_new_privs", "no_capabilities", "landlock", "seccomp")
 
@@ -113,31 +113,41 @@ def _permit(ruleset: int, directory: Path, rights: int) -> None:
         os.close(fd)
 
 
-def _permitted_calls(*, is_udp: bool, may_open: bool) -> list[Rule]:
+def _permitted_calls(*, is_udp: bool, may_open: bool) -> list[SyscallRule]:
     # With MSG_FASTOPEN, sending opens a TCP connection.
     flags_by_call = {"sendmmsg": 3, "sendto": 3, "sendmsg": 2}
-    rules = [Rule(name, flags, (0,), socket.MSG_FASTOPEN) for name, flags in flags_by_call.items()]
-    rules += map(Rule, _ALWAYS_PERMITTED)
+    rules = [SyscallRule(name, flags, (0,), socket.MSG_FASTOPEN) for name, flags in flags_by_call.items()]
+    rules += map(SyscallRule, _ALWAYS_PERMITTED)
     rules += [
         # Not F_SETOWN, which sends signals to other processes.
-        Rule("fcntl", 1, (fcntl.F_GETFD, fcntl.F_SETFD, fcntl.F_GETFL, fcntl.F_SETFL, fcntl.F_DUPFD_CLOEXEC)),
-        Rule("ioctl", 1, (termios.FIONBIO, termios.FIOCLEX)),
-        Rule("setsockopt", 2, (socket.SO_SNDBUF, socket.TCP_NODELAY)),
-        Rule("tgkill", 0, (os.getpid(),)),  # for abort(3)
+        SyscallRule(
+            "fcntl", 1, (fcntl.F_GETFD, fcntl.F_SETFD, fcntl.F_GETFL, fcntl.F_SETFL, fcntl.F_DUPFD_CLOEXEC)
+        ),
+        SyscallRule("ioctl", 1, (termios.FIONBIO, termios.FIOCLEX)),
+        SyscallRule("setsockopt", 2, (socket.SO_SNDBUF, socket.TCP_NODELAY)),
+        SyscallRule("tgkill", 0, (os.getpid(),)),  # for abort(3)
     ]
     if may_open:  # not for writing: Landlock does not cover the table, which /proc/self/fd names
         writing = os.O_ACCMODE | os.O_CREAT | os.O_TRUNC
-        rules += [Rule("open", 1, (os.O_RDONLY,), writing), Rule("openat", 2, (os.O_RDONLY,), writing)]
+        rules += [
+            SyscallRule("open", 1, (os.O_RDONLY,), writing),
+            SyscallRule("openat", 2, (os.O_RDONLY,), writing),
+        ]
     if is_udp:  # no stream socket: on that of the API, each client is an administrator
-        rules += [Rule("socket", 0, (socket.AF_UNIX,)), Rule("connect")]
-        rules.append(Rule("socket", 1, (socket.SOCK_SEQPACKET,), _SOCKET_TYPE_BITS))
+        rules += [SyscallRule("socket", 0, (socket.AF_UNIX,)), SyscallRule("connect")]
+        rules.append(SyscallRule("socket", 1, (socket.SOCK_SEQPACKET,), _SOCKET_TYPE_BITS))
     else:
-        rules += [Rule("socketpair", 0, (socket.AF_UNIX,)), Rule("listen"), Rule("accept4"), Rule("shutdown")]
-        rules.append(Rule("socketpair", 1, (socket.SOCK_STREAM,), _SOCKET_TYPE_BITS))
+        rules += [
+            SyscallRule("socketpair", 0, (socket.AF_UNIX,)),
+            SyscallRule("listen"),
+            SyscallRule("accept4"),
+            SyscallRule("shutdown"),
+        ]
+        rules.append(SyscallRule("socketpair", 1, (socket.SOCK_STREAM,), _SOCKET_TYPE_BITS))
     return rules
 
 
-def _restrict_calls(rules: list[Rule]) -> None:
+def _restrict_calls(rules: list[SyscallRule]) -> None:
     machine = os.uname().machine
     if machine not in MACHINES or sys.maxsize < 2**32:
         raise OSError(f"there is no filter for this Python on {machine}")

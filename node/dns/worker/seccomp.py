@@ -83,7 +83,7 @@ _Instruction = tuple[int, int, int, int]
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class SyscallRule:
     """Permits a system call; with ``values``, only if these bits of one 32-bit argument have one of them."""
 
     name: str
@@ -92,7 +92,7 @@ class Rule:
     mask: int = 0xFFFF_FFFF
 
 
-def build_filter(rules: Sequence[Rule], machine: str) -> bytes:
+def build_filter(rules: Sequence[SyscallRule], machine: str) -> bytes:
     """Return a program that lets all other calls fail. Several rules for one call must all hold.
 
     Calls in ``NUMBERS`` fail with EPERM, the rest with ENOSYS: only then does a newer C library try an older call.
@@ -118,7 +118,7 @@ def build_filter(rules: Sequence[Rule], machine: str) -> bytes:
     return b"".join(INSTRUCTION.pack(*instruction) for instruction in program)
 
 
-def _check_argument(rule: Rule) -> list[_Instruction]:
+def _check_argument(rule: SyscallRule) -> list[_Instruction]:
     """Return instructions that deny the call, or continue after their end."""
     if not rule.values:
         return []

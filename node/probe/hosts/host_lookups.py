@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 import structlog
 
 from node.health.hosts import Family, HostState, in_family, limit_addresses
-from node.probe.hosts.resolver import Answer, Resolver
+from node.probe.hosts.resolver import AddressAnswer, Resolver
 from node.probe.hosts.rotation import RotationFilter
 from node.state.host_targets import find_target
 from node.state.state import State
@@ -97,7 +97,7 @@ class HostLookup:
         addresses = {type_: family.addresses for type_, family in self.families.items()}
         return addresses, self.cnames, self.is_loop, self.error
 
-    def update(self, ipv4: Answer, ipv6: Answer, now_s: float) -> None:
+    def update(self, ipv4: AddressAnswer, ipv6: AddressAnswer, now_s: float) -> None:
         """Process a lookup. A family that fails keeps its addresses."""
         for type_, answer, other in ((A, ipv4, ipv6), (AAAA, ipv6, ipv4)):
             if answer.error:
@@ -279,12 +279,12 @@ class HostLookups:
         # Resolvers round down, and still answer from their cache in the last second.
         return started_s + min(max(ttl_s + 1, INTERVAL_S_MIN), INTERVAL_S_MAX)
 
-    async def _ask(self, host: HostLookup, timeout_s: float) -> tuple[Answer, Answer]:
+    async def _ask(self, host: HostLookup, timeout_s: float) -> tuple[AddressAnswer, AddressAnswer]:
         """Return the answers for A and AAAA. Most names lack AAAA records, and that result holds for its own TTL."""
         if self._clock_s() < host.no_ipv6_until_s:
             ipv4 = await self.resolver.look_up(host.name, A, timeout_s)
             if ipv4.addresses:
-                return ipv4, Answer()
+                return ipv4, AddressAnswer()
             ipv6 = await self.resolver.look_up(host.name, AAAA, timeout_s)
         else:
             ipv4, ipv6 = await asyncio.gather(

@@ -14,8 +14,8 @@ from node.dns_client import (
     NOERROR,
     NXDOMAIN,
     BadResponse,
-    Record,
-    Response,
+    ReceivedResponse,
+    ResponseRecord,
     ServerAddress,
     ask,
     rcode_to_text,
@@ -40,7 +40,7 @@ _IPV4_MAPPED = bytes(10) + b"\xff\xff"
 _NO_TTL = 2**31
 
 
-class Answer(NamedTuple):
+class AddressAnswer(NamedTuple):
     """The result of a lookup of one address family."""
 
     addresses: tuple[str, ...] = ()
@@ -77,14 +77,14 @@ class Resolver:
         self._reread_at_s = 0.0
         self._last_good = None
 
-    async def look_up(self, name: Name, type_: int, timeout_s: float) -> Answer:
+    async def look_up(self, name: Name, type_: int, timeout_s: float) -> AddressAnswer:
         """Return the records of type A or AAAA within ``timeout_s``. Never raises for a fault of a resolver."""
         if is_within(name, _LOCALHOST):  # resolvers are not asked for these names (RFC 6761 section 6.3)
-            return Answer((_LOOPBACK[type_],), _NO_TTL)
+            return AddressAnswer((_LOOPBACK[type_],), _NO_TTL)
         errors = []
         servers = await self._servers()
         if not servers:
-            return Answer(error="the system has no resolver")
+            return AddressAnswer(error="the system has no resolver")
         # A single server is asked twice, since a datagram may be lost.
         attempts = min(max(len(servers), _ATTEMPTS_MIN), _ATTEMPTS_MAX)
         for server in (servers * attempts)[:attempts]:
@@ -101,7 +101,7 @@ class Resolver:
                 self._last_good = server
                 return answer
             errors.append(f"{join(*server)}: {reason}")
-        return Answer(error="; ".join(dict.fromkeys(errors)))
+        return AddressAnswer(error="; ".join(dict.fromkeys(errors)))
 
     async def _servers(self) -> list[ServerAddress]:
         """Return the resolvers, first the one that answered last: a dead one must not delay every lookup."""
@@ -113,7 +113,7 @@ class Resolver:
         return sorted(self._configured or self._system, key=lambda server: server != self._last_good)
 
 
-async def _follow_chain(server: ServerAddress, name: Name, type_: int, timeout_s: float) -> Answer:
+async def _follow_chain(server: ServerAddress, name: Name, type_: int, timeout_s: float) -> AddressAnswer:
     """Ask one server, and again for the end of a chain that it left unfinished.
 
     Only records of the names in the chain count (RFC 5452 section 6). A chain that comes back to one of its names, or is
@@ -135,12 +135,12 @@ async def _follow_chain(server: ServerAddress, name: Name, type_: int, timeout_s
         while cname := cnames.get(chain[-1]):
             target, ttl_s = Name(cname.rdata.lower()), min(ttl_s, cname.ttl)
             if target in chain or len(chain) > CNAMES_MAX:
-                return Answer((), ttl_s, (*chain[1:], target), is_loop=True)
+                return AddressAnswer((), ttl_s, (*chain[1:], target), is_loop=True)
             chain.append(target)
         matching = [record for record in records if (record.name, record.type) == (chain[-1], type_)]
         if matching:
             ttl_s = min(ttl_s, *(record.ttl for record in matching))
-            return Answer(_read_addresses(matching), ttl_s, tuple(chain[1:]))
+            return AddressAnswer(_read_addresses(matching), ttl_s, tuple(chain[1:]))
         soa = next((record for record in sections.authority if record.type == SOA), None)
         is_nxdomain = sections.rcode == NXDOMAIN
         if soa is None and not is_nxdomain and chain[-1] != asked:
@@ -148,17 +148,17 @@ async def _follow_chain(server: ServerAddress, name: Name, type_: int, timeout_s
         if soa is None and not is_nxdomain and _is_referral(response, sections.authority):
             raise _NoResult("the server does not resolve names")
         negative_ttl_s = 0 if soa is None else min(soa.ttl, int.from_bytes(soa.rdata[-4:]))
-        return Answer((), min(ttl_s, negative_ttl_s), tuple(chain[1:]), is_nxdomain)
+        return AddressAnswer((), min(ttl_s, negative_ttl_s), tuple(chain[1:]), is_nxdomain)
 
 
-def _is_referral(response: Response, authority: list[Record]) -> bool:
+def _is_referral(response: ReceivedResponse, authority: list[ResponseRecord]) -> bool:
     """Return whether a response without answer and SOA record says nothing about the name (RFC 2308 section 2.2.1)."""
     if response.is_authoritative:
         return False
     return not response.offers_recursion or any(record.type == NS for record in authority)
 
 
-def _read_addresses(records: list[Record]) -> tuple[str, ...]:
+def _read_addresses(records: list[ResponseRecord]) -> tuple[str, ...]:
     """Return the sorted addresses, without IPv4 addresses in IPv6 form. Raises ``BadResponse``."""
     if any(len(record.rdata) != _ADDRESS_BYTES[record.type] for record in records):
         raise BadResponse("an address of the response has the wrong length")

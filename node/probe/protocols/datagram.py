@@ -7,7 +7,7 @@ import socket
 import struct
 from collections.abc import Callable
 
-from node.dns_client import BadResponse, Response, build_query, read_response, with_random_id
+from node.dns_client import BadResponse, ReceivedResponse, build_query, read_response, with_random_id
 from node.health.check import Check
 from node.probe.protocols.tcp import explain_connect_error
 from node.probe.protocols.transport import REPEAT_S
@@ -151,7 +151,7 @@ async def probe_dns(check: Check, fqdn: Name, address: str, progress: Progress) 
     return await exchange(open_datagram(address, check.port), query, parse, progress)
 
 
-def _require_rdata(check: Check, response: Response) -> None:
+def _require_rdata(check: Check, response: ReceivedResponse) -> None:
     """Raise ``ProbeFailed`` unless ``check.expect`` is in the answer section."""
     type_ = check.query_type
     try:

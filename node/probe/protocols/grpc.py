@@ -9,7 +9,7 @@ import struct
 
 from node.health.check import Check
 from node.probe.protocols.http_request import authority
-from node.probe.protocols.tcp import Exchange, run_exchange
+from node.probe.protocols.tcp import CheckExchange, run_exchange
 from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, Progress
 
@@ -113,7 +113,7 @@ class GrpcReader:
         return _STATUSES[number] if number < len(_STATUSES) else f"status {number}"
 
 
-class _GrpcExchange(Exchange):
+class _GrpcExchange(CheckExchange):
     """Sends the call and checks the status."""
 
     def __init__(self, call: bytes, progress: Progress) -> None:

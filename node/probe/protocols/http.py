@@ -9,7 +9,7 @@ from node.health.check import Check
 from node.probe.pattern import NotSearched, Patterns
 from node.probe.protocols.http_request import HttpRequest, describe_location, encode_request, follow_redirect
 from node.probe.protocols.http_response import HttpReader
-from node.probe.protocols.tcp import Exchange, run_exchange
+from node.probe.protocols.tcp import CheckExchange, run_exchange
 from node.probe.protocols.tls import expiry_warning
 from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, Progress
@@ -131,7 +131,7 @@ def _describe(reader: HttpReader, check: Check) -> str:
     return f"HTTP {reader.status}{target}"
 
 
-class _HttpExchange(Exchange):
+class _HttpExchange(CheckExchange):
     """Sends one request and reads as much of the response as the check needs."""
 
     def __init__(self, check: Check, request: bytes, progress: Progress) -> None:

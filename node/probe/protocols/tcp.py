@@ -40,7 +40,7 @@ _LOCAL_ERRORS = {
 }
 
 
-class Exchange(HandshakeProtocol):
+class CheckExchange(HandshakeProtocol):
     """Base class for checks over a connection; ``finished`` gets the evidence or ``ProbeFailed``."""
 
     def __init__(self, progress: Progress) -> None:
@@ -95,7 +95,7 @@ class Exchange(HandshakeProtocol):
             self.finished.set_exception(ProbeFailed(evidence))
 
 
-async def run_exchange(exchange: Exchange, address: str, port: int, tls: Tls | None = None) -> str:
+async def run_exchange(exchange: CheckExchange, address: str, port: int, tls: Tls | None = None) -> str:
     """Connect, run the check and return its evidence; abort the connection at the end.
 
     Raises ``ProbeFailed`` or ``OSError``; the caller sets the deadline.
@@ -111,7 +111,7 @@ async def run_exchange(exchange: Exchange, address: str, port: int, tls: Tls | N
             exchange.finished.exception()  # avoid a warning about an unread exception
 
 
-def _connect(exchange: Exchange, address: str, port: int, tls: Tls | None) -> asyncio.Transport:
+def _connect(exchange: CheckExchange, address: str, port: int, tls: Tls | None) -> asyncio.Transport:
     try:
         if tls is None:
             return TcpTransport(exchange, address, port)
@@ -157,7 +157,7 @@ async def probe_tls(check: Check, address: str, tls: Tls, progress: Progress) ->
     return await run_exchange(_TlsExchange(check, progress), address, check.port, tls)
 
 
-class _TlsExchange(Exchange):
+class _TlsExchange(CheckExchange):
     """Succeeds after the handshake."""
 
     def __init__(self, check: Check, progress: Progress) -> None:
@@ -181,7 +181,7 @@ async def probe_tcp(check: Check, address: str, progress: Progress) -> str:
     return await run_exchange(_TcpExchange(check, progress), address, check.port)
 
 
-class _TcpExchange(Exchange):
+class _TcpExchange(CheckExchange):
     """Sends ``check.send`` and waits for ``check.expect``."""
 
     def __init__(self, check: Check, progress: Progress) -> None:

@@ -12,7 +12,7 @@ import ssl
 from typing import Any, NamedTuple
 
 from node.probe.protocols.tls import AcquiredSession
-from node.probe.shares import Share, current_share
+from node.probe.shares import ProbeShare, current_share
 
 _RECEIVE_BYTES_MAX = 64 * 1024
 REPEAT_S = 0.3
@@ -114,7 +114,7 @@ class TcpTransport(asyncio.Transport):
             else:
                 self._loop.add_reader(self._descriptor, self._read_within, self._share)
 
-    def _read_within(self, share: Share) -> None:
+    def _read_within(self, share: ProbeShare) -> None:
         """Charge TLS, parsing and decompression to the zone: the endpoint decides how much there is."""
         if share.is_exhausted:
             self._end(OSError(errno.EDQUOT, os.strerror(errno.EDQUOT)))

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import quote
 
-from node.push.delivery import TTL_OPEN, Replacement, ServerRRsets
+from node.push.delivery import TTL_OPEN, PushReplacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.http_client import HttpApi
@@ -28,7 +28,7 @@ FEW_KEYS = 4
 """Maximum number of RRsets that are read one by one; for more, the whole zone is listed."""
 
 
-class Row(NamedTuple):
+class ProviderRow(NamedTuple):
     """An RRset, or one record of it, as a service lists it."""
 
     name: str
@@ -48,11 +48,11 @@ class Provider(HttpApi):
     batch_max = 50
     ttl_min = 0
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
+    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         """Return the rows of one name and type, or of the whole zone."""
         raise NotImplementedError
 
-    async def put(self, zone: Name, change: Replacement) -> None:
+    async def put(self, zone: Name, change: PushReplacement) -> None:
         """Make one replacement."""
         raise NotImplementedError
 
@@ -70,20 +70,20 @@ class Provider(HttpApi):
 
     async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         asked: Iterable[Key | None] = keys if len(keys) <= FEW_KEYS else (None,)
-        listed: list[Row] = []
+        listed: list[ProviderRow] = []
         with self.parsing():
             for key in asked:
                 listed += await self.rows(zone, key)
             groups = grouped(zone, keys, listed)
         return {key: self.rrset(zone, key, rows) for key, rows in groups.items()}
 
-    async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
+    async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         """Make the replacements one after the other."""
         for change in replacements:
             with self.parsing():
                 await self.put(zone, change)
 
-    def rrset(self, zone: Name, key: Key, rows: Sequence[Row]) -> RRset | PushError:
+    def rrset(self, zone: Name, key: Key, rows: Sequence[ProviderRow]) -> RRset | PushError:
         """Return the rows' RRset, or an error if it cannot be replaced."""
         problem = next((row.problem for row in rows if row.problem), "")
         rdatas: list[bytes] = []
@@ -111,15 +111,15 @@ class RecordProvider(Provider):
 
     batch_max = 1
 
-    async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[Row]) -> None:
+    async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[ProviderRow]) -> None:
         """Add a record; ``siblings`` are the present records of the RRset."""
         raise NotImplementedError
 
-    async def change_ttl(self, zone: Name, row: Row, ttl: int) -> None:
+    async def change_ttl(self, zone: Name, row: ProviderRow, ttl: int) -> None:
         """Set the TTL of one record, in seconds."""
         raise NotImplementedError
 
-    async def remove(self, zone: Name, row: Row) -> None:
+    async def remove(self, zone: Name, row: ProviderRow) -> None:
         """Remove a record; a missing one is no error."""
         raise NotImplementedError
 
@@ -132,7 +132,7 @@ class RecordProvider(Provider):
             rrsets[key] = PushError("permanent", "type", text, scope="records")
         return rrsets
 
-    async def put(self, zone: Name, change: Replacement) -> None:
+    async def put(self, zone: Name, change: PushReplacement) -> None:
         """Make one replacement, after reading the present records again."""
         rows = grouped(zone, [change.key], await self.rows(zone, change.key)).get(change.key, [])
         present = self.rrset(zone, change.key, rows)
@@ -157,9 +157,9 @@ class RecordProvider(Provider):
             await self.remove(zone, row)
 
 
-def grouped(zone: Name, keys: Collection[Key], rows: Iterable[Row]) -> dict[Key, list[Row]]:
+def grouped(zone: Name, keys: Collection[Key], rows: Iterable[ProviderRow]) -> dict[Key, list[ProviderRow]]:
     """Return the rows by key; rows of other or unknown types are ignored."""
-    groups: dict[Key, list[Row]] = {}
+    groups: dict[Key, list[ProviderRow]] = {}
     for row in rows:
         with suppress(BadName, BadRdata):
             key = from_text(row.name, zone), type_from_text(row.type)

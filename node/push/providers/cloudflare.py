@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from node.push.delivery import TTL_OPEN
 from node.push.desired_rrsets import Key
-from node.push.providers.base import RecordProvider, Row, host_text
+from node.push.providers.base import ProviderRow, RecordProvider, host_text
 from node.push.providers.http_client import Reply
 from node.zone.name import Name
 from node.zone.rrset import type_to_text
@@ -37,7 +37,7 @@ class Cloudflare(RecordProvider):
         codes = {error.get("code") for error in data.get("errors") or () if isinstance(error, dict)}
         return 403 if codes & _AUTHENTICATION_CODES else max(status, 400)
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
+    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         wanted = {} if key is None else {"name": host_text(key[0]), "type": type_to_text(key[1])}
         path, query = await self._path(zone), {**wanted, "per_page": 100}
         pages = self.pages(path, zone=zone, query=query, next_page=_next_page)
@@ -45,9 +45,11 @@ class Cloudflare(RecordProvider):
         async for page in pages:
             rows += [row for row in page.data["result"] if row["type"] in ("A", "AAAA")]
         self._proxied |= {_id(row) for row in rows if row.get("proxied")}
-        return [Row(f"{row['name']}.", row["type"], _ttl(row), [row["content"]], _id(row)) for row in rows]
+        return [
+            ProviderRow(f"{row['name']}.", row["type"], _ttl(row), [row["content"]], _id(row)) for row in rows
+        ]
 
-    async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[Row]) -> None:
+    async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[ProviderRow]) -> None:
         proxied = any(row.id in self._proxied for row in siblings)
         body = {
             "type": type_to_text(key[1]),
@@ -58,10 +60,10 @@ class Cloudflare(RecordProvider):
         }
         await self.call("POST", await self._path(zone), zone=zone, body=body)
 
-    async def change_ttl(self, zone: Name, row: Row, ttl: int) -> None:
+    async def change_ttl(self, zone: Name, row: ProviderRow, ttl: int) -> None:
         await self.call("PATCH", f"{await self._path(zone)}/{row.id}", body={"ttl": ttl})
 
-    async def remove(self, zone: Name, row: Row) -> None:
+    async def remove(self, zone: Name, row: ProviderRow) -> None:
         await self.call("DELETE", f"{await self._path(zone)}/{row.id}")
 
     async def _path(self, zone: Name) -> str:

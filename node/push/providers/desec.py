@@ -5,9 +5,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from node.push.delivery import Replacement
+from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
-from node.push.providers.base import Provider, Row, node_text, rdata_texts, zone_text
+from node.push.providers.base import Provider, ProviderRow, node_text, rdata_texts, zone_text
 from node.push.providers.http_client import Reply
 from node.zone.name import Name
 from node.zone.rrset import type_to_text
@@ -30,15 +30,15 @@ class DeSec(Provider):
             reply = await self.call("GET", f"/domains/{zone_text(zone)}/", zone=zone)
             return int(reply.data["minimum_ttl"])
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
+    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         query = {"cursor": "", **({} if key is None else _rrset_id(zone, key))}
         pages = self.pages(_path(zone), zone=zone, query=query, next_page=_next_page)
         rows = []
         async for page in pages:
             rows += page.data
-        return [Row(row["name"], row["type"], int(row["ttl"]), row["records"]) for row in rows]
+        return [ProviderRow(row["name"], row["type"], int(row["ttl"]), row["records"]) for row in rows]
 
-    async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
+    async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         rows = []
         for change in replacements:
             row = _rrset_id(zone, change.key)

@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import RecordProvider, Row, host_text, node_text, zone_text
+from node.push.providers.base import ProviderRow, RecordProvider, host_text, node_text, zone_text
 from node.zone.name import Name, from_text
 from node.zone.rrset import type_to_text
 
@@ -32,14 +32,14 @@ class Dynu(RecordProvider):
         status_code = data.get("statusCode") if isinstance(data, dict) else None
         return status_code if isinstance(status_code, int) else status
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
+    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         if key is None:
             data = await self._ask(zone, await self._path(zone))
         else:
             query = {"recordType": type_to_text(key[1])}
             data = await self._ask(zone, f"/dns/record/{quote(host_text(key[0]), safe='')}", query)
         return [
-            Row(
+            ProviderRow(
                 f"{row['hostname']}.",
                 row["recordType"],
                 int(row["ttl"]),
@@ -50,15 +50,15 @@ class Dynu(RecordProvider):
             if row["recordType"] in _FIELDS and row["state"]
         ]
 
-    async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[Row]) -> None:  # noqa: ARG002
+    async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[ProviderRow]) -> None:  # noqa: ARG002
         body = _body(node_text(key[0], zone, apex=""), type_to_text(key[1]), ttl, address)
         await self.call("POST", await self._path(zone), zone=zone, body=body)
 
-    async def change_ttl(self, zone: Name, row: Row, ttl: int) -> None:
+    async def change_ttl(self, zone: Name, row: ProviderRow, ttl: int) -> None:
         body = _body(node_text(from_text(row.name), zone, apex=""), row.type, ttl, row.texts[0])
         await self.call("POST", f"{await self._path(zone)}/{row.id}", zone=zone, body=body)
 
-    async def remove(self, zone: Name, row: Row) -> None:
+    async def remove(self, zone: Name, row: ProviderRow) -> None:
         await self.call("DELETE", f"{await self._path(zone)}/{row.id}")
 
     async def _path(self, zone: Name) -> str:

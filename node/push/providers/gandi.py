@@ -4,9 +4,9 @@ from collections.abc import Iterable
 from typing import Any
 from urllib.parse import quote
 
-from node.push.delivery import Replacement
+from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
-from node.push.providers.base import Provider, Row, node_text, rdata_texts, zone_text
+from node.push.providers.base import Provider, ProviderRow, node_text, rdata_texts, zone_text
 from node.zone.name import Name
 from node.zone.rrset import type_to_text
 
@@ -21,7 +21,7 @@ class Gandi(Provider):
     batch_max = 1
     ttl_min = 300
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
+    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         if key is not None:
             reply = await self.call("GET", _path(zone, key))
             return [] if reply.is_missing else [_row(reply.data)]
@@ -31,12 +31,12 @@ class Gandi(Provider):
             query={"per_page": _PAGE_ROWS},
             next_page=lambda page, number: {"page": number} if len(page.data) == _PAGE_ROWS else None,
         )
-        rows: list[Row] = []
+        rows: list[ProviderRow] = []
         async for page in pages:
             rows += map(_row, page.data)
         return rows
 
-    async def put(self, zone: Name, change: Replacement) -> None:
+    async def put(self, zone: Name, change: PushReplacement) -> None:
         if change.after is None:
             await self.call("DELETE", _path(zone, change.key))
         else:
@@ -50,5 +50,5 @@ def _path(zone: Name, key: Key) -> str:
     )
 
 
-def _row(row: Any) -> Row:
-    return Row(row["rrset_name"], row["rrset_type"], int(row["rrset_ttl"]), row["rrset_values"])
+def _row(row: Any) -> ProviderRow:
+    return ProviderRow(row["rrset_name"], row["rrset_type"], int(row["rrset_ttl"]), row["rrset_values"])

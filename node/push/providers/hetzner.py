@@ -5,10 +5,10 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 from urllib.parse import quote
 
-from node.push.delivery import TTL_OPEN, Replacement
+from node.push.delivery import TTL_OPEN, PushReplacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, Row, node_text, rdata_texts, zone_text
+from node.push.providers.base import Provider, ProviderRow, node_text, rdata_texts, zone_text
 from node.push.providers.http_client import Reply, error_message
 from node.zone.name import Name
 from node.zone.rrset import type_to_text
@@ -25,18 +25,18 @@ class Hetzner(Provider):
     batch_max = 1
     ttl_min = 60
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
+    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         if key is not None:
             reply = await self.call("GET", _path(zone, key))
             return [] if reply.is_missing else [_row(reply.data["rrset"])]
         path = f"/zones/{zone_text(zone)}/rrsets"
         pages = self.pages(path, zone=zone, query={"per_page": 50}, next_page=_next_page)
-        rows: list[Row] = []
+        rows: list[ProviderRow] = []
         async for page in pages:
             rows += map(_row, page.data["rrsets"])
         return rows
 
-    async def put(self, zone: Name, change: Replacement) -> None:
+    async def put(self, zone: Name, change: PushReplacement) -> None:
         path = _path(zone, change.key)
         if change.after is None:
             await self._act("DELETE", path)
@@ -78,6 +78,6 @@ def _next_page(page: Reply, _number: int) -> Mapping[str, Any] | None:
     return None if number is None else {"page": number}
 
 
-def _row(row: Any) -> Row:
+def _row(row: Any) -> ProviderRow:
     ttl = TTL_OPEN if row["ttl"] is None else int(row["ttl"])
-    return Row(row["name"], row["type"], ttl, [record["value"] for record in row["records"]])
+    return ProviderRow(row["name"], row["type"], ttl, [record["value"] for record in row["records"]])

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from node.push.delivery import Replacement
+from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
-from node.push.providers.base import Provider, Row, rdata_texts
+from node.push.providers.base import Provider, ProviderRow, rdata_texts
 from node.zone.name import Name, to_text
 from node.zone.rrset import type_to_text
 
@@ -23,11 +23,11 @@ class PowerDns(Provider):
             reply = await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})
             return int(reply.data["serial"])
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
+    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         query = {} if key is None else {"rrset_name": to_text(key[0]), "rrset_type": type_to_text(key[1])}
         reply = await self.call("GET", _path(zone), zone=zone, query=query)
         return [
-            Row(
+            ProviderRow(
                 row["name"],
                 row["type"],
                 int(row["ttl"]),
@@ -36,7 +36,7 @@ class PowerDns(Provider):
             for row in reply.data["rrsets"]
         ]
 
-    async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
+    async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         rows = [_change(replacement) for replacement in replacements]
         await self.call("PATCH", _path(zone), zone=zone, body={"rrsets": rows})
 
@@ -45,7 +45,7 @@ def _path(zone: Name) -> str:
     return f"/api/v1/servers/localhost/zones/{to_text(zone).replace('/', '=2F')}"
 
 
-def _change(replacement: Replacement) -> dict[str, Any]:
+def _change(replacement: PushReplacement) -> dict[str, Any]:
     row: dict[str, Any] = {"name": to_text(replacement.name), "type": type_to_text(replacement.type)}
     if replacement.after is None:
         return {**row, "changetype": "DELETE"}

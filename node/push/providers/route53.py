@@ -16,10 +16,10 @@ from xml.etree import ElementTree as ET
 import requests
 from requests.auth import AuthBase
 
-from node.push.delivery import Replacement
+from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.providers.base import Provider, Row, rdata_texts
+from node.push.providers.base import Provider, ProviderRow, rdata_texts
 from node.push.providers.http_client import Reply
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import RRset, type_to_text
@@ -115,7 +115,7 @@ class Route53(Provider):
             return _STATUS_OF_CODE.get(data.findtext("{*}Error/{*}Code") or data.tag.rpartition("}")[2], status)
         return status
 
-    async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
+    async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         path = f"{await self._path(zone)}/rrset"
         if key is None:
             documents = [
@@ -124,12 +124,12 @@ class Route53(Provider):
         else:
             query = {"name": to_text(key[0]), "type": type_to_text(key[1]), "maxitems": "1"}
             documents = [(await self.call("GET", path, zone=zone, query=query)).data]
-        rows: list[Row] = []
+        rows: list[ProviderRow] = []
         for document in documents:
             rows += map(_row, _child(document, "ResourceRecordSets"))
         return rows
 
-    async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
+    async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         """Replace in as few requests as possible; each is atomic."""
         with self.parsing():
             path = f"{await self._path(zone)}/rrset/"
@@ -163,8 +163,8 @@ class Route53(Provider):
         return self._paths[zone]
 
 
-def _batches(replacements: Sequence[Replacement]) -> Iterator[list[Replacement]]:
-    batch: list[Replacement] = []
+def _batches(replacements: Sequence[PushReplacement]) -> Iterator[list[PushReplacement]]:
+    batch: list[PushReplacement] = []
     size = 0
     for replacement in replacements:
         record_count = sum(
@@ -201,12 +201,12 @@ def _next_page(page: Reply, _number: int) -> Mapping[str, str] | None:
     return {query: _text(page.data, tag) for query, tag in tags.items() if _text(page.data, tag)}
 
 
-def _row(row: ET.Element) -> Row:
+def _row(row: ET.Element) -> ProviderRow:
     problem = ""
     if any(row.find(f"{{*}}{tag}") is not None for tag in ("AliasTarget", "SetIdentifier")):
         problem = "has an alias or a routing policy, which quorumdns does not replace"
     texts = [_text(record, "Value") for record in row.findall("{*}ResourceRecords/{*}ResourceRecord")]
-    return Row(_name(row), _text(row, "Type"), int(_text(row, "TTL") or 0), texts, problem=problem)
+    return ProviderRow(_name(row), _text(row, "Type"), int(_text(row, "TTL") or 0), texts, problem=problem)
 
 
 def _child(data: ET.Element, tag: str) -> ET.Element:

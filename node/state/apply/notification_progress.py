@@ -5,7 +5,7 @@ import msgspec
 from node.state.draft import Draft
 from node.state.model.command_base import applies
 from node.state.model.command_types import ReportNode, ReportNotification
-from node.state.state import Receiver, Result
+from node.state.state import ReceiverProgress, Result
 
 DETAIL_CHARACTERS_MAX = 200
 NAME_CHARACTERS_MAX = 64
@@ -19,7 +19,7 @@ class ReceiverStatus(msgspec.Struct, frozen=True):
     name: str
     kind: str
     address: str
-    progress: Receiver | None
+    progress: ReceiverProgress | None
 
 
 @applies(ReportNode)
@@ -43,7 +43,7 @@ def report_notification(draft: Draft, command: ReportNotification) -> Result:
     if command.outcome == "started":
         if receiver is None:
             _evict_receiver(draft)
-            _store(draft, command, Receiver(draft.state.events_next, draft.index))
+            _store(draft, command, ReceiverProgress(draft.state.events_next, draft.index))
         return draft.accepted()
     if receiver is None:
         return draft.refused("not-found", f"there is no receiver {command.receiver}")
@@ -56,7 +56,9 @@ def report_notification(draft: Draft, command: ReportNotification) -> Result:
     return draft.accepted()
 
 
-def _record_failure(draft: Draft, command: ReportNotification, receiver: Receiver) -> Receiver | None:
+def _record_failure(
+    draft: Draft, command: ReportNotification, receiver: ReceiverProgress
+) -> ReceiverProgress | None:
     if command.next != receiver.next and not _is_ahead(draft, command, receiver):
         return None
     detail = command.detail[:DETAIL_CHARACTERS_MAX]
@@ -75,7 +77,9 @@ def _record_failure(draft: Draft, command: ReportNotification, receiver: Receive
     )
 
 
-def _finish_events(draft: Draft, command: ReportNotification, receiver: Receiver) -> Receiver | None:
+def _finish_events(
+    draft: Draft, command: ReportNotification, receiver: ReceiverProgress
+) -> ReceiverProgress | None:
     if not _is_ahead(draft, command, receiver):
         return None
     after = msgspec.structs.replace(receiver, next=command.next, index=draft.index)
@@ -91,11 +95,11 @@ def _finish_events(draft: Draft, command: ReportNotification, receiver: Receiver
     return msgspec.structs.replace(after, abandoned=receiver.abandoned + 1)
 
 
-def _is_ahead(draft: Draft, command: ReportNotification, receiver: Receiver) -> bool:
+def _is_ahead(draft: Draft, command: ReportNotification, receiver: ReceiverProgress) -> bool:
     return receiver.next < command.next <= draft.state.events_next
 
 
-def _store(draft: Draft, command: ReportNotification, receiver: Receiver) -> None:
+def _store(draft: Draft, command: ReportNotification, receiver: ReceiverProgress) -> None:
     draft.update(receivers=draft.state.receivers.set(command.receiver, receiver))
 
 

@@ -19,7 +19,7 @@ Pair = tuple[RRset | None, RRset | None]
 """An RRset as it is and as it should be; None if there is none."""
 
 
-class Selection(msgspec.Struct, frozen=True):
+class RecordSelection(msgspec.Struct, frozen=True):
     """Records to change; None and an empty pattern select all."""
 
     zone: Name | None = None
@@ -65,7 +65,7 @@ class RecordPlanBuilder(PlanBuilder):
 
 
 def plan_change(
-    state: State, selected: Selection, rdata: bytes | None, ttl: int | None, pause: Callable[[], None]
+    state: State, selected: RecordSelection, rdata: bytes | None, ttl: int | None, pause: Callable[[], None]
 ) -> Plan:
     """Plan to replace the selected records with ``rdata`` and to set the TTL of their RRsets; None keeps them.
 
@@ -92,7 +92,7 @@ def plan_change(
     return builder.finish()
 
 
-def _is_selected(rrset: RRset, selected: Selection) -> bool:
+def _is_selected(rrset: RRset, selected: RecordSelection) -> bool:
     if rrset.type == SOA or rrset.type in SIGNING_TYPES or selected.type not in (None, rrset.type):
         return False
     return selected.rdata is None or any(_is_equal(rrset.type, rdata, selected.rdata) for rdata in rrset.rdatas)
@@ -109,7 +109,7 @@ def _changed(rrset: RRset, old: bytes | None, new: bytes | None, ttl: int | None
     return with_rdatas(rrset, rdatas, rrset.ttl if ttl is None else ttl)
 
 
-def _keep_services(builder: PlanBuilder, selected: Selection, is_named: Callable[[Name], bool]) -> None:
+def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Callable[[Name], bool]) -> None:
     """Name the services that would be selected: they decide about their records."""
     if selected.type not in (None, A, AAAA):
         return

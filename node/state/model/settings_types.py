@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 
 from node.state.model.token_scopes import SCOPES_MAX, read_scope
 from node.util.addresses import is_loopback, is_server, parse_server, parse_url
-from node.util.fields import BadKey, Key, Spec, Typed
+from node.util.fields import BadSpecKey, Key, Spec, Typed
 from node.util.text import split_lines
 from node.util.validation import Listed, Parse
 from node.zone.field_types import parse_key_name
@@ -155,7 +155,7 @@ class Oidc(Spec, frozen=True):
         """Refuse the secret. The API takes it out before it reads the other keys."""
         if "client_secret" in values:
             hint = f"remove this key, and run: {SECRET_COMMAND}"
-            raise BadKey("the cluster stores the secret for all nodes", "client_secret", hint)
+            raise BadSpecKey("the cluster stores the secret for all nodes", "client_secret", hint)
         return cls(**values)
 
     def problems(self) -> Iterator[tuple[str, str]]:

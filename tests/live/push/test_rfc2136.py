@@ -11,7 +11,7 @@ import pytest
 
 from node.config.tsig import TsigSecret
 from node.push import delivery
-from node.push.delivery import DeliveryOptions, Replacement, deliver
+from node.push.delivery import DeliveryOptions, PushReplacement, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
@@ -47,7 +47,7 @@ def running(kind: type[NameServer], folder: Path, **rules: Any) -> Iterator[Name
 
 def put(server: NameServer, given: RRset, before: RRset | None = None) -> None:
     """Update as another writer."""
-    change = Replacement(given.name, given.type, before, given)
+    change = PushReplacement(given.name, given.type, before, given)
     asyncio.run(client(server).replace(ZONE, [change]))
 
 
@@ -89,7 +89,7 @@ def test_concurrent_change_is_read_again(server: NameServer) -> None:
     """RFC 2136 section 2.4.2"""
     put(server, rrset("www", "A", "198.51.100.7"))
     native = client(server)
-    stale = Replacement(WWW, A, rrset("www", "A", "198.51.100.9"), rrset("www", "A", "192.0.2.1"))
+    stale = PushReplacement(WWW, A, rrset("www", "A", "198.51.100.9"), rrset("www", "A", "192.0.2.1"))
     with pytest.raises(PushError) as caught:
         asyncio.run(native.replace(ZONE, [stale]))
     assert "conflict" == caught.value.kind
@@ -100,7 +100,7 @@ def test_concurrent_change_is_read_again(server: NameServer) -> None:
             for text in intruders:
                 before = rrset("www", "A", "198.51.100.7")
                 after = rrset("www", "A", "198.51.100.7", text)
-                await native.replace(ZONE, [Replacement(WWW, A, before, after)])
+                await native.replace(ZONE, [PushReplacement(WWW, A, before, after)])
             await super().replace(zone, replacements)
 
     push(Interrupted(server.address, KEY_NAME, TsigSecret("hmac-sha256", SECRET)), desired("192.0.2.1"))
@@ -130,7 +130,7 @@ def test_contended_name_does_not_block_others() -> None:
     busy, server = from_text("busy", ZONE), MemoryServer()
 
     class Contended(MemoryClient):
-        async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
+        async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
             if busy in {each.name for each in replacements}:
                 raise PushError("conflict", "conflict", "somebody was faster")
             await super().replace(zone, replacements)

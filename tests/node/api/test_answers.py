@@ -15,7 +15,7 @@ from node.api.http.routes import ROUTES
 from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
 from node.probe.history import Cell
-from node.push.delivery import Replacement
+from node.push.delivery import PushReplacement
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
@@ -40,7 +40,7 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.secondary_lag import SecondaryLag
-from node.state.state import Receiver
+from node.state.state import ReceiverProgress
 from node.stats.samples import Sample
 from node.stats.store import Store
 from node.zone.catalog import Catalog
@@ -111,7 +111,7 @@ def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
         tables__tsig_keys=lambda: [TsigKey("push", "hmac-sha256", ("**.example.org A",), transfer=True)],
         notifier__status=lambda: [
             ReceiverStatus(
-                "ops", "webhook", "https://chat.test", Receiver(3, 1, failures=2, detail="HTTP 503")
+                "ops", "webhook", "https://chat.test", ReceiverProgress(3, 1, failures=2, detail="HTTP 503")
             ),
             ReceiverStatus("new", "mail", "a@example.org", None),
         ],
@@ -151,9 +151,12 @@ async def _tested(_name: str, _text: str) -> str:
     return "HTTP 204"
 
 
-async def _push_diff(_target: str) -> list[tuple[bytes, Replacement]]:
+async def _push_diff(_target: str) -> list[tuple[bytes, PushReplacement]]:
     rrset = record("a")
-    return [(ZONE, Replacement(rrset.name, A, None, rrset)), (ZONE, Replacement(rrset.name, A, rrset, None))]
+    return [
+        (ZONE, PushReplacement(rrset.name, A, None, rrset)),
+        (ZONE, PushReplacement(rrset.name, A, rrset, None)),
+    ]
 
 
 @pytest.fixture(name="described", scope="module")

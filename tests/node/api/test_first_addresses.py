@@ -7,7 +7,7 @@ import time
 import pytest
 
 from node.api import first_addresses
-from node.probe.hosts.resolver import Answer
+from node.probe.hosts.resolver import AddressAnswer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.state import addresses_of
@@ -60,10 +60,13 @@ def test_name_without_address_gives_a_warning(api: Api, cluster: FakeCluster, re
 
 @pytest.mark.parametrize(
     ("ipv4", "ipv6"),
-    [(Answer(is_nxdomain=True), Answer(is_nxdomain=True)), (SERVFAIL, Answer(("2001:db8::1",)))],
+    [
+        (AddressAnswer(is_nxdomain=True), AddressAnswer(is_nxdomain=True)),
+        (SERVFAIL, AddressAnswer(("2001:db8::1",))),
+    ],
 )
 def test_records_are_not_replaced_by_nothing(
-    api: Api, cluster: FakeCluster, resolver: StubResolver, ipv4: Answer, ipv6: Answer
+    api: Api, cluster: FakeCluster, resolver: StubResolver, ipv4: AddressAnswer, ipv6: AddressAnswer
 ) -> None:
     assert api.put(APP_PATH, json=body("192.0.2.7")).is_success
     assert api.call("DELETE", f"{APP_PATH}?keep_records=true").is_success

@@ -2,20 +2,22 @@
 
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.notification import NotificationError
-from node.state.state import Receiver
+from node.state.state import ReceiverProgress
 from tests.node.api.conftest import Api, FakeCluster
 
 ROWS = (
     ReceiverStatus(
-        "mail", "mail", "ops@example.net", Receiver(7, 9, failures=2, node="ns2", detail="HTTP 503")
+        "mail", "mail", "ops@example.net", ReceiverProgress(7, 9, failures=2, node="ns2", detail="HTTP 503")
     ),
     ReceiverStatus("new", "script", "/bin/page", None),
-    ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9, at_ms=1_700_000_000_000, delivered=3)),
+    ReceiverStatus(
+        "ops", "webhook", "hooks.example.net", ReceiverProgress(7, 9, at_ms=1_700_000_000_000, delivered=3)
+    ),
 )
 
 
 def test_receiver_without_a_delivery_is_not_called_ok(cluster: FakeCluster) -> None:
-    rows = (ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9)),)
+    rows = (ReceiverStatus("ops", "webhook", "hooks.example.net", ReceiverProgress(7, 9)),)
     reply = Api(cluster, notifier__status=lambda: rows).get("/v1/notify").json()
     assert ["unused"] == [row["state"] for row in reply["items"]]
 
@@ -49,7 +51,7 @@ def test_notification(cluster: FakeCluster) -> None:
 
 
 def test_untried_receiver_is_not_called_working(cluster: FakeCluster) -> None:
-    untried = ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9))
+    untried = ReceiverStatus("ops", "webhook", "hooks.example.net", ReceiverProgress(7, 9))
     page = Api(cluster, notifier__status=lambda: (untried,)).get("/settings/notifications").text
     assert "No alerts sent yet" in page
     assert "Working" in Api(cluster, notifier__status=lambda: ROWS).get("/settings/notifications").text

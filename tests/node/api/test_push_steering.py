@@ -3,7 +3,7 @@
 import pytest
 
 from node.api.http.problem_details import Problem
-from node.push.delivery import Replacement
+from node.push.delivery import PushReplacement
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
 from node.zone.rrset import RRset
@@ -48,7 +48,7 @@ def test_diff(far):
 
     async def diff(target):
         assert "far" == target
-        return ((ZONE, Replacement(WWW, 1, None, HELD)),)
+        return ((ZONE, PushReplacement(WWW, 1, None, HELD)),)
 
     before = far.state.index
     reply = Api(far, pusher__diff=diff).get("/v1/push/far/diff").json()

@@ -16,7 +16,7 @@ from node.api.peers import PeerAnswer, Peers
 from node.monitoring.traffic import read_own_report
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import DeleteZone, PutZone
-from node.stats.reader import Question, Report
+from node.stats.reader import Report, TrafficQuestion
 from node.stats.samples import DAY_S, NAME_FIELD_BYTES, Sample, name_bit, transfer_mark
 from node.stats.store import Store
 from node.zone.name import from_text
@@ -88,7 +88,9 @@ def test_reads_beyond_the_limit_are_refused(make_api: MakeApi, store: Store) -> 
     context = make_api().context
 
     async def read_at_once() -> list[Report]:
-        return await asyncio.gather(*(read_own_report(context, Question(NOW_S, 3_600)) for _ in range(20)))
+        return await asyncio.gather(
+            *(read_own_report(context, TrafficQuestion(NOW_S, 3_600)) for _ in range(20))
+        )
 
     errors = [report.error for report in asyncio.run(read_at_once())]
     assert [""] * 16 + ["it is busy with other requests for statistics"] * 4 == errors

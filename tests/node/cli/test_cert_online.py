@@ -12,7 +12,7 @@ import pytest
 from node.certificates.issuing import create_ca, issue
 from node.cli.errors import ExitCode
 from node.cli.main import main
-from node.config.machine import Machine, for_machine, shared_files
+from node.config.machine import LocalMachine, for_machine, shared_files
 from node.config.reader import load
 from raft.identity import NodeIdentity
 
@@ -114,7 +114,7 @@ public_tls = {{ cert = "public.pem", key = "file:public.key" }}
     assert config.api.public_tls is not None
     assert tmp_path / "public.pem" == config.api.public_tls.cert
     assert [tmp_path / "tls/ca.pem"] == shared_files(config, "replica")
-    machine = Machine("r1", "127.0.0.2:7300", 7380, None, "", tmp_path, has_runtime_directory=False)
+    machine = LocalMachine("r1", "127.0.0.2:7300", 7380, None, "", tmp_path, has_runtime_directory=False)
     assert "public" not in for_machine(tomllib.loads(text), machine, 53, "replica", ()).replace(
         str(tmp_path), ""
     )

@@ -49,7 +49,7 @@ class FakeVoter:
 @pytest.fixture(name="voter")
 def _voter(monkeypatch: pytest.MonkeyPatch) -> FakeVoter:
     voter = FakeVoter()
-    monkeypatch.setattr(join, "Voter", lambda _address, _token: voter)
+    monkeypatch.setattr(join, "ContactVoter", lambda _address, _token: voter)
     return voter
 
 

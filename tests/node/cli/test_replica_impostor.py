@@ -18,7 +18,7 @@ from node.certificates.issuing import create_ca, create_key
 from node.cli.client import Client
 from node.cli.commands.backup import backup_fetch
 from node.cli.commands.doctor import check_dns, check_nodes
-from node.cli.commands.join import Voter
+from node.cli.commands.join import ContactVoter
 from node.cli.errors import Failure
 from node.cli.machine.join_token import JoinTokenText, ca_certificates, pin_of
 from raft.identity import NodeIdentity, Role
@@ -64,14 +64,14 @@ def client_of(address: str, folder: Path, token: str | None, **environ: str) -> 
 
 def test_voter_gets_tokens(tmp_path: Path) -> None:
     with api_of("voter", tmp_path) as (address, tokens):
-        assert 53 == Voter(address, JOIN_TOKEN).dns_port
+        assert 53 == ContactVoter(address, JOIN_TOKEN).dns_port
         client_of(address, tmp_path, "admin").get("/v1/status")
     assert ["Bearer admin"] == tokens
 
 
 def test_machine_does_not_join_through_a_replica(tmp_path: Path) -> None:
     with api_of("replica", tmp_path) as (address, _), pytest.raises(Failure, match="not belong to a voter"):
-        Voter(address, JOIN_TOKEN)
+        ContactVoter(address, JOIN_TOKEN)
 
 
 def test_replica_gets_a_token_only_on_request(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service
 from node.responses.builders.services import full_row
 from node.state.state import EndpointState, ServiceState
-from node.util.validation import Faults, read
+from node.util.validation import DocumentErrors, read
 from tests.docs.commands import ROOT, blocks
 from tests.node.cli.conftest import Qdns, Result, Serve
 from tests.node.cli.fake import FakeNode, problem, scene
@@ -293,4 +293,4 @@ def test_api_accepts_definition() -> None:
         endpoints = tuple((each.address, EndpointState()) for each in service.endpoints)
         state = ServiceState(service, endpoints, (), fail_open=False, index=1)
         row = json.loads(encode(full_row(state)))
-        assert service == read(Service, row["definition"] | {"fqdn": row["fqdn"]}, Faults())
+        assert service == read(Service, row["definition"] | {"fqdn": row["fqdn"]}, DocumentErrors())

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from node.cli.commands.record import COLUMNS, Record, note
+from node.cli.commands.record import COLUMNS, ListedRecord, note
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import scene
 
@@ -285,7 +285,9 @@ def test_note_with_lease() -> None:
     assert "lease 90 s, 41 s left; rack 4" == note(row)
     row = {"record_leases": [{"rdata": "192.0.2.2", "lease_s": 30, "lease_left_s": 12.0}], "rdatas": []}
     notes = next(column for column in COLUMNS if column.title == "NOTE")
-    assert ["", "lease 30 s, 12 s left"] == [notes.cell(Record(row, f"192.0.2.{last}")) for last in (1, 2)]
+    assert ["", "lease 30 s, 12 s left"] == [
+        notes.cell(ListedRecord(row, f"192.0.2.{last}")) for last in (1, 2)
+    ]
 
 
 @pytest.mark.parametrize("words", [("add", "ns4", "--raft", "192.0.2.4:7300"), ("replace", "ns3")])

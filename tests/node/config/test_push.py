@@ -115,7 +115,7 @@ def test_warning_for_unencrypted_token():
 
 def test_a_target_never_holds_or_writes_its_token():
     written = {"name": "far", "type": "desec", "zones": ["a.test"], "token": "s3cret"}
-    target = validation.read(Target, written, validation.Faults())
+    target = validation.read(Target, written, validation.DocumentErrors())
     assert "far" == target.token
     assert "s3cret" not in repr(target)
     assert "token" not in to_data(target)

@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 
 from node.config.errors import ConfigError, to_json
 from node.config.model import Config
-from node.config.parse import Draft, Source
+from node.config.parse import ConfigDraft, Source
 from node.config.reader import load_source, loads
 from node.config.schema import ApiTlsTable, Root
 from node.config.secret import Secret
 from node.config.toml import toml_key, toml_value
-from node.daemon.reload import Difference, compare
+from node.daemon.reload import ConfigDifference, compare
 from tests.node.config.helpers import MINIMAL, SERVICE, accepted
 
 DATA = Path(__file__).parent / "data"
@@ -179,7 +179,7 @@ _data = st.recursive(
 
 @given(st.dictionaries(_words, _data, max_size=5))
 def test_data_of_any_shape(data):
-    draft = Draft(data, Path())
+    draft = ConfigDraft(data, Path())
     assert isinstance(draft.root, Root)
     assert draft.is_complete != draft.has_errors
 
@@ -196,25 +196,28 @@ def test_load_time_is_linear():
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        ("", Difference()),
-        ('[cluster]\nname = "other"\n', Difference(restart=("cluster.name",))),
-        ("[raft]\nsnapshot_every = 500\n", Difference(restart=("raft.snapshot_every",))),
-        ('[api]\nlisten = "127.0.0.1:1234"\n', Difference(restart=("nodes", "api.listen"))),
-        ('[log]\nlevel = "debug"\n', Difference(reload=("log.level",))),
+        ("", ConfigDifference()),
+        ('[cluster]\nname = "other"\n', ConfigDifference(restart=("cluster.name",))),
+        ("[raft]\nsnapshot_every = 500\n", ConfigDifference(restart=("raft.snapshot_every",))),
+        ('[api]\nlisten = "127.0.0.1:1234"\n', ConfigDifference(restart=("nodes", "api.listen"))),
+        ('[log]\nlevel = "debug"\n', ConfigDifference(reload=("log.level",))),
         # MINIMAL ends in [dns].
-        ("udp_workers = 3\n", Difference(restart=("dns.udp_workers",))),
-        ("rate_limit = { slip = 3 }\n", Difference(reload=("dns.rate_limit.slip",))),
-        ("rate_limit = false\n", Difference(reload=("dns.rate_limit",))),
-        ('[health]\ninterval = "9s"\n', Difference(("health.interval",), apply=("defaults of services",))),
-        (SERVICE, Difference(apply=("services",))),
-        ('[[classes]]\nname = "office"\n', Difference(apply=("classes",))),
-        ('[[zones]]\nname = "b.test"\nprimary = "192.0.2.53"\n', Difference(apply=("secondary zones",))),
-        ('[[tsig]]\nname = "k"\nsecret = "env:K"\n', Difference(reload=("tsig",))),
+        ("udp_workers = 3\n", ConfigDifference(restart=("dns.udp_workers",))),
+        ("rate_limit = { slip = 3 }\n", ConfigDifference(reload=("dns.rate_limit.slip",))),
+        ("rate_limit = false\n", ConfigDifference(reload=("dns.rate_limit",))),
+        (
+            '[health]\ninterval = "9s"\n',
+            ConfigDifference(("health.interval",), apply=("defaults of services",)),
+        ),
+        (SERVICE, ConfigDifference(apply=("services",))),
+        ('[[classes]]\nname = "office"\n', ConfigDifference(apply=("classes",))),
+        ('[[zones]]\nname = "b.test"\nprimary = "192.0.2.53"\n', ConfigDifference(apply=("secondary zones",))),
+        ('[[tsig]]\nname = "k"\nsecret = "env:K"\n', ConfigDifference(reload=("tsig",))),
         (
             '[[notify]]\nname = "ops"\ntype = "webhook"\nurl = "https://a.example/"\n',
-            Difference(reload=("notify",)),
+            ConfigDifference(reload=("notify",)),
         ),
-        ('[checks]\nreferences = ["192.0.2.1:53"]\n', Difference(restart=("checks.references",))),
+        ('[checks]\nreferences = ["192.0.2.1:53"]\n', ConfigDifference(restart=("checks.references",))),
     ],
 )
 def test_compare_tells_how_changes_take_effect(change, expected):
@@ -265,6 +268,6 @@ def test_certificate_of_the_api_needs_a_reload_but_its_ca_a_restart():
         return replace(config, api=msgspec.structs.replace(config.api, tls=tls))
 
     config = accepted(MINIMAL)
-    assert Difference(restart=("api.tls",)) == compare(config, with_tls("a", "a"))
-    assert Difference(reload=("api.tls.cert",)) == compare(with_tls("a", "a"), with_tls("b", "a"))
-    assert Difference(restart=("api.tls.ca",)) == compare(with_tls("a", "a"), with_tls("a", "b"))
+    assert ConfigDifference(restart=("api.tls",)) == compare(config, with_tls("a", "a"))
+    assert ConfigDifference(reload=("api.tls.cert",)) == compare(with_tls("a", "a"), with_tls("b", "a"))
+    assert ConfigDifference(restart=("api.tls.ca",)) == compare(with_tls("a", "a"), with_tls("a", "b"))

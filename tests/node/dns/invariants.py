@@ -4,9 +4,9 @@ import dns.message
 import dns.rrset
 
 from node.dns.access import LOOPBACK, Access
-from node.dns.query_types import Client, Drop, Forward, Outcome, RespondSettings, Send, Stream, View
+from node.dns.query_types import Drop, Forward, Outcome, QueryClient, RespondSettings, Send, Stream, View
 from node.dns.respond import respond
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
 from tests.node.dns.zones import zones
@@ -20,7 +20,7 @@ ZONES = zones(
         "a.": "@ A 192.0.2.4\n",
     }
 )
-KEY = Key(from_text("key."), from_text("hmac-sha256"), b"secretsecret")
+KEY = SharedKey(from_text("key."), from_text("hmac-sha256"), b"secretsecret")
 SETTINGS = RespondSettings(
     dns_table(forward_for=LOOPBACK),
     cookie_secrets=(bytes(16),),
@@ -28,7 +28,11 @@ SETTINGS = RespondSettings(
     access=Access(updates={KEY.name: (grant_from_text("**.example"),)}),
 )
 VIEW = View(ZONES, ready=True, node="ns1", settings=SETTINGS)
-CLIENTS = (Client("192.0.2.1", "udp"), Client("127.0.0.1", "tcp", 10.0), Client("2001:db8::1", "tls", 10.0))
+CLIENTS = (
+    QueryClient("192.0.2.1", "udp"),
+    QueryClient("127.0.0.1", "tcp", 10.0),
+    QueryClient("2001:db8::1", "tls", 10.0),
+)
 
 
 def check(packet: bytes) -> Outcome:

@@ -2,7 +2,7 @@
 
 from node.dns.access import Access
 from node.dns.query_types import RespondSettings, View
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 from node.state.machine import apply
 from node.state.model.command import ChangeZone, Command, Entry, Member, PutZone, Seed, ZoneSettings, encode
 from node.state.state import Accepted, State
@@ -13,7 +13,7 @@ from node.zone.rrset import RRset
 from raft.proposal import Committed, NotCommitted, Outcome
 
 KEYS = {
-    from_text(name): Key(from_text(name), from_text("hmac-sha256"), b"secret-secret-secret-12345678")
+    from_text(name): SharedKey(from_text(name), from_text("hmac-sha256"), b"secret-secret-secret-12345678")
     for name in ("all", "acme", "none", "xfr")
 }
 ACCESS = Access(

@@ -10,7 +10,7 @@ import dns.update
 import pytest
 
 from node.dns.access import Access
-from node.dns.query_types import Client, Propose, RespondSettings, Send, Stream, View
+from node.dns.query_types import Propose, QueryClient, RespondSettings, Send, Stream, View
 from node.dns.respond import respond
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
@@ -20,7 +20,7 @@ from tests.support.dns.tsig import dnspython_key
 
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
 GRANTS = {from_text(name): (grant_from_text("**.example"),) for name in ("all", "acme")}
-INSIDE, OUTSIDE = Client("10.1.2.3", "tcp"), Client("192.0.2.9", "tcp")
+INSIDE, OUTSIDE = QueryClient("10.1.2.3", "tcp"), QueryClient("192.0.2.9", "tcp")
 
 
 def view(access: Access) -> View:
@@ -71,7 +71,7 @@ def reason(outcome: object) -> str:
     ],
 )
 def test_update_requires_allowed_key_and_address(
-    access: Access, key: str, client: Client, expected: str | None
+    access: Access, key: str, client: QueryClient, expected: str | None
 ) -> None:
     outcome = respond(update(key), client, view(access), 0, int(time.time()))
     if expected is None:
@@ -90,7 +90,7 @@ def test_update_requires_allowed_key_and_address(
     ],
 )
 def test_transfer_requires_allowed_key_or_address(
-    key: str | None, client: Client, expected: str | None
+    key: str | None, client: QueryClient, expected: str | None
 ) -> None:
     access = Access(transfer_keys=frozenset({from_text("xfr")}), transfer_networks=(ip_network("10.0.0.0/8"),))
     message = dns.message.make_query("example.", "AXFR", use_edns=0)

@@ -7,7 +7,7 @@ import pytest
 
 from node.dns.cookie import COOKIE, RollingSecrets, is_valid_cookie, renew_cookie, siphash
 from node.dns.query import parse
-from node.dns.query_types import Client, RespondSettings, Send
+from node.dns.query_types import QueryClient, RespondSettings, Send
 from node.dns.respond import respond
 from tests.node.dns.zones import query, view, zones
 
@@ -100,11 +100,11 @@ def test_cookie_is_bound_to_client_and_secret() -> None:
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
 OPTIONAL = view(ZONES, RespondSettings(cookie_secrets=(SECRET,)))
 REQUIRED = view(ZONES, RespondSettings(cookie_secrets=(SECRET,), require_cookies=True))
-CLIENT_UDP = Client("192.0.2.1", "udp")
+CLIENT_UDP = QueryClient("192.0.2.1", "udp")
 
 
 def ask(
-    option: bytes | None, view_: object = OPTIONAL, client: Client = CLIENT_UDP
+    option: bytes | None, view_: object = OPTIONAL, client: QueryClient = CLIENT_UDP
 ) -> tuple[dns.rcode.Rcode, bytes | None, bool]:
     """Query with a cookie option; return rcode, the cookie of the response, and whether the client is trusted."""
     options = [] if option is None else [dns.edns.GenericOption(COOKIE, option)]
@@ -141,7 +141,7 @@ def test_invalid_cookie_gets_badcookie_over_udp() -> None:
     assert dns.rcode.BADCOOKIE == rcode
     assert cookie is not None
     assert (dns.rcode.NOERROR, cookie, True) == ask(cookie, REQUIRED)
-    assert dns.rcode.NOERROR == ask(CLIENT, REQUIRED, Client("192.0.2.1", "tcp"))[0]
+    assert dns.rcode.NOERROR == ask(CLIENT, REQUIRED, QueryClient("192.0.2.1", "tcp"))[0]
     assert dns.rcode.NOERROR == ask(None, REQUIRED)[0]
 
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from node.dns.classes import ClassViews
 from node.dns.explain import explain, explain_at
 from node.dns.lookup import lookup
-from node.dns.query_types import Client, Send, View
+from node.dns.query_types import QueryClient, Send, View
 from node.dns.respond import respond
 from node.health.check import Check
 from node.health.fail_open import read_fail_open
@@ -237,7 +237,7 @@ def sent(state: State, name: Name, type_: int) -> set[str]:
     """Return the rdatas of a response, which may be a selection of the published ones."""
     view = View(state.zones, True, "n1", classes=ClassViews("n1").of(state))
     question = struct.pack("!6H", 1, 0, 1, 0, 0, 0) + name + struct.pack("!HH", type_, 1)
-    outcome = respond(question, Client("192.0.2.99", "tcp"), view, state.index)
+    outcome = respond(question, QueryClient("192.0.2.99", "tcp"), view, state.index)
     assert isinstance(outcome, Send)
     answer = dns.message.from_wire(outcome.packet).answer
     return {rdata_to_text(each.rdtype, rdata.to_wire()) for each in answer for rdata in each}

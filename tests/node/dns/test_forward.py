@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from node.dns.access import LOOPBACK
 from node.dns.forward import is_answer_to
-from node.dns.query_types import Client, Forward, RespondSettings
+from node.dns.query_types import Forward, QueryClient, RespondSettings
 from node.dns.rate_limit import LimiterSettings
 from node.dns.respond import respond
 from node.dns.server.dns_server import DnsServer, DnsSettings
@@ -30,7 +30,7 @@ from tests.support.ports import free_port
 ZONES = zones({"example.": "www A 192.0.2.1\nout CNAME www.elsewhere.\n"})
 SETTINGS = RespondSettings(dns_table(forward_for=LOOPBACK), cookie_secrets=(bytes(16),))
 VIEW = view(ZONES, SETTINGS)
-LOCAL, REMOTE = Client("127.0.0.1", "udp"), Client("192.0.2.99", "udp")
+LOCAL, REMOTE = QueryClient("127.0.0.1", "udp"), QueryClient("192.0.2.99", "udp")
 
 
 class Upstream(asyncio.DatagramProtocol):

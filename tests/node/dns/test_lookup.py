@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.dns.lookup import STEPS_MAX, Kind, lookup
+from node.dns.lookup import STEPS_MAX, AnswerKind, lookup
 from node.zone.name import Name, from_labels, from_text, is_within, iter_ancestors
 from node.zone.rrset import CNAME, DNAME, NS, SOA, TXT, A, RRset, make_rrset
 from node.zone.zone import Replacement, new_zone, with_changes
@@ -69,92 +69,92 @@ svc SVCB 0 alone
 SOA_EXAMPLE = ["example. SOA ns1.example. hostmaster.example. 1 7200 900 1209600 60"]
 
 CASES = [
-    ("www.example. A", Kind.ANSWER, ["www.example. A 192.0.2.10", "www.example. A 192.0.2.11"]),
-    ("www.example. TXT", Kind.NODATA, []),
-    ("b.c.example. A", Kind.NODATA, []),
-    ("c.example. TXT", Kind.NODATA, []),
-    ("nothing.example. A", Kind.NXDOMAIN, []),
-    ("x.www.example. A", Kind.NXDOMAIN, []),
-    ("alias.example. CNAME", Kind.ANSWER, ["alias.example. CNAME www.example."]),
+    ("www.example. A", AnswerKind.ANSWER, ["www.example. A 192.0.2.10", "www.example. A 192.0.2.11"]),
+    ("www.example. TXT", AnswerKind.NODATA, []),
+    ("b.c.example. A", AnswerKind.NODATA, []),
+    ("c.example. TXT", AnswerKind.NODATA, []),
+    ("nothing.example. A", AnswerKind.NXDOMAIN, []),
+    ("x.www.example. A", AnswerKind.NXDOMAIN, []),
+    ("alias.example. CNAME", AnswerKind.ANSWER, ["alias.example. CNAME www.example."]),
     (
         "alias2.example. AAAA",
-        Kind.ANSWER,
+        AnswerKind.ANSWER,
         [
             "alias.example. CNAME www.example.",
             "alias2.example. CNAME alias.example.",
             "www.example. AAAA 2001:db8::10",
         ],
     ),
-    ("alias.example. TXT", Kind.NODATA, ["alias.example. CNAME www.example."]),
-    ("out.example. A", Kind.ANSWER, ["out.example. CNAME www.elsewhere."]),
-    ("over.example. A", Kind.ANSWER, ["over.example. CNAME host.other."]),
-    ("overgone.example. A", Kind.ANSWER, ["overgone.example. CNAME nothing.other."]),
-    ("tochild.example. A", Kind.ANSWER, ["tochild.example. CNAME www.child.example."]),
+    ("alias.example. TXT", AnswerKind.NODATA, ["alias.example. CNAME www.example."]),
+    ("out.example. A", AnswerKind.ANSWER, ["out.example. CNAME www.elsewhere."]),
+    ("over.example. A", AnswerKind.ANSWER, ["over.example. CNAME host.other."]),
+    ("overgone.example. A", AnswerKind.ANSWER, ["overgone.example. CNAME nothing.other."]),
+    ("tochild.example. A", AnswerKind.ANSWER, ["tochild.example. CNAME www.child.example."]),
     (
         "overalias.example. A",
-        Kind.ANSWER,
+        AnswerKind.ANSWER,
         ["over.example. CNAME host.other.", "overalias.example. CNAME over.example."],
     ),
-    ("gone.example. A", Kind.NXDOMAIN, ["gone.example. CNAME nothing.example."]),
+    ("gone.example. A", AnswerKind.NXDOMAIN, ["gone.example. CNAME nothing.example."]),
     (
         "loop1.example. A",
-        Kind.ANSWER,
+        AnswerKind.ANSWER,
         ["loop1.example. CNAME loop2.example.", "loop2.example. CNAME loop1.example."],
     ),
-    ("self.example. A", Kind.ANSWER, ["self.example. CNAME self.example."]),
-    ("q.wild.example. A", Kind.ANSWER, ["q.wild.example. A 192.0.2.77"]),
-    ("q.r.wild.example. A", Kind.ANSWER, ["q.r.wild.example. A 192.0.2.77"]),
-    ("q.wild.example. MX", Kind.NODATA, []),
-    ("*.wild.example. A", Kind.ANSWER, ["*.wild.example. A 192.0.2.77"]),
-    ("host.wild.example. TXT", Kind.NODATA, []),
-    ("q.host.wild.example. A", Kind.NXDOMAIN, []),
-    ("ent.wild.example. A", Kind.NODATA, []),
-    ("q.ent.wild.example. A", Kind.NXDOMAIN, []),
-    ("wild.example. A", Kind.NODATA, []),
+    ("self.example. A", AnswerKind.ANSWER, ["self.example. CNAME self.example."]),
+    ("q.wild.example. A", AnswerKind.ANSWER, ["q.wild.example. A 192.0.2.77"]),
+    ("q.r.wild.example. A", AnswerKind.ANSWER, ["q.r.wild.example. A 192.0.2.77"]),
+    ("q.wild.example. MX", AnswerKind.NODATA, []),
+    ("*.wild.example. A", AnswerKind.ANSWER, ["*.wild.example. A 192.0.2.77"]),
+    ("host.wild.example. TXT", AnswerKind.NODATA, []),
+    ("q.host.wild.example. A", AnswerKind.NXDOMAIN, []),
+    ("ent.wild.example. A", AnswerKind.NODATA, []),
+    ("q.ent.wild.example. A", AnswerKind.NXDOMAIN, []),
+    ("wild.example. A", AnswerKind.NODATA, []),
     (
         "q.cwild.example. AAAA",
-        Kind.ANSWER,
+        AnswerKind.ANSWER,
         ["q.cwild.example. CNAME www.example.", "www.example. AAAA 2001:db8::10"],
     ),
-    ("sub.example. A", Kind.REFERRAL, []),
-    ("sub.example. NS", Kind.REFERRAL, []),
-    ("below.sub.example. A", Kind.REFERRAL, []),
-    ("ns.sub.example. A", Kind.REFERRAL, []),
+    ("sub.example. A", AnswerKind.REFERRAL, []),
+    ("sub.example. NS", AnswerKind.REFERRAL, []),
+    ("below.sub.example. A", AnswerKind.REFERRAL, []),
+    ("ns.sub.example. A", AnswerKind.REFERRAL, []),
     (
         "sub.example. DS",
-        Kind.ANSWER,
+        AnswerKind.ANSWER,
         ["sub.example. DS 12345 13 2 0000000000000000000000000000000000000000000000000000000000000000"],
     ),
-    ("plain.example. DS", Kind.NODATA, []),
-    ("x.sub.example. DS", Kind.REFERRAL, []),
-    ("into.example. A", Kind.REFERRAL, ["into.example. CNAME a.sub.example."]),
+    ("plain.example. DS", AnswerKind.NODATA, []),
+    ("x.sub.example. DS", AnswerKind.REFERRAL, []),
+    ("into.example. A", AnswerKind.REFERRAL, ["into.example. CNAME a.sub.example."]),
     (
         "x.tree.example. A",
-        Kind.ANSWER,
+        AnswerKind.ANSWER,
         ["tree.example. DNAME forest.other.", "x.tree.example. CNAME x.forest.other."],
     ),
     (
         "q.host.inner.example. A",
-        Kind.NXDOMAIN,
+        AnswerKind.NXDOMAIN,
         ["inner.example. DNAME wild.example.", "q.host.inner.example. CNAME q.host.wild.example."],
     ),
     (
         "under.tree.example. TXT",
-        Kind.ANSWER,
+        AnswerKind.ANSWER,
         ["tree.example. DNAME forest.other.", "under.tree.example. CNAME under.forest.other."],
     ),
-    ("tree.example. TXT", Kind.ANSWER, ['tree.example. TXT "at the dname"']),
-    ("tree.example. A", Kind.NODATA, []),
-    ("tree.example. DNAME", Kind.ANSWER, ["tree.example. DNAME forest.other."]),
-    ("www.child.example. A", Kind.ANSWER, ["www.child.example. A 203.0.113.1"]),
-    ("child.example. DS", Kind.NODATA, []),
-    ("www.elsewhere. A", Kind.OUTSIDE, []),
-    (". NS", Kind.OUTSIDE, []),
+    ("tree.example. TXT", AnswerKind.ANSWER, ['tree.example. TXT "at the dname"']),
+    ("tree.example. A", AnswerKind.NODATA, []),
+    ("tree.example. DNAME", AnswerKind.ANSWER, ["tree.example. DNAME forest.other."]),
+    ("www.child.example. A", AnswerKind.ANSWER, ["www.child.example. A 203.0.113.1"]),
+    ("child.example. DS", AnswerKind.NODATA, []),
+    ("www.elsewhere. A", AnswerKind.OUTSIDE, []),
+    (". NS", AnswerKind.OUTSIDE, []),
 ]
 
 
 @pytest.mark.parametrize(("query", "kind", "answer"), CASES, ids=[case[0] for case in CASES])
-def test_kind_and_answer(query: str, kind: Kind, answer: list[str]) -> None:
+def test_kind_and_answer(query: str, kind: AnswerKind, answer: list[str]) -> None:
     """RFC 1034 section 4.3.2, RFC 4592, RFC 6672."""
     result = ask(ZONES, query)
     assert (kind, answer) == (result.kind, lines(result.answer))
@@ -225,7 +225,7 @@ def test_too_long_dname_target_gets_yxdomain() -> None:
     target = ".".join(["t" * 60] * 3)
     zone_map = {from_text("d."): zone("d.", f"a DNAME {target}.d.\n")}
     result = lookup(zone_map, from_labels([b"q" * 63, b"q" * 10, b"a", b"d"]), A)
-    assert (Kind.OVERFLOW, 6, ["a.d. DNAME"]) == (
+    assert (AnswerKind.OVERFLOW, 6, ["a.d. DNAME"]) == (
         result.kind,
         result.kind.rcode,
         [line[:10] for line in lines(result.answer)],
@@ -241,7 +241,7 @@ def test_cname_chain_is_limited() -> None:
 
 def test_recursive_dname_is_limited() -> None:
     zone_map = {from_text("c."): zone("c.", "a DNAME b.a\n")}
-    assert Kind.ANSWER is ask(zone_map, "x.a.c. A").kind
+    assert AnswerKind.ANSWER is ask(zone_map, "x.a.c. A").kind
     assert 1 + STEPS_MAX + 1 == len(ask(zone_map, "x.a.c. A").answer)
 
 
@@ -257,26 +257,26 @@ def test_disabled_rrset_does_not_exist() -> None:
     hidden = msgspec.structs.replace(hidden, disabled=True)
     base = ZONES[from_text("example.")]
     zone_map = {base.name: with_changes(base, [Replacement(name, A, hidden)], 2)}
-    assert Kind.NXDOMAIN is ask(zone_map, "off.example. A").kind
+    assert AnswerKind.NXDOMAIN is ask(zone_map, "off.example. A").kind
     deep = from_text("x.y.off2.example.")
     below = msgspec.structs.replace(hidden, name=deep)
     zone_map = {base.name: with_changes(base, [Replacement(deep, A, below)], 2)}
-    assert Kind.NXDOMAIN is ask(zone_map, "off2.example. A").kind
+    assert AnswerKind.NXDOMAIN is ask(zone_map, "off2.example. A").kind
 
 
 def test_root_zone() -> None:
     zone_map = {from_text("."): zone(".", "com NS ns.com\nns.com A 192.0.2.53\n"), **ZONES}
-    assert Kind.REFERRAL is ask(zone_map, "www.com. A").kind
-    assert Kind.NXDOMAIN is ask(zone_map, "nothing. A").kind
-    assert Kind.ANSWER is ask(zone_map, "www.example. A").kind
-    assert Kind.ANSWER is ask(zone_map, ". SOA").kind
-    assert Kind.NODATA is ask(zone_map, ". DS").kind
+    assert AnswerKind.REFERRAL is ask(zone_map, "www.com. A").kind
+    assert AnswerKind.NXDOMAIN is ask(zone_map, "nothing. A").kind
+    assert AnswerKind.ANSWER is ask(zone_map, "www.example. A").kind
+    assert AnswerKind.ANSWER is ask(zone_map, ". SOA").kind
+    assert AnswerKind.NODATA is ask(zone_map, ". DS").kind
 
 
 def test_zone_without_soa_is_broken() -> None:
     name = from_text("broken.")
     zone_map = {name: new_zone(name, [make_rrset(name, A, 5, [b"\x00" * 4])], 1)}
-    assert Kind.BROKEN is ask(zone_map, "broken. A").kind
+    assert AnswerKind.BROKEN is ask(zone_map, "broken. A").kind
 
 
 APEX = from_text("z")
@@ -303,7 +303,7 @@ def rrsets_of(records: dict[Name, set[int]]) -> list[RRset]:
     ]
 
 
-def reference_lookup(rrsets: list[RRset], name: Name, type_: int) -> tuple[Kind, list[Name]]:
+def reference_lookup(rrsets: list[RRset], name: Name, type_: int) -> tuple[AnswerKind, list[Name]]:
     """Look through all records, by the text of RFC 1034 section 4.3.2 and RFC 4592 section 3.3."""
     existing = {above for rrset in rrsets for above in iter_ancestors(rrset.name) if is_within(above, APEX)}
     cuts = [
@@ -311,16 +311,16 @@ def reference_lookup(rrsets: list[RRset], name: Name, type_: int) -> tuple[Kind,
     ]
     cuts = [cut for cut in cuts if not any(is_within(cut, other) and cut != other for other in cuts)]
     if cuts:
-        return Kind.REFERRAL, []
+        return AnswerKind.REFERRAL, []
     source = name
     if name not in existing:
         encloser = next(above for above in iter_ancestors(name) if above in existing)
         source = Name(b"\x01*" + encloser)
         if source not in existing:
-            return Kind.NXDOMAIN, []
+            return AnswerKind.NXDOMAIN, []
     records = [rrset for rrset in rrsets if rrset.name == source]
     result = [rrset for rrset in records if rrset.type in (type_, CNAME)]
-    return (Kind.ANSWER, [name]) if result else (Kind.NODATA, [])
+    return (AnswerKind.ANSWER, [name]) if result else (AnswerKind.NODATA, [])
 
 
 @given(

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.dns.query_types import Client, Drop, RespondSettings, Send
+from node.dns.query_types import Drop, QueryClient, RespondSettings, Send
 from node.dns.respond import respond
 from tests.node.dns.invariants import check
 from tests.node.dns.zones import TCP, UDP, exchange, flags, query, texts, view, zones
@@ -303,14 +303,14 @@ def longest_update(payload_bytes: int) -> bytes:
 @pytest.mark.parametrize("payload_bytes", [0, 512, 1232, 4096])
 def test_extended_error_fits_payload_size(payload_bytes: int) -> None:
     """RFC 6891 section 6.2.5, RFC 8914 section 3."""
-    outcome = respond(longest_update(payload_bytes), Client("192.0.2.1", "udp"), view(zones({})))
+    outcome = respond(longest_update(payload_bytes), QueryClient("192.0.2.1", "udp"), view(zones({})))
     assert isinstance(outcome, Send)
     assert len(outcome.packet) <= 512
 
 
 def test_extended_error_does_not_amplify() -> None:
     packet = longest_update(4096)
-    outcome = respond(packet, Client("192.0.2.1", "udp"), view(zones({})))
+    outcome = respond(packet, QueryClient("192.0.2.1", "udp"), view(zones({})))
     assert isinstance(outcome, Send)
     assert len(outcome.packet) < 2 * len(packet)
 
@@ -322,7 +322,7 @@ def test_unknown_tsig_key_does_not_amplify() -> None:
     fields = struct.pack("!HIHH", 0, 0, 300, 0) + struct.pack("!HHH", 7, 0, 0)
     tsig = pointer + struct.pack("!HHIH", 250, 255, 0, len(pointer + fields)) + pointer + fields
     packet = struct.pack("!6H", 7, 0, 1, 0, 0, 1) + question + tsig
-    outcome = respond(packet, Client("192.0.2.1", "udp"), view(zones({})))
+    outcome = respond(packet, QueryClient("192.0.2.1", "udp"), view(zones({})))
     assert isinstance(outcome, Send)
     assert 1 == outcome.rcode, "FORMERR"
     assert len(outcome.packet) <= len(packet)

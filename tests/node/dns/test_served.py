@@ -4,7 +4,7 @@ import pytest
 
 from node.dns.explain import explain
 from node.dns.lookup import lookup
-from node.dns.query_types import Client, RespondSettings, Send, Stream, View
+from node.dns.query_types import QueryClient, RespondSettings, Send, Stream, View
 from node.dns.respond import respond
 from node.health.check import Check
 from node.health.fail_open import FailOpen
@@ -33,10 +33,10 @@ def test_transfer_has_replicated_records() -> None:
     assert (zone.serial, zone.history, None) == (served.serial, served.history, served.node(HOST))
     assert with_served_rrsets(served, [Replacement(HOST, A, host)]).digest == zone.digest
     view = View({ZONE: served}, True, "n1", RespondSettings(), {ZONE: zone})
-    answer = respond(query("host.example. A"), Client("127.0.0.1", "tcp"), view)
+    answer = respond(query("host.example. A"), QueryClient("127.0.0.1", "tcp"), view)
     assert isinstance(answer, Send)
     assert 3 == answer.rcode
-    transfer = respond(query("example. AXFR"), Client("127.0.0.1", "tcp"), view)
+    transfer = respond(query("example. AXFR"), QueryClient("127.0.0.1", "tcp"), view)
     assert isinstance(transfer, Stream)
     assert host.rdatas[0] in b"".join(transfer.messages)
 

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from node.dns.access import Access
 from node.dns.query import parse
-from node.dns.query_types import Client, Send
+from node.dns.query_types import QueryClient, Send
 from node.dns.respond import respond
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import StreamSettings
@@ -163,7 +163,7 @@ def test_ixfr_has_only_changed_records_of_rrset() -> None:
     ],
 )
 def test_invalid_transfer_request_gets_rcode(transport: str, question: str, rcode: str) -> None:
-    outcome = respond(query(question), Client("127.0.0.1", transport), Log(access=OPEN).view())
+    outcome = respond(query(question), QueryClient("127.0.0.1", transport), Log(access=OPEN).view())
     assert isinstance(outcome, Send)
     assert rcode == dns.rcode.to_text(dns.message.from_wire(outcome.packet).rcode())
 

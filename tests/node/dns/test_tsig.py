@@ -11,15 +11,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.dns.query import parse
-from node.dns.query_types import Client, RespondSettings, Send, View
+from node.dns.query_types import QueryClient, RespondSettings, Send, View
 from node.dns.respond import respond
 from node.dns.tsig import (
     BADKEY,
     BADSIG,
     BADTIME,
-    Key,
+    SharedKey,
     Signature,
-    Signer,
+    TsigSigner,
     Unsigned,
     sign_request,
     verify_request,
@@ -32,18 +32,18 @@ SECRET = b"0123456789abcdef0123456789abcdef"
 ALGORITHMS = ["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"]
 
 
-def key(algorithm: str = "hmac-sha256", name: str = "Key.Example", secret: bytes = SECRET) -> Key:
-    return Key(from_text(name), from_text(algorithm), secret)
+def key(algorithm: str = "hmac-sha256", name: str = "Key.Example", secret: bytes = SECRET) -> SharedKey:
+    return SharedKey(from_text(name), from_text(algorithm), secret)
 
 
-def signed(key_: Key, question: str = "www.example.") -> tuple[bytes, dns.message.Message]:
+def signed(key_: SharedKey, question: str = "www.example.") -> tuple[bytes, dns.message.Message]:
     """Sign a query with dnspython."""
     message = dns.message.make_query(question, "A")
     message.use_tsig(dnspython_key(key_))
     return message.to_wire(), message
 
 
-def verify(packet: bytes, *keys: Key, now_s: int | None = None) -> Signature:
+def verify(packet: bytes, *keys: SharedKey, now_s: int | None = None) -> Signature:
     query = parse(packet)
     assert query is not None
     assert query.tsig_start is not None
@@ -54,11 +54,11 @@ def verify(packet: bytes, *keys: Key, now_s: int | None = None) -> Signature:
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
 
 
-def response_to(packet: bytes, *keys: Key, now_s: int | None = None) -> bytes:
+def response_to(packet: bytes, *keys: SharedKey, now_s: int | None = None) -> bytes:
     settings = RespondSettings(keys={each.name: each for each in keys})
     view = View(ZONES, ready=True, node="ns1", settings=settings)
     now_s = int(time.time()) if now_s is None else now_s
-    outcome = respond(packet, Client("192.0.2.9", "udp"), view, 0, now_s)
+    outcome = respond(packet, QueryClient("192.0.2.9", "udp"), view, 0, now_s)
     assert isinstance(outcome, Send)
     return outcome.packet
 
@@ -88,7 +88,7 @@ def test_signatures_of_multiple_messages() -> None:
     """RFC 8945 section 5.3.1: each one covers the one before."""
     key_ = key()
     packet, message = signed(key_)
-    signer = Signer(verify(packet, key_))
+    signer = TsigSigner(verify(packet, key_))
     context = None
     for number in range(3):
         answer = dns.message.make_response(dns.message.make_query("www.example.", "A"))
@@ -109,7 +109,7 @@ def test_signatures_of_multiple_messages() -> None:
         (key("hmac-sha512"), BADKEY),
     ],
 )
-def test_wrong_key_gets_unsigned_notauth(other: Key, error: int) -> None:
+def test_wrong_key_gets_unsigned_notauth(other: SharedKey, error: int) -> None:
     """RFC 8945 section 5.3.2."""
     packet, _ = signed(key())
     assert error == verify(packet, other).error

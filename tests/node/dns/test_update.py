@@ -25,11 +25,11 @@ from hypothesis import strategies as st
 
 from node.dns.access import Access
 from node.dns.query import parse
-from node.dns.query_types import Client, Propose, Send
+from node.dns.query_types import Propose, QueryClient, Send
 from node.dns.respond import respond
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import read_address
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 from node.dns.update import BadUpdate, read_update
 from node.state.apply.quotas import QUOTA
 from node.state.model.command import ChangeZone, PutZone
@@ -57,7 +57,7 @@ from tests.support.dns.server import until
 from tests.support.dns.tsig import dnspython_key
 
 Build = Callable[[dns.update.UpdateMessage], None]
-CLIENT = Client("192.0.2.9", "udp")
+CLIENT = QueryClient("192.0.2.9", "udp")
 
 
 def rrset(name: str, type_: str, *texts: str) -> RRset:
@@ -561,7 +561,7 @@ def test_update_is_applied_after_client_disconnects() -> None:
 
 
 def test_repr_of_key_has_no_secret() -> None:
-    shown = repr(Key(from_text("k"), from_text("hmac-sha256"), b"hidden-secret"))
+    shown = repr(SharedKey(from_text("k"), from_text("hmac-sha256"), b"hidden-secret"))
     assert "hidden" not in shown
 
 

@@ -8,7 +8,7 @@ import dns.rcode
 import dns.rdatatype
 
 from node.dns.lookup import Answer, lookup
-from node.dns.query_types import Client, RespondSettings, Send, View
+from node.dns.query_types import QueryClient, RespondSettings, Send, View
 from node.dns.respond import respond
 from node.zone.files.zone_file import parse
 from node.zone.name import Name, from_text, to_text
@@ -46,11 +46,11 @@ def view(zone_map: Mapping[Name, Zone], settings: RespondSettings | None = None,
     return View(zone_map, ready, "ns1", settings or RespondSettings())
 
 
-UDP = Client("192.0.2.99", "udp")
-TCP = Client("192.0.2.99", "tcp")
+UDP = QueryClient("192.0.2.99", "udp")
+TCP = QueryClient("192.0.2.99", "tcp")
 
 
-def exchange(packet: bytes, view_: View, client: Client = UDP, rotation: int = 0) -> dns.message.Message:
+def exchange(packet: bytes, view_: View, client: QueryClient = UDP, rotation: int = 0) -> dns.message.Message:
     """Answer a packet with ``respond`` and parse the response with dnspython."""
     outcome = respond(packet, client, view_, rotation)
     assert isinstance(outcome, Send), outcome

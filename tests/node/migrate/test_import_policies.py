@@ -10,7 +10,7 @@ import pytest
 
 from node.migrate.sources import providers
 from node.migrate.sources.route53 import read_listing
-from node.probe.hosts.resolver import Answer
+from node.probe.hosts.resolver import AddressAnswer
 from node.state.apply.classes import healthy_sites, match_client
 from node.state.model.command import AddressReport, CastVotes, HealthVote, ReportAddresses
 from node.state.state import is_service
@@ -212,11 +212,11 @@ def test_standby_alias_keeps_its_type(
 @pytest.mark.parametrize(
     ("types", "ipv4", "ipv6", "code", "warnings"),
     [
-        (["A"], SERVFAIL, Answer((SIX,)), 10, 6),
-        (["A"], Answer((ONE,)), SERVFAIL, 0, 0),
-        (["A"], Answer(), Answer((SIX,)), 0, 6),
-        (["A", "AAAA"], Answer((ONE,)), SERVFAIL, 10, 6),
-        (["A", "AAAA"], Answer(is_nxdomain=True), Answer(is_nxdomain=True), 0, 6),
+        (["A"], SERVFAIL, AddressAnswer((SIX,)), 10, 6),
+        (["A"], AddressAnswer((ONE,)), SERVFAIL, 0, 0),
+        (["A"], AddressAnswer(), AddressAnswer((SIX,)), 0, 6),
+        (["A", "AAAA"], AddressAnswer((ONE,)), SERVFAIL, 10, 6),
+        (["A", "AAAA"], AddressAnswer(is_nxdomain=True), AddressAnswer(is_nxdomain=True), 0, 6),
     ],
 )
 def test_targets_without_addresses(
@@ -224,8 +224,8 @@ def test_targets_without_addresses(
     cluster: FakeCluster,
     resolver: StubResolver,
     types: list[str],
-    ipv4: Answer,
-    ipv6: Answer,
+    ipv4: AddressAnswer,
+    ipv6: AddressAnswer,
     code: int,
     warnings: int,
 ) -> None:

@@ -11,7 +11,7 @@ from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
-from node.state.state import Receiver
+from node.state.state import ReceiverProgress
 from node.util.faults import Fault, faults
 from node.util.fields import to_data
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
@@ -145,9 +145,11 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
     """Who is to be told of events and fails is a problem with a next step; who is new, or takes them, is none."""
     decided(cluster)
     rows = (
-        ReceiverStatus("mail", "mail", "mx.test", Receiver(7, 9, failures=3, node="ns2", detail="HTTP 503")),
+        ReceiverStatus(
+            "mail", "mail", "mx.test", ReceiverProgress(7, 9, failures=3, node="ns2", detail="HTTP 503")
+        ),
         ReceiverStatus("new", "script", "/bin/page", None),
-        ReceiverStatus("ops", "webhook", "hooks.test", Receiver(7, 9, delivered=3)),
+        ReceiverStatus("ops", "webhook", "hooks.test", ReceiverProgress(7, 9, delivered=3)),
     )
     faults.begin(Fault("receiver_failing", "warning", "notifications to mail fail: HTTP 503", "mail"), "mail")
     try:

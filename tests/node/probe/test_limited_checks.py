@@ -14,7 +14,7 @@ from node.health.check import Check, Part
 from node.probe.checks import ProbeResources, run
 from node.probe.permissions import CheckPermissions
 from node.probe.prober import Prober
-from node.probe.shares import EXHAUSTED, Share, current_share, processor_budget
+from node.probe.shares import EXHAUSTED, ProbeShare, current_share, processor_budget
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
@@ -35,7 +35,7 @@ def _end_faults():
 
 def new_share():
     """Return a share whose clock stands still, so that it only shrinks."""
-    return Share(10, processor_budget(50), lambda: 0.0)
+    return ProbeShare(10, processor_budget(50), lambda: 0.0)
 
 
 async def run_limited(check, egress, share=None):

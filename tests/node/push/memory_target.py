@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.push.delivery import DeliveryResult, Replacement, ServerRRsets
+from node.push.delivery import DeliveryResult, PushReplacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.pusher import Pusher
@@ -109,7 +109,7 @@ def with_target(*texts: str, **fields: Any) -> Log:
     return Log(PutService(service(*texts)), TARGET.put(target(**fields)))
 
 
-def replaced_or_raise(delivered: DeliveryResult) -> tuple[Replacement, ...]:
+def replaced_or_raise(delivered: DeliveryResult) -> tuple[PushReplacement, ...]:
     """Return the replacements, or raise the first error."""
     for error in delivered.failed.values():
         raise error
@@ -181,7 +181,7 @@ class MemoryClient:
     async def confirm(self, zone: Name, present: Mapping[Key, RRset]) -> dict[Key, RRset]:
         return dict(present)
 
-    async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
+    async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         await self._delay()
         if any(each.name in self.server.refused for each in replacements):
             self.server.refusals += 1

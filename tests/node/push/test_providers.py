@@ -13,7 +13,7 @@ import requests
 from msgspec.structs import replace
 
 from node.push.clients import create_client
-from node.push.delivery import DeliveryOptions, DeliveryResult, Replacement, deliver
+from node.push.delivery import DeliveryOptions, DeliveryResult, PushReplacement, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.providers import hetzner, http_client
@@ -39,7 +39,7 @@ class FakeService:
 
     def push(
         self, *rrsets: DesiredRRset, token: str = "", zone: Any = ZONE, **options: Any
-    ) -> tuple[Replacement, ...]:
+    ) -> tuple[PushReplacement, ...]:
         return replaced_or_raise(self.deliver(*rrsets, token=token, zone=zone, **options))
 
     def deliver(
@@ -52,7 +52,7 @@ class FakeService:
         return sorted(self.fake.rrsets.get((name, type_), (0, []))[1])
 
 
-def push(target: Target, *rrsets: DesiredRRset, token: str = TOKEN) -> tuple[Replacement, ...]:
+def push(target: Target, *rrsets: DesiredRRset, token: str = TOKEN) -> tuple[PushReplacement, ...]:
     return replaced_or_raise(deliver_to(target, *rrsets, token=token))
 
 
@@ -259,7 +259,7 @@ def test_record_added_meanwhile_is_a_conflict() -> None:
             target = Target("far", kind, url=service.url, token="far")
             client = create_client(target, PusherSettings(tokens={token_key(target): TOKEN}))
             service.fake.put("www.example.org", "A", 60, ["192.0.2.1"])
-            change = Replacement(WWW, A, None, rrset("www", "A", "192.0.2.1"))
+            change = PushReplacement(WWW, A, None, rrset("www", "A", "192.0.2.1"))
             with contextlib.closing(client), pytest.raises(PushError) as caught:
                 asyncio.run(client.replace(ZONE, [change]))
             assert "conflict" == caught.value.kind
@@ -362,8 +362,8 @@ def test_route53_conflict_changes_nothing() -> None:
         client = create_client(target, PusherSettings(tokens={token_key(target): service.fake.token}))
         service.fake.put("www.example.org", "A", 60, ["192.0.2.9"])
         changes = [
-            Replacement(from_text("a", ZONE), A, None, rrset("a", "A", "192.0.2.1")),
-            Replacement(WWW, A, rrset("www", "A", "192.0.2.1"), rrset("www", "A", "192.0.2.2")),
+            PushReplacement(from_text("a", ZONE), A, None, rrset("a", "A", "192.0.2.1")),
+            PushReplacement(WWW, A, rrset("www", "A", "192.0.2.1"), rrset("www", "A", "192.0.2.2")),
         ]
         with (
             contextlib.closing(client),

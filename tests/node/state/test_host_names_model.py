@@ -12,7 +12,7 @@ from zlib import crc32
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.dns.lookup import Kind, lookup
+from node.dns.lookup import AnswerKind, lookup
 from node.health.service import host_names, is_host_name
 from node.state import snapshot
 from node.state.model.command import (
@@ -108,7 +108,7 @@ class Model:
             if name in self.state.services:
                 return name
             answer = lookup(self.zones, name, CNAME)
-            if answer.kind in (Kind.OUTSIDE, Kind.REFERRAL):
+            if answer.kind in (AnswerKind.OUTSIDE, AnswerKind.REFERRAL):
                 return {outside_address(plain(name))}
             cname = next((rrset for rrset in answer.answer if rrset.type == CNAME), None)
             if cname is not None:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from node.stats.database import FILE_NAME
-from node.stats.reader import Question, Report, read_report
+from node.stats.reader import Report, TrafficQuestion, read_report
 from node.stats.samples import DAY_S, Sample
 from node.stats.store import Store, StoreError
 from node.stats.top_keys import TopKeys, fair_share
@@ -19,7 +19,7 @@ def sample(name: str, zone: str = "big.example", weight: int = 1) -> Sample:
 
 
 def read(directory: Path, now_s: int, span_s: int = 3_600, **parts: Any) -> Report:
-    return read_report(directory, "ns1", Question(now_s, span_s, tops=(("name", ""),), **parts))
+    return read_report(directory, "ns1", TrafficQuestion(now_s, span_s, tops=(("name", ""),), **parts))
 
 
 @pytest.mark.parametrize("span_s", [3_600, DAY_S, 7 * DAY_S, 30 * DAY_S])

@@ -12,7 +12,7 @@ import pytest
 
 from raft.consensus.member_tracker import BOOTSTRAP_CONFLICT_S
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal
-from raft.membership import Change
+from raft.membership import MembershipChange
 from raft.network.frames import frame
 from raft.network.handshake import refusal_payload
 from raft.node import RaftNode
@@ -52,7 +52,7 @@ def test_removed_node_stops_and_does_not_start_again(cluster: RaftCluster) -> No
     cluster.bootstrap("n1", "n2", "n3")
     gone = next(name for name in ("n1", "n2", "n3") if name != cluster.leader())
     others = tuple(name for name in ("n1", "n2", "n3") if name != gone)
-    assert isinstance(cluster.change(gone, Change("remove", gone)), Committed)
+    assert isinstance(cluster.change(gone, MembershipChange("remove", gone)), Committed)
     wait_until(lambda: cluster.exit_codes.get(gone) == EXIT_WRONG_SETUP, "the removed node's end")
     wait_for_voters(cluster, *others)
     cluster.nodes.pop(gone).stop()
@@ -66,7 +66,7 @@ def test_leader_transfers_leadership_before_its_removal(cluster: RaftCluster) ->
     leader = cluster.leader()
     assert leader is not None
     others = tuple(name for name in ("n1", "n2", "n3") if name != leader)
-    assert isinstance(cluster.change(others[0], Change("remove", leader)), Committed)
+    assert isinstance(cluster.change(others[0], MembershipChange("remove", leader)), Committed)
     wait_for_voters(cluster, *others)
     wait_until(lambda: cluster.leader() in others, "another leader")
 
@@ -81,18 +81,18 @@ def test_removal_that_loses_the_quorum_is_refused(cluster: RaftCluster) -> None:
         lambda: not any(p.connected for p in cluster.nodes[leader].status().peers if p.name == away),
         "the loss of a node",
     )
-    refused = cluster.change(leader, Change("remove", here))
+    refused = cluster.change(leader, MembershipChange("remove", here))
     assert isinstance(refused, NotCommitted)
     assert "the quorum would be lost" in refused.detail
-    assert isinstance(cluster.change(leader, Change("remove", away)), Committed)
+    assert isinstance(cluster.change(leader, MembershipChange("remove", away)), Committed)
 
 
 def test_leadership_transfer_to_a_named_node(cluster: RaftCluster) -> None:
     cluster.bootstrap("n1", "n2", "n3")
     wanted = next(name for name in ("n1", "n2", "n3") if name != cluster.leader())
-    assert isinstance(cluster.change(wanted, Change("lead", wanted)), Committed)
+    assert isinstance(cluster.change(wanted, MembershipChange("lead", wanted)), Committed)
     wait_until(lambda: cluster.leader() == wanted, "the wanted leader")
-    assert isinstance(cluster.change("n1", Change("lead", "n9")), NotCommitted)
+    assert isinstance(cluster.change("n1", MembershipChange("lead", "n9")), NotCommitted)
 
 
 def test_node_with_an_emptied_data_directory_is_refused_until_replaced(cluster: RaftCluster) -> None:
@@ -115,7 +115,7 @@ def test_node_with_an_emptied_data_directory_is_refused_until_replaced(cluster: 
         "the refusal on its own side",
     )
     assert not cluster.nodes[wiped].status().ready
-    assert isinstance(cluster.change(others[0], Change("replace", wiped)), Committed)
+    assert isinstance(cluster.change(others[0], MembershipChange("replace", wiped)), Committed)
     wait_for_voters(cluster, *names)
     wait_until(lambda: len(cluster.state_machines[wiped].commands) == 20, "everything again")
 
@@ -216,7 +216,9 @@ def test_initial_members_of_a_replica_do_not_prevent_bootstrap(cluster: RaftClus
 
 def test_replica_applies_entries_but_does_not_count_for_the_quorum(cluster: RaftCluster) -> None:
     cluster.bootstrap("n1")
-    assert isinstance(cluster.change("n1", Change("add", "n4", cluster.addresses["n4"], "replica")), Committed)
+    assert isinstance(
+        cluster.change("n1", MembershipChange("add", "n4", cluster.addresses["n4"], "replica")), Committed
+    )
     cluster.start("n4", "n1", replica="n4")
     assert isinstance(cluster.propose("n1", "x"), Committed)
     wait_until(lambda: [b"x"] == cluster.state_machines["n4"].commands, "the entry on the replica")
@@ -261,7 +263,7 @@ def test_remote_member_needs_a_secret_or_certificates(tmp_path: Path) -> None:
     for _ in range(2):
         node = _start_single_node(settings)
         before = node.status().members
-        refused = node.change_members(Change("add", "n2", "192.0.2.1:7300")).result(12)
+        refused = node.change_members(MembershipChange("add", "n2", "192.0.2.1:7300")).result(12)
         assert isinstance(refused, NotCommitted)
         assert "neither a shared secret" in refused.detail
         assert isinstance(node.propose(b"x").result(60), Committed)
@@ -272,7 +274,7 @@ def test_remote_member_needs_a_secret_or_certificates(tmp_path: Path) -> None:
 @pytest.mark.parametrize("address", ["127.0.0.1:1", "192.0.2.1:7300"])
 def test_node_without_data_directory_refuses_new_members(tmp_path: Path, address: str) -> None:
     node = _start_single_node(replace(_single_node_settings(tmp_path), data_dir=None))
-    refused = node.change_members(Change("add", "n2", address)).result(12)
+    refused = node.change_members(MembershipChange("add", "n2", address)).result(12)
     assert isinstance(refused, NotCommitted)
     assert "cannot join" in refused.detail
     assert ("n1",) == tuple(member.name for member in node.status().members)

@@ -6,8 +6,8 @@ from raft.errors import RaftError
 from raft.membership import (
     NOTE_BYTES_MAX,
     BadMembership,
-    Change,
     Membership,
+    MembershipChange,
     MembershipLog,
     RaftMember,
     RefusedChange,
@@ -26,65 +26,65 @@ TRIO = Membership("h", (A, B, C))
 
 
 def test_added_node_is_a_learner() -> None:
-    assert (A, B, C) == apply_change(BOTH, Change("add", "c", "127.0.0.1:3")).members
+    assert (A, B, C) == apply_change(BOTH, MembershipChange("add", "c", "127.0.0.1:3")).members
 
 
 def test_added_replica_is_no_learner() -> None:
-    members = apply_change(BOTH, Change("add", "c", "127.0.0.1:3", "replica")).members
+    members = apply_change(BOTH, MembershipChange("add", "c", "127.0.0.1:3", "replica")).members
     assert "replica" == members[2].role
 
 
 def test_adding_a_member_again_changes_nothing() -> None:
-    assert apply_change(BOTH, Change("add", "b", "127.0.0.1:2")) is BOTH
+    assert apply_change(BOTH, MembershipChange("add", "b", "127.0.0.1:2")) is BOTH
 
 
 def test_adding_a_member_with_another_address_moves_it() -> None:
-    moved = apply_change(BOTH, Change("add", "b", "127.0.0.1:9")).member("b")
+    moved = apply_change(BOTH, MembershipChange("add", "b", "127.0.0.1:9")).member("b")
     assert RaftMember("b", "127.0.0.1:9", "voter", "db") == moved
 
 
 def test_replaced_node_is_a_learner_without_data_dir_id() -> None:
     assert RaftMember("b", "127.0.0.1:9", "learner") == apply_change(
-        BOTH, Change("replace", "b", "127.0.0.1:9")
+        BOTH, MembershipChange("replace", "b", "127.0.0.1:9")
     ).member("b")
 
 
 def test_promoted_learner_keeps_its_data_dir_id() -> None:
-    recorded = apply_change(TRIO, Change("record", "c", data_dir_id="dc"))
+    recorded = apply_change(TRIO, MembershipChange("record", "c", data_dir_id="dc"))
     assert RaftMember("c", "127.0.0.1:3", "voter", "dc") == apply_change(
-        recorded, Change("promote", "c")
+        recorded, MembershipChange("promote", "c")
     ).member("c")
 
 
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        (Change("remove", "x"), "x is not a node of this cluster"),
-        (Change("replace", "x"), "x is not a node of this cluster"),
-        (Change("add", "c", "127.0.0.1:2"), "is the address of b"),
-        (Change("add", "b", "127.0.0.1:2", "replica"), "remove it first"),
-        (Change("add", "c", "127.0.0.1:3", "voter"), "a new node is a learner"),
-        (Change("remove", "b", note=b"x" * (NOTE_BYTES_MAX + 1)), "give a shorter reason"),
+        (MembershipChange("remove", "x"), "x is not a node of this cluster"),
+        (MembershipChange("replace", "x"), "x is not a node of this cluster"),
+        (MembershipChange("add", "c", "127.0.0.1:2"), "is the address of b"),
+        (MembershipChange("add", "b", "127.0.0.1:2", "replica"), "remove it first"),
+        (MembershipChange("add", "c", "127.0.0.1:3", "voter"), "a new node is a learner"),
+        (MembershipChange("remove", "b", note=b"x" * (NOTE_BYTES_MAX + 1)), "give a shorter reason"),
     ],
 )
-def test_invalid_change_is_refused(change: Change, words: str) -> None:
+def test_invalid_change_is_refused(change: MembershipChange, words: str) -> None:
     with pytest.raises(RefusedChange, match=words):
         apply_change(BOTH, change)
 
 
 def test_removal_of_the_only_voter_is_refused() -> None:
     with pytest.raises(RefusedChange, match="is the only voter"):
-        apply_change(Membership("h", (A, C)), Change("remove", "a"))
+        apply_change(Membership("h", (A, C)), MembershipChange("remove", "a"))
 
 
 def test_address_without_port_is_refused() -> None:
     with pytest.raises(RaftError, match="not the address"):
-        apply_change(BOTH, Change("add", "c", "somewhere"))
+        apply_change(BOTH, MembershipChange("add", "c", "somewhere"))
 
 
 def test_encode_and_decode() -> None:
     assert decode_membership(encode_membership(TRIO)) == TRIO
-    change = Change("add", "c", "127.0.0.1:3", note=b"n")
+    change = MembershipChange("add", "c", "127.0.0.1:3", note=b"n")
     assert change == decode_change(encode_change(change))
     with pytest.raises(BadMembership):
         decode_membership(b"\x02garbage")

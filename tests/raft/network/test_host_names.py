@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 
 from raft.errors import RaftError
 from raft.identity import is_loopback, parse_address, peer_node
-from raft.network.resolver import ADDRESSES_FILE, Resolution, Resolver
+from raft.network.resolver import ADDRESSES_FILE, PeerResolver, Resolution
 from raft.proposal import Committed
 from tests.raft.nodes import NAMES, ThreeNodes
 from tests.raft.transports import TransportNode, closing, until
@@ -167,7 +167,7 @@ def test_hanging_lookups_are_limited_and_a_late_answer_counts(
     names.answers.clear()
 
     async def run() -> None:
-        resolver = Resolver(asyncio.get_running_loop(), names, {}, None)
+        resolver = PeerResolver(asyncio.get_running_loop(), names, {}, None)
         for host in ("a.test", "a.test", "b.test", "a.test"):
             assert Resolution((), "no answer in 0.01 s") == await resolver.resolve(host)
         assert "2 other lookups" in (await resolver.resolve("c.test")).error
@@ -212,12 +212,12 @@ def test_damaged_file_of_addresses_is_logged_and_replaced(names: Names, tmp_path
     async def run() -> None:
         loop = asyncio.get_running_loop()
         with capture_logs() as logs:
-            resolver = Resolver(loop, names, {}, tmp_path)
+            resolver = PeerResolver(loop, names, {}, tmp_path)
         assert ["peer_addresses.unreadable"] == [line["event"] for line in logs]
         while (await resolver.resolve("a.test")).error:
             pass
         await resolver.close()
-        assert ("192.0.2.1",) == Resolver(loop, names, {}, tmp_path).known_addresses("a.test")
+        assert ("192.0.2.1",) == PeerResolver(loop, names, {}, tmp_path).known_addresses("a.test")
 
     asyncio.run(run())
 
@@ -287,7 +287,7 @@ def test_addresses_are_saved_once_the_disk_works_again(names: Names, tmp_path: P
     names.addresses["b.test"] = ["192.0.2.2"]
 
     async def run() -> None:
-        resolver = Resolver(asyncio.get_running_loop(), names, {}, data_dir)
+        resolver = PeerResolver(asyncio.get_running_loop(), names, {}, data_dir)
         for _ in range(3):
             await resolver.resolve("b.test")
             assert resolver._saving is not None

@@ -8,12 +8,12 @@ import pytest
 import raft.network.peer
 from raft.identity import peer_node
 from raft.network.peer import Peer
-from raft.network.resolver import Resolver
+from raft.network.resolver import PeerResolver
 from raft.settings import system_lookup
 
 
 def peer_with(dial: Any) -> Peer:
-    resolver = Resolver(asyncio.get_running_loop(), system_lookup, {}, None)
+    resolver = PeerResolver(asyncio.get_running_loop(), system_lookup, {}, None)
     return Peer(peer_node("b", "127.0.0.1:1"), resolver, dial, lambda *_: None, decides=True)
 
 

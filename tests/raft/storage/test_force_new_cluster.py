@@ -6,7 +6,7 @@ import pytest
 
 from raft.consensus.pysyncobj_adapter import NO_OPERATION
 from raft.errors import RaftError
-from raft.membership import Change, Membership, RaftMember, decode_membership, encode_membership
+from raft.membership import Membership, MembershipChange, RaftMember, decode_membership, encode_membership
 from raft.proposal import Committed
 from raft.storage.force_new_cluster import force_new_cluster, inspect
 from raft.storage.journal import WalJournal
@@ -38,7 +38,9 @@ def test_forced_node_keeps_all_entries_and_accepts_new_members(tmp_path: Path) -
         assert isinstance(cluster.change("n1", cluster.add("n4")), Committed)
         cluster.start("n4", "n1")
         wait_for_voters(cluster, "n1", "n4")
-        assert isinstance(cluster.change("n1", Change("add", "n2", cluster.addresses["n2"])), Committed)
+        assert isinstance(
+            cluster.change("n1", MembershipChange("add", "n2", cluster.addresses["n2"])), Committed
+        )
         cluster.start("n2", *names)
         wait_until(
             lambda: any("another cluster" in text for _, text in cluster.nodes["n2"].status().refusals),

@@ -9,7 +9,7 @@ import dns.name
 from msgspec.structs import replace
 
 from node.dns.classes import ClassViews
-from node.dns.query_types import Client, RespondSettings, Send, View
+from node.dns.query_types import QueryClient, RespondSettings, Send, View
 from node.dns.respond import respond
 from node.dns.slots import SLOTS
 from node.dns.worker.native import StreamReader
@@ -89,7 +89,7 @@ class Server:
             self.do(CastVotes(node, (HealthVote(WWW, address, up),)))
 
     def respond(self, query: bytes, client: str, turn: int = 0) -> Send:
-        outcome = respond(query, Client(client, "udp"), self.view, turn)
+        outcome = respond(query, QueryClient(client, "udp"), self.view, turn)
         assert isinstance(outcome, Send)
         return outcome
 

@@ -7,9 +7,9 @@ import dns.name
 import dns.rcode
 import dns.tsig
 
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 
 
-def dnspython_key(key_: Key) -> dns.tsig.Key:
+def dnspython_key(key_: SharedKey) -> dns.tsig.Key:
     algorithm = dns.name.from_wire(key_.algorithm, 0)[0]
     return dns.tsig.Key(dns.name.from_wire(key_.name, 0)[0], base64.b64encode(key_.secret).decode(), algorithm)

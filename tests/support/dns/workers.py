@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.dns.query_types import Client, Send
+from node.dns.query_types import QueryClient, Send
 from node.dns.respond import respond
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers
@@ -37,7 +37,7 @@ class MainProcess:
 
     def answer(self, query: bytes, address: str) -> bytes | None:
         self.forwarded.append(query)
-        outcome = respond(query, Client(address, "udp"), view(self.zones, ready=self.ready))
+        outcome = respond(query, QueryClient(address, "udp"), view(self.zones, ready=self.ready))
         return outcome.packet if isinstance(outcome, Send) else None
 
     def put(self, rrset: RRset) -> None:

@@ -3,12 +3,12 @@
 import asyncio
 from collections import Counter
 
-from node.probe.hosts.resolver import Answer, Resolver
+from node.probe.hosts.resolver import AddressAnswer, Resolver
 from node.zone.name import Name, plain
 from node.zone.rrset import AAAA, A
 
-SERVFAIL = Answer(error="192.0.2.53:53: SERVFAIL")
-HANGS = Answer(error="192.0.2.53:53: no response")
+SERVFAIL = AddressAnswer(error="192.0.2.53:53: SERVFAIL")
+HANGS = AddressAnswer(error="192.0.2.53:53: no response")
 """This answer takes the whole timeout."""
 
 
@@ -17,20 +17,24 @@ class StubResolver(Resolver):
 
     def __init__(self) -> None:
         super().__init__()
-        self.answers: dict[tuple[str, int], Answer] = {}
+        self.answers: dict[tuple[str, int], AddressAnswer] = {}
         self.queries: Counter[tuple[str, int]] = Counter()
         self.running = self.running_max = 0
 
     def put(self, name: str, *addresses: str, ttl_s: int = 5, cnames: tuple[Name, ...] = ()) -> None:
-        self.answers[name, A] = Answer(tuple(text for text in addresses if ":" not in text), ttl_s, cnames)
-        self.answers[name, AAAA] = Answer(tuple(text for text in addresses if ":" in text), ttl_s, cnames)
+        self.answers[name, A] = AddressAnswer(
+            tuple(text for text in addresses if ":" not in text), ttl_s, cnames
+        )
+        self.answers[name, AAAA] = AddressAnswer(
+            tuple(text for text in addresses if ":" in text), ttl_s, cnames
+        )
 
-    def fail(self, name: str, answer: Answer = SERVFAIL) -> None:
+    def fail(self, name: str, answer: AddressAnswer = SERVFAIL) -> None:
         self.answers[name, A] = self.answers[name, AAAA] = answer
 
-    async def look_up(self, name: Name, type_: int, timeout_s: float) -> Answer:
+    async def look_up(self, name: Name, type_: int, timeout_s: float) -> AddressAnswer:
         self.queries[plain(name), type_] += 1
-        answer = self.answers.get((plain(name), type_), Answer(is_nxdomain=True))
+        answer = self.answers.get((plain(name), type_), AddressAnswer(is_nxdomain=True))
         self.running += 1
         self.running_max = max(self.running_max, self.running)
         try:

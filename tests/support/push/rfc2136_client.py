@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 from node.config.tsig import TsigSecret
-from node.push.delivery import DeliveryOptions, Replacement, deliver
+from node.push.delivery import DeliveryOptions, PushReplacement, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.rfc2136 import Rfc2136
 from node.zone.name import from_text
@@ -24,7 +24,7 @@ async def no_guard() -> None:
     """Let everything pass."""
 
 
-def push(client: Any, *rrsets: DesiredRRset, **options: Any) -> tuple[Replacement, ...]:
+def push(client: Any, *rrsets: DesiredRRset, **options: Any) -> tuple[PushReplacement, ...]:
     return replaced_or_raise(
         asyncio.run(
             deliver(client, ZonePlan(ZONE, rrsets), DeliveryOptions(**{"plan": 1, **options}), no_guard)

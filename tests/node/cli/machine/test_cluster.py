@@ -128,7 +128,7 @@ listener = socket.create_server(("127.0.0.1", {port}))
 memory = bytearray(2**28)
 print("ready", flush=True)
 time.sleep(60)"""
-    program = local_cluster.Program("a", (sys.executable, "-c", code), tmp_path / "pid", tmp_path / "log")
+    program = local_cluster.NodeProcess("a", (sys.executable, "-c", code), tmp_path / "pid", tmp_path / "log")
     program.start(tmp_path, os.environ)
     wait_until(lambda: program.log_tail(1), "the program listens")
     program.send(signal.SIGKILL)
@@ -238,9 +238,9 @@ def test_missing_configuration(
 
 def test_timeout_of_wait_ready(cluster: LocalCluster) -> None:
     member = cluster.members[0]
-    program = processes.Program("ns1", ("sleep", "60"), member.program.pid_path, member.program.log_path)
+    program = processes.NodeProcess("ns1", ("sleep", "60"), member.program.pid_path, member.program.log_path)
     program.start(Path(), os.environ)
-    member_ = local_cluster.Member("ns1", member.api, (), (), program, member.data_dir)
+    member_ = local_cluster.LocalNode("ns1", member.api, (), (), program, member.data_dir)
     with pytest.raises(local_cluster.Failure, match=r"not ready after 0\.2 s: ns1"):
         cluster.wait_ready([member_], timeout_s=0.2)
     processes.stop_all([program], 5.0)

@@ -12,7 +12,7 @@ from immutables import Map
 from node.dns.message import notify_message
 from node.dns.server import name_servers
 from node.dns.server.name_servers import MESSAGES_PER_S, TARGETS_MAX, TARGETS_MIN
-from node.dns.server.notify import Notifier, NotifySettings
+from node.dns.server.notify import NotifySender, NotifySettings
 from node.dns.server.requester import Requester
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
@@ -48,7 +48,7 @@ def notes() -> list[str]:
 
 
 def simulate(
-    monkeypatch: pytest.MonkeyPatch, state: State, script: Callable[[Notifier, Sent], Awaitable[None]]
+    monkeypatch: pytest.MonkeyPatch, state: State, script: Callable[[NotifySender, Sent], Awaitable[None]]
 ) -> Sent:
     """Run a notifier in virtual time; only ``SECONDARY`` responds. Return the time and address of each message."""
     sent: Sent = []
@@ -64,7 +64,7 @@ def simulate(
         return response
 
     async def main() -> None:
-        notifier = Notifier(NotifySettings(), lambda: state, lambda: True, EgressPolicy())
+        notifier = NotifySender(NotifySettings(), lambda: state, lambda: True, EgressPolicy())
         try:
             await script(notifier, sent)
         finally:
@@ -76,7 +76,7 @@ def simulate(
 
 
 def test_targets_and_retries_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def script(notifier: Notifier, _sent: Sent) -> None:
+    async def script(notifier: NotifySender, _sent: Sent) -> None:
         notifier.zones_changed([WIDE, GOOD])
         await asyncio.sleep(86_400)
         assert ["some name servers of wide0 get no NOTIFY"] == [text.partition(":")[0] for text in notes()]
@@ -91,7 +91,7 @@ def test_targets_and_retries_are_limited(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_busy_zones_neither_exceed_the_rate_nor_starve_another(monkeypatch: pytest.MonkeyPatch) -> None:
     state = crowded_state(40)
 
-    async def script(notifier: Notifier, sent: Sent) -> None:
+    async def script(notifier: NotifySender, sent: Sent) -> None:
         for _ in range(5):
             notifier.zones_changed(name for name in state.zones if name != GOOD)
             await asyncio.sleep(1.01)
@@ -106,7 +106,7 @@ def test_busy_zones_neither_exceed_the_rate_nor_starve_another(monkeypatch: pyte
 
 
 def test_a_full_node_still_notifies_some_servers_of_each_zone(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def script(notifier: Notifier, _sent: Sent) -> None:
+    async def script(notifier: NotifySender, _sent: Sent) -> None:
         notifier.zones_changed([WIDE, from_text("wide1."), GOOD])
         await asyncio.sleep(1)
 
@@ -119,7 +119,7 @@ def test_forbidden_addresses_get_no_notify_and_no_query(monkeypatch: pytest.Monk
     text = f"@ NS n\nn A 127.0.0.1\nn A 169.254.169.254\nn A {SECONDARY}\nn AAAA ::ffff:127.0.0.1\n"
     state = State(zones=Map(zones({"good.": text})))
 
-    async def script(notifier: Notifier, _sent: Sent) -> None:
+    async def script(notifier: NotifySender, _sent: Sent) -> None:
         notifier.zones_changed([GOOD])
         await asyncio.sleep(1)
         assert "127.0.0.1 is a loopback address" in notes()[0]
@@ -136,7 +136,9 @@ def test_all_name_servers_share_one_socket(monkeypatch: pytest.MonkeyPatch) -> N
         transport, secondary = await loop.create_datagram_endpoint(Secondary, local_addr=("127.77.0.32", 0))
         monkeypatch.setattr(name_servers, "PORT", transport.get_extra_info("sockname")[1])
         settings = NotifySettings(answer_s=60, reminder_s=0.01)
-        notifier = Notifier(settings, lambda: state, lambda: True, EgressPolicy([ip_network("127.77.0.0/16")]))
+        notifier = NotifySender(
+            settings, lambda: state, lambda: True, EgressPolicy([ip_network("127.77.0.0/16")])
+        )
         before = descriptors()
         notifier.zones_changed([WIDE])
         await until(lambda: len(secondary.received) == 2)  # the reminder shows that the response arrived

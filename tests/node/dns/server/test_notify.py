@@ -10,10 +10,10 @@ import dns.tsig
 import pytest
 from immutables import Map
 
-from node.dns.server.notify import Notifier, NotifySettings, configured_targets, other_targets
+from node.dns.server.notify import NotifySender, NotifySettings, configured_targets, other_targets
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
-from node.dns.tsig import Key
+from node.dns.tsig import SharedKey
 from node.state.model.command_types import Row
 from node.state.state import State
 from node.util.egress import EgressPolicy
@@ -54,12 +54,12 @@ def test_targets_are_name_servers_and_also_notify() -> None:
 
 
 def run_notifier(
-    test: Callable[[Notifier, Secondary], Awaitable[None]],
+    test: Callable[[NotifySender, Secondary], Awaitable[None]],
     *,
     unanswered: int = 0,
     is_leader: bool = True,
     zone_map: dict[Name, Zone] | None = None,
-    key: Key | None = None,
+    key: SharedKey | None = None,
     **settings: object,
 ) -> None:
     """Run a test with a notifier and a secondary on loopback."""
@@ -84,7 +84,7 @@ def run_notifier(
                 **settings,
             },  # type: ignore[arg-type]
         )
-        notifier = Notifier(
+        notifier = NotifySender(
             chosen,
             lambda: State(zones=Map(ZONES if zone_map is None else zone_map)),
             lambda: is_leader,
@@ -100,7 +100,7 @@ def run_notifier(
     asyncio.run(run())
 
 
-def is_done(notifier: Notifier, *zones: Name) -> Callable[[], bool]:
+def is_done(notifier: NotifySender, *zones: Name) -> Callable[[], bool]:
     """Return a condition: all secondaries acknowledged these zones, and nothing is queued."""
     return lambda: all(
         not each.now and each.reminders == set(zones or [EXAMPLE]) for each in notifier._secondaries.values()
@@ -110,7 +110,7 @@ def is_done(notifier: Notifier, *zones: Name) -> Callable[[], bool]:
 def test_notify_contains_soa() -> None:
     """RFC 1996 section 3: opcode NOTIFY, AA, the SOA in question and answer."""
 
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(is_done(notifier))
         (message,) = secondary.received
@@ -134,7 +134,7 @@ def test_notify_contains_soa() -> None:
 def test_notify_comes_from_dns_address(listen: list[str], sender: str) -> None:
     """RFC 1996 section 3.10: secondaries ignore NOTIFY from other addresses than those of their primaries."""
 
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(is_done(notifier))
         assert [sender] == secondary.senders
@@ -146,7 +146,7 @@ def test_secondary_gets_all_zones_after_outage() -> None:
     """During the outage it gets one zone at a time. After its first response it gets the others."""
     many = zones({f"z{number}.": "@ TXT x\n" for number in range(40)})
 
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.became_leader()
         await until(lambda: len({message.question[0].name for message in secondary.received}) >= 20)
         ((target, away),) = notifier._secondaries.items()
@@ -163,7 +163,7 @@ def test_retry_interval_is_limited() -> None:
     assert 12 == usual.retry_max_s + usual.answer_s
     pauses: list[float] = []
 
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         async def pause(_secondary: object, pause_s: float) -> None:
             pauses.append(pause_s)
             await asyncio.sleep(0)
@@ -177,7 +177,7 @@ def test_retry_interval_is_limited() -> None:
 
 
 def test_retries_for_a_silent_secondary_end() -> None:
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(lambda: not notifier._secondaries and len(secondary.received) >= 4)
         assert 4 == len(secondary.received)
@@ -186,7 +186,7 @@ def test_retries_for_a_silent_secondary_end() -> None:
 
 
 def test_unacknowledged_zone_does_not_delay_others() -> None:
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         secondary.ignored = "other."
         notifier.became_leader()
         await until(lambda: secondary.names().count("other.") >= 3)
@@ -200,7 +200,7 @@ def test_unacknowledged_zone_does_not_delay_others() -> None:
 def test_deleted_zone_is_not_notified() -> None:
     zone_map = dict(ZONES)
 
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(lambda: len(secondary.received) >= 2)
         del zone_map[EXAMPLE]
@@ -210,7 +210,7 @@ def test_deleted_zone_is_not_notified() -> None:
 
 
 def test_changes_within_the_interval_share_one_notify() -> None:
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         for _ in range(5):
             notifier.zones_changed([EXAMPLE])
             await until(is_done(notifier))
@@ -226,7 +226,7 @@ def test_changes_within_the_interval_share_one_notify() -> None:
 def test_catalog_is_notified_before_its_members() -> None:
     other = from_text("other.")
 
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         catalog = Row(Catalog(other, ("*",), secondaries=notifier.settings.also), 1)
         notifier.settings = NotifySettings(name_servers=False)
         notifier.state = lambda: State(zones=Map(ZONES), catalogs=Map({other: catalog}))
@@ -240,12 +240,12 @@ def test_catalog_is_notified_before_its_members() -> None:
 def test_new_leader_notifies_all_zones() -> None:
     """The old leader may have died before it sent them. Followers send nothing."""
 
-    async def as_follower(notifier: Notifier, secondary: Secondary) -> None:
+    async def as_follower(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.became_leader()
         await asyncio.sleep(0)
         assert {} == notifier._secondaries
 
-    async def as_leader(notifier: Notifier, secondary: Secondary) -> None:
+    async def as_leader(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.became_leader()
         await until(lambda: len(secondary.received) >= len(ZONES))
         await until(is_done(notifier, *ZONES))
@@ -256,7 +256,7 @@ def test_new_leader_notifies_all_zones() -> None:
 
 
 def test_new_leader_spreads_its_messages() -> None:
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.became_leader()
         await until(lambda: any(each.reminders for each in notifier._secondaries.values()))
         assert 1 == len(secondary.received)
@@ -267,7 +267,7 @@ def test_new_leader_spreads_its_messages() -> None:
 def test_notify_is_signed() -> None:
     """RFC 8945."""
 
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(is_done(notifier))
         key = dnspython_key(KEYS[from_text("xfr")])
@@ -279,7 +279,7 @@ def test_notify_is_signed() -> None:
 def test_reminder_is_sent_once() -> None:
     """A secondary may have ignored the notification because its transfer failed."""
 
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(lambda: not notifier._secondaries)
         assert 2 == len(secondary.received)
@@ -298,7 +298,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
         ]
         also = tuple(f"127.0.0.1:{each.get_extra_info('sockname')[1]}" for each in transports)
         settings = NotifySettings(also, name_servers=False, answer_s=60, batch_max=8)
-        notifier = Notifier(settings, lambda: State(zones=Map(many)), lambda: True, EgressPolicy())
+        notifier = NotifySender(settings, lambda: State(zones=Map(many)), lambda: True, EgressPolicy())
         notifier.became_leader()
         async with asyncio.timeout(30):
             await until(lambda: len(reachable.received) == 40)
@@ -312,7 +312,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
 
 
 def test_monitor_warns_of_a_secondary_that_is_silent_twice() -> None:
-    async def test(notifier: Notifier, secondary: Secondary) -> None:
+    async def test(notifier: NotifySender, secondary: Secondary) -> None:
         answering, silent = notifier.settings, f"127.0.0.1:{free_port()}"
         monitor = SecondaryMonitor(notifier.state, lambda: notifier.settings, wall_clock_ms, EgressPolicy())
         both = NotifySettings(also=(*answering.also, silent), name_servers=False)

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.dns.explain import explain
-from node.dns.query_types import Client
+from node.dns.query_types import QueryClient
 from node.dns.respond import respond
 from node.dns.server.transfer_client import IncomingTransfer, TransferFailed
 from node.state import snapshot
@@ -96,7 +96,7 @@ def test_timers(pair: Pair) -> None:
     transfer = dns.message.make_query("shop.example", "AXFR").to_wire()
     assert (
         2
-        == respond(transfer, Client("127.0.0.1", "tcp"), view_of(pair.ours)).rcode
+        == respond(transfer, QueryClient("127.0.0.1", "tcp"), view_of(pair.ours)).rcode
         == explain(pair.ours.state, SHOP, SOA).rcode
     )
     assert "loaded" == pair.refresh(now_s=2 + SETTINGS.expire_s).status
@@ -164,7 +164,7 @@ def test_notify(pair: Pair, zone: str, address: str, is_signed: bool, serial: in
     message.answer.append(dns.rrset.from_text(zone, 0, "IN", "SOA", f". . {serial} 0 0 0 0"))
     if is_signed:
         message.use_tsig(dnspython_key(KEY))
-    sent = respond(message.to_wire(), Client(address, "udp"), view_of(pair.ours), now_s=int(time.time()))
+    sent = respond(message.to_wire(), QueryClient(address, "udp"), view_of(pair.ours), now_s=int(time.time()))
     assert expected == (sent.rcode, sent.notified)
 
 
@@ -173,7 +173,7 @@ def test_forged_messages_are_refused(pair: Pair, number: int, is_stripped: bool)
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{each}", "x" * 250) for each in range(100))))
     transfer = IncomingTransfer(pair.ours.state.zones[SHOP], KEY, is_whole=True)
     stream = respond(
-        transfer.query.to_wire(), Client("127.0.0.1", "tcp"), view_of(pair.primary), now_s=int(time.time())
+        transfer.query.to_wire(), QueryClient("127.0.0.1", "tcp"), view_of(pair.primary), now_s=int(time.time())
     )
     packets = list(stream.messages)
     real = packets[number]

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.dns.access import Access
-from node.dns.query_types import Client, RespondSettings, View
+from node.dns.query_types import QueryClient, RespondSettings, View
 from node.dns.respond import respond
 from node.dns.server import transfer_client
 from node.dns.server.transfer_client import IncomingTransfer, TransferFailed, Unreachable, receive
@@ -74,7 +74,7 @@ def test_silent_primary_is_unreachable(pair: Pair, monkeypatch: pytest.MonkeyPat
 def test_at_most_99_unsigned_messages_in_a_row(pair: Pair) -> None:
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{each}", "x" * 250) for each in range(100))))
     transfer = IncomingTransfer(pair.ours.state.zones[SHOP], KEY, is_whole=True)
-    client, now_s = Client("127.0.0.1", "tcp"), int(time.time())
+    client, now_s = QueryClient("127.0.0.1", "tcp"), int(time.time())
     transfer.read(next(respond(transfer.query.to_wire(), client, view_of(pair.primary), now_s=now_s).messages))
     forged = dns.message.Message(transfer.query.id)
     forged.answer.append(dns.rrset.from_text("shop.example.", 0, "IN", "TXT", "a"))
@@ -117,4 +117,4 @@ def test_catalog_needs_the_client_certificate(question: str, transport: str, rco
     state, settings = cluster.state, RespondSettings(access=Access(transfers_need_tls=True))
     view = View(state.zones.set(ONE, Zone(ONE, 0)), True, "ns1", settings, state.zones, state=state)
     packet = dns.message.make_query(*question.split()).to_wire()
-    assert rcode == respond(packet, Client("127.0.0.1", transport), view).rcode
+    assert rcode == respond(packet, QueryClient("127.0.0.1", transport), view).rcode

@@ -14,7 +14,7 @@ import trustme
 
 from node.certificates.files import BadCertificate, CertificateFiles
 from node.certificates.server import Certificate
-from node.dns.query_types import Client
+from node.dns.query_types import QueryClient
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import read_address
 from tests.node.dns.zones import exchange, query, view
@@ -51,7 +51,7 @@ def test_tls_address_requires_certificate() -> None:
 def test_only_responses_over_tls_are_padded(transport: str, multiple: int) -> None:
     """RFC 8467 section 4.1: to a multiple of 468 bytes."""
     packet = query("www.example. A", use_edns=0, options=[dns.edns.GenericOption(PADDING, b"")])
-    answer = exchange(packet, view(ZONES), Client("192.0.2.9", transport))  # type: ignore[arg-type]
+    answer = exchange(packet, view(ZONES), QueryClient("192.0.2.9", transport))  # type: ignore[arg-type]
     length = len(answer.wire or b"")
     assert (0 if multiple else length) == (length % multiple if multiple else len(answer.wire or b""))
     assert bool(multiple) == any(option.otype == PADDING for option in answer.options)
@@ -59,16 +59,16 @@ def test_only_responses_over_tls_are_padded(transport: str, multiple: int) -> No
 
 def test_no_padding_without_option() -> None:
     """RFC 7830 section 4."""
-    answer = exchange(query("www.example. A", use_edns=0), view(ZONES), Client("192.0.2.9", "tls"))
+    answer = exchange(query("www.example. A", use_edns=0), view(ZONES), QueryClient("192.0.2.9", "tls"))
     assert () == answer.options
 
 
 def test_keepalive_timeout_over_tcp_only() -> None:
     """RFC 7828 section 3.3: in units of 100 ms."""
     packet = query("www.example. A", use_edns=0, options=[dns.edns.GenericOption(KEEPALIVE, b"")])
-    options = exchange(packet, view(ZONES), Client("192.0.2.9", "tcp", 10.0)).options
+    options = exchange(packet, view(ZONES), QueryClient("192.0.2.9", "tcp", 10.0)).options
     assert [(KEEPALIVE, b"\x00\x64")] == [(option.otype, option.to_wire()) for option in options]
-    assert () == exchange(packet, view(ZONES), Client("192.0.2.9", "udp", 10.0)).options
+    assert () == exchange(packet, view(ZONES), QueryClient("192.0.2.9", "udp", 10.0)).options
 
 
 def test_renewed_certificate_is_loaded(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from node.health.service import Endpoint
 from node.probe.hosts import address_reporter, host_lookups
 from node.probe.hosts.host_lookups import LOOKUPS_MAX
 from node.probe.hosts.host_probe import with_host
-from node.probe.hosts.resolver import Answer
+from node.probe.hosts.resolver import AddressAnswer
 from node.probe.prober import Prober
 from node.state.model.command import AddressReport, ClearVotes, DeleteService, PutZone, ReportAddresses
 from node.state.model.zone_settings import ZoneSettings
@@ -114,14 +114,14 @@ def test_interval_has_limits_and_ignores_a_missing_family():
     world, resolver = World(alias("a", "short.test"), alias("b", "long.test")), StubResolver()
     resolver.put("short.test", "192.0.2.1", ttl_s=0)
     resolver.put("long.test", "192.0.2.1", ttl_s=86_400)
-    resolver.answers["long.test", AAAA] = Answer(ttl_s=0)
+    resolver.answers["long.test", AAAA] = AddressAnswer(ttl_s=0)
     run_for(595, world, resolver)
     assert (60, 2) == (resolver.queries["short.test", A], resolver.queries["long.test", AAAA])
 
 
 def test_missing_ipv6_address_is_asked_for_again_after_its_negative_ttl():
     world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1")
-    resolver.answers[LB, AAAA] = Answer(ttl_s=95)
+    resolver.answers[LB, AAAA] = AddressAnswer(ttl_s=95)
 
     async def script(_):
         await asyncio.sleep(205)

@@ -10,7 +10,7 @@ import dns.rrset
 import pytest
 
 from node.dns_client import read_system_resolvers
-from node.probe.hosts.resolver import CNAMES_MAX, RECORDS_MAX, Answer, Resolver
+from node.probe.hosts.resolver import CNAMES_MAX, RECORDS_MAX, AddressAnswer, Resolver
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.support.ports import free_port
@@ -52,7 +52,7 @@ def test_only_records_of_the_chain_count():
         "LB.example.net. 30 CNAME Edge.CDN.test.",
         "lb.example.net. 1 A 203.0.113.67",
     )
-    assert Answer(("192.0.2.9", "192.0.2.10"), 30, (from_text("edge.cdn.test"),)) == answer
+    assert AddressAnswer(("192.0.2.9", "192.0.2.10"), 30, (from_text("edge.cdn.test"),)) == answer
 
 
 def test_unfinished_chain_is_followed():
@@ -61,7 +61,7 @@ def test_unfinished_chain_is_followed():
             return [response_to(packet, "edge.cdn.test. 20 A 192.0.2.1")]
         return [response_to(packet, "lb.example.net. 30 CNAME edge.cdn.test.", flags="AA")]
 
-    assert Answer(("192.0.2.1",), 20, (from_text("edge.cdn.test"),)) == look_up(respond)
+    assert AddressAnswer(("192.0.2.1",), 20, (from_text("edge.cdn.test"),)) == look_up(respond)
 
 
 def test_loop_and_long_chain_have_no_address():
@@ -74,8 +74,8 @@ def test_loop_and_long_chain_have_no_address():
 
 
 def test_missing_records_are_a_result_with_the_negative_ttl():
-    assert Answer((), 120) == answered(authority=[SOA], type_=AAAA)
-    assert Answer((), 120, is_nxdomain=True) == answered(authority=[SOA], rcode="NXDOMAIN")
+    assert AddressAnswer((), 120) == answered(authority=[SOA], type_=AAAA)
+    assert AddressAnswer((), 120, is_nxdomain=True) == answered(authority=[SOA], rcode="NXDOMAIN")
 
 
 def test_ipv4_address_in_ipv6_form_is_dropped():

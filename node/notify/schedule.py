@@ -140,7 +140,7 @@ class ReceiverSchedule:
     """Numbers that identify the step that is due; when they change, ``due_since`` starts again. None without a step."""
     due_since: float = 0.0
     unreported: tuple[int, str] | None = None
-    """ReceiverProgress and reply of a delivery that the receiver accepted, but the log does not have yet."""
+    """Progress and reply of a delivery that the receiver accepted, but the log does not have yet."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,11 +12,8 @@ from typing import Literal
 
 from msgspec import Struct
 
-from node.probe.rings import Ring, Span, Tracks
-from node.state.state import (
-    ServiceState,
-    State,
-)
+from node.probe.rings import CounterRing, Span, Tracks
+from node.state.state import ServiceState, State
 from node.zone.name import Name
 
 LATENCY_SPANS = {"1h": Span(60, 60), "24h": Span(96, 900), "7d": Span(84, 7200), "30d": Span(90, 28_800)}
@@ -209,7 +206,7 @@ def _present_counters(stored: ServiceState) -> Iterator[tuple[str, int | None]]:
         yield "", None
 
 
-def _add_seconds(ring: Ring, counter: int, start_s: int, end_s: int) -> None:
+def _add_seconds(ring: CounterRing, counter: int, start_s: int, end_s: int) -> None:
     step_s = ring.span.step_s
     while start_s < end_s:
         until_s = min(end_s, start_s - start_s % step_s + step_s)

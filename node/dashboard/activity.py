@@ -1,7 +1,7 @@
 """The Activity pages: what happened in sentences, all events, and the details of one log entry."""
 
 from collections.abc import Iterator
-from itertools import dropwhile, groupby, islice
+from itertools import dropwhile, groupby
 from operator import attrgetter
 from shlex import quote
 
@@ -127,18 +127,13 @@ def _events_page(context: ApiContext, request: Request) -> Response:
 
 def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
     state = context.state()
+    entry = entry_row(context, state, index)
     events = [event for event in iter_kept_events(state) if event.index == index]
     events.reverse()
-    try:
-        entry = entry_row(context, state, index)
-    except Problem:
-        if not events:
-            raise
-        entry = None  # Events are kept for longer than the history that explains them.
     texts = [line.text for line in entry_lines(state, events)] or [describe_event(events[0])]
     title = texts[0] if len(texts) == 1 else f"{texts[0]}, and {len(texts) - 1} more"
     return render_page(
         "event.html.j2", context, request, part="activity", command=f"qdns event show {index}", entry=entry,
         title=title, can_undo=_can_undo(state, index),
-        events=[event_row(event) for event in islice(events, EVENTS_SHOWN)], event_count=len(events),
+        events=entry.events[:EVENTS_SHOWN], event_count=len(events),
     )  # fmt: skip

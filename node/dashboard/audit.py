@@ -14,12 +14,10 @@ from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
 from node.api.v1.audit import (
-    AuditVerification,
     audit_page,
     plan_entry_undo,
     propose_undo,
     read_entry_filter,
-    verify_hashes,
 )
 from node.api.v1.bulk import change_row, plan_row
 from node.dashboard.layout import form, page, redirect_with_message, render_page
@@ -55,7 +53,7 @@ def _read_filters(request: Request) -> tuple[dict[str, str], dict[str, str]]:
     return values, values | times | {"limit": str(ENTRIES_SHOWN)}
 
 
-def _audit_page(context: ApiContext, request: Request, verified: AuditVerification | None = None) -> Response:
+def _audit_page(context: ApiContext, request: Request) -> Response:
     values, query = _read_filters(request)
     log = readable_audit(context.state())
     after = read_count(request, "after", log.next)
@@ -65,8 +63,8 @@ def _audit_page(context: ApiContext, request: Request, verified: AuditVerificati
     except Problem as problem:  # such as half a name, while somebody types it
         error = problem.detail
     return render_page(
-        "audit.html.j2", context, request, part="activity", tab="audit", command=f"qdns event {'verify' if verified else 'audit'}",
-        entries=entries, values=values, older=older, verified=verified, error=error,
+        "audit.html.j2", context, request, part="activity", tab="audit", command="qdns event audit",
+        entries=entries, values=values, older=older, error=error,
     )  # fmt: skip
 
 
@@ -98,12 +96,6 @@ def _entry_row(entry: AuditEntry, *, can_undo: bool) -> Row:
         "summaries": [f"{subject.removesuffix('.')}: {text}" for _, subject, text in entry.events if text],
         "can_undo": can_undo,
     }
-
-
-@page("/audit/verify")
-def get_verification(context: ApiContext, request: Request) -> Compute:
-    """Verify the hashes of the audit log."""
-    return Compute(lambda: _audit_page(context, request, verify_hashes(context.state().audit, "")))
 
 
 @page("/audit/export")

@@ -8,7 +8,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Request
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
-from node.api.v1.events import compute_explanation, explanation_row
+from node.api.v1.events import explanation_row
 from node.api.v1.search import SearchMatch, find_rows
 from node.dashboard.layout import page, render_page, settings_tabs
 from node.dashboard.record_fields import write_seconds
@@ -24,28 +24,26 @@ def get_settings(context: ApiContext, request: Request) -> Response:
 
 
 @page("/query")
-def get_query(context: ApiContext, request: Request) -> Response | Compute:
+def get_query(context: ApiContext, request: Request) -> Compute:
     """Explain a DNS answer."""
-    return compute_explanation(request, lambda: _query_page(context, request))
+    return Compute(lambda: _query_page(context, request))
 
 
 def _query_page(context: ApiContext, request: Request) -> Response:
-    name, at, client = (request.query.get(key, "").strip() for key in ("name", "at", "from"))
+    name, client = (request.query.get(key, "").strip() for key in ("name", "from"))
     type_ = request.query.get("type", "A")
     explanation, error, command = None, "", "qdns explain NAME"
     if name:
         try:
             explanation = explanation_row(context, request)
             command = f"qdns explain {quote(name)} {quote(type_)}"
-            if at:
-                command += f" --at {quote(at)}"
             if client:
                 command += f" --from {quote(client)}"
         except Problem as problem:
             error = problem.detail
     return render_page(
         "query.html.j2", context, request, part="services", command=command,
-        name=name, type=type_, client=client, at=at, types=TYPES, explanation=explanation, error=error,
+        name=name, type=type_, client=client, types=TYPES, explanation=explanation, error=error,
     )  # fmt: skip
 
 

@@ -13,7 +13,6 @@ from node.health.service import alias_target
 from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import format_some, names_without_records
 from node.state.apply.leases import describe_lease
-from node.state.changes.history import state_at
 from node.state.service_explanation import (
     EndpointExplanation,
     Explanation,
@@ -168,23 +167,6 @@ def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
         yield Line(1, f"{client} and the rest of its /{prefix_bits} get {labels[slots[slot]]}")
     if answering.service.prefer == "site":
         yield Line(1, "this applies to nodes without a healthy endpoint at their own site")
-
-
-def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:
-    """Explain the answer to a query after the log entry at this index.
-
-    Raises ``NotHeld`` if the index is in the future or too old.
-    """
-    last = _walk(state_at(state, index, ()).state, name, type_, [])
-    past = state_at(state, index, (last,))
-    explanation = explain(past.state, name, type_)
-    noted_names: list[Name] = []
-    for location in (name, last):
-        noted_names += [noted for noted in sorted(past.notes) if is_within(location, noted)]
-    lines = list(explanation.lines)
-    for noted in dict.fromkeys(noted_names):
-        lines += [Line(0, f"{plain(noted)}: {text}") for text in past.notes[noted]]
-    return msgspec.structs.replace(explanation, lines=tuple(lines))
 
 
 def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:

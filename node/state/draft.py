@@ -14,7 +14,6 @@ from typing import Any
 import msgspec
 
 from node.state.auto_hints import FOLLOWERS_MAX, crowded_target, with_hints
-from node.state.changes.former_values import make_undo
 from node.state.changes.older_events import with_older_event
 from node.state.model.class_types import ClassRRset
 from node.state.model.command import BatchCommand, ChangeZone, CommitImport, Entry
@@ -571,10 +570,6 @@ class Draft:
             return Applied(with_index(self.base, self.index), result, Changed())
         if len(self._events) > REPEATED_EVENTS_MAX:
             self._events = _without_repetitions(self._events)
-        undo = make_undo(self.base, self.state, self._services) if self._events else b""
-        # One event carries the former values for the whole entry.
-        if undo:
-            self._events[-1] = msgspec.structs.replace(self._events[-1], undo=undo)
         changed = Changed(
             names=tuple(self._names),
             zones=tuple(self.changed_zones),

@@ -230,11 +230,7 @@ def _voters(state: State, endpoint: Endpoint) -> tuple[Member, ...]:
 def _reasons(state: State, service_state: ServiceState) -> dict[str, Event]:
     """Return for each node the latest event that cleared its votes since the service's last definition."""
     events = iter_events_after(state, service_state.index)
-    return {
-        event.data["node"]: event
-        for event in events
-        if event.kind == "node.votes_cleared" and event.index <= state.index
-    }
+    return {event.data["node"]: event for event in events if event.kind == "node.votes_cleared"}
 
 
 def _verdict_lines(

@@ -270,7 +270,7 @@ class Compute:
 
     work: "Callable[[], Response | Proposal]"
     kind: Literal["rows", "past", "metrics", "passwords", "oidc"] = "rows"
-    """The worker pool: for many rows, for earlier States, for Prometheus, or to log in."""
+    """The worker pool: for many rows, for past changes and their undo, for Prometheus, or to log in."""
 
 
 Streamed = EventStream | Download

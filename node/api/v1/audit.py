@@ -1,6 +1,5 @@
 """/v1/audit: who changed what, when and why; undo."""
 
-import re
 from collections.abc import Callable
 from typing import Annotated
 
@@ -21,7 +20,7 @@ from node.api.v1.models import UndoBody
 from node.responses.field_types import Index, Timestamp, doc
 from node.responses.times import format_time, parse_time
 from node.state.changes.audit import is_about
-from node.state.changes.audit_log import chain_start, first_changed, iter_newest, recorded_hash
+from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.undo import find_differences, plan_undo
 from node.state.state import AuditEntry, AuditLog, AuditSummary, State
@@ -30,7 +29,6 @@ from node.state.zone_view import find_readable_entry, readable_audit
 PAGE_CHANGES_MAX = 2_000
 """A page ends after this number of changes, whatever its limit is."""
 _TIME = {"type": "string", "format": "date-time"}
-_HASH = re.compile(r"([0-9]{1,18}):([0-9a-f]{40})")
 
 
 class AuditEvent(Struct):
@@ -52,7 +50,6 @@ class AuditEntryRow(Struct):
     events: Annotated[list[AuditEvent], doc("the first 20")]
     changes: list[PlanChange]
     can_undo: bool
-    hash: Annotated[str, doc("covers this entry and the earlier ones, back to a dropped one")]
 
 
 @Route(
@@ -127,7 +124,6 @@ def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> AuditEntryRow:
         events=[AuditEvent(kind=kind, subject=subject, text=text) for kind, subject, text in entry.events],
         changes=[change_row(difference) for difference in find_differences(entry, raise_if_cancelled)],
         can_undo=number >= log.first_own and bool(entry.changes),
-        hash=f"{number}:{entry.hash.hex()}",
     )
 
 
@@ -142,47 +138,23 @@ class AuditSummaryRow(Struct):
     zones: Annotated[list[str], doc("the first 16")]
 
 
-class AuditVerification(Struct):
-    """Result of a verification of the audit log."""
+class DroppedEntries(Struct):
+    """What the audit log no longer has."""
 
-    entries: int
-    oldest: Annotated[int, doc("number of the oldest entry")]
-    hash: Annotated[str, doc("hash of the newest entry")]
-    problem: Annotated[str, doc("what was changed; empty if nothing was")]
-    chained: Annotated[int, doc("entries that the given hash covers, or else the newest")]
     dropped: Annotated[int, doc("entries that are no longer kept")]
     without_undo: Annotated[int, doc("entries whose previous values are no longer kept")]
     dropped_early: list[AuditSummaryRow]
 
 
-@Route(
-    "GET",
-    "/v1/audit/verify",
-    "read",
-    returns=AuditVerification,
-    query=(Parameter("hash", {"type": "string"}, "hash of an entry that you recorded earlier"),),
-)
-def verify_audit(context: ApiContext, request: Request) -> Compute:
-    """Verify the hashes of the audit log."""
+@Route("GET", "/v1/audit/dropped", "read", returns=DroppedEntries)
+def get_dropped(context: ApiContext, _request: Request) -> Compute:
+    """Show what the audit log has dropped."""
     log = context.state().audit
-    return Compute(lambda: json_response(verify_hashes(log, request.query.get("hash", ""))))
+    return Compute(lambda: json_response(_dropped_entries(log)))
 
 
-def verify_hashes(log: AuditLog, noted: str) -> AuditVerification:
-    """Verify the chain of hashes, and a hash that was noted earlier unless it is empty. Raises ``Problem``."""
-    changed = first_changed(log, raise_if_cancelled)
-    problem = "" if changed is None else f"entry {changed} was modified after it was written"
-    newest = log.next - 1
-    if not problem and newest != len(log.entries) + log.dropped:
-        problem = f"{newest} entries were made and {log.dropped} dropped, but the log has {len(log.entries)}"
-    number, digest = _read_noted(noted) if noted else (newest, log.hash.hex())
-    first = chain_start(log, number) if number in log.entries else number + 1
-    return AuditVerification(
-        entries=len(log.entries),
-        oldest=log.oldest,
-        hash=f"{newest}:{log.hash.hex()}",
-        problem=problem or _compare_noted(log, number, digest),
-        chained=number + 1 - first,
+def _dropped_entries(log: AuditLog) -> DroppedEntries:
+    return DroppedEntries(
         dropped=log.dropped,
         without_undo=sum(entry.lost_changes for entry in log.entries.values()),
         dropped_early=[_summary_row(log.summaries[key]) for key in sorted(log.summaries)],
@@ -198,24 +170,6 @@ def _summary_row(summary: AuditSummary) -> AuditSummaryRow:
         kinds=list(summary.kinds),
         zones=list(summary.zones),
     )
-
-
-def _read_noted(noted: str) -> tuple[int, str]:
-    """Return the number and the digits of a hash that was noted earlier. Raises ``Problem``."""
-    match = _HASH.fullmatch(noted)
-    if match is None:
-        raise Problem("bad_request", f"{noted} is not the hash of an entry, such as 812:{'0' * 40}")
-    return int(match[1]), match[2]
-
-
-def _compare_noted(log: AuditLog, number: int, digest: str) -> str:
-    """Return how the log differs from the hash of an entry. Raises ``Problem``."""
-    if number >= log.next:
-        return f"the log ends at entry {log.next - 1}: entry {number} is missing"
-    present = recorded_hash(log, number)
-    if present is None:
-        raise Problem("gone", f"entry {number} is no longer kept", "qdns event verify, without --hash")
-    return "" if present.hex() == digest else f"entry {number} or an earlier one was changed since"
 
 
 # --- undo -------------------------------------------------------------------------------------------
@@ -259,7 +213,7 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         since = " since the restore" if state.audit.first_own > state.audit.oldest else ""
         raise Problem("not_found", f"the audit log has no change at index {text}{since}", "qdns event audit")
     if entry.lost_changes:
-        raise Problem("gone", f"the previous values of index {index} are no longer kept", "qdns event verify")
+        raise Problem("gone", f"the previous values of index {index} are no longer kept", "qdns event audit")
     if not entry.changes:
         raise Problem("conflict", f"{entry.events[0][0]} cannot be undone")
     try:

@@ -23,17 +23,16 @@ from node.api.http.http_types import (
 from node.api.http.json_encoding import as_dict
 from node.api.http.names import read_name, read_type
 from node.api.http.problem_details import Problem
-from node.api.http.query_params import read_count, read_limit
+from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
 from node.api.v1.classes import read_client
 from node.api.v1.event_rows import EventRow, event_row
-from node.dns.explain import explain, explain_at
+from node.dns.explain import explain
 from node.health.service import canonical_address
 from node.responses.field_types import Index, Timestamp, doc
 from node.responses.times import format_time
 from node.state.apply.classes import iter_class_rrsets
-from node.state.changes.entry_details import RecordChange, ServiceChange, entry_details
-from node.state.changes.history import HistoryUnavailable, state_at
+from node.state.changes.entry_details import RecordChange, UnknownEntry, entry_details
 from node.state.changes.older_events import iter_kept_events
 from node.state.service_explanation import Explanation, explain_address
 from node.state.state import Event, State, event_matches, has_gap, iter_events_after
@@ -58,42 +57,28 @@ class ExplanationRow(Explanation, frozen=True, kw_only=True):
             "name", {"type": "string", "examples": ["www.example.org"]}, "domain name or IP address; required"
         ),
         Parameter("type", {"type": "string", "default": "A"}, "record type"),
-        Parameter("at", {"type": "integer", "minimum": 0}, "explain the answer at this earlier log index"),
-        Parameter("from", {"type": "string"}, "IP address of the client; not with at"),
+        Parameter("from", {"type": "string"}, "IP address of the client"),
     ),
 )
-def get_explain(context: ApiContext, request: Request) -> Response | Compute:
+def get_explain(context: ApiContext, request: Request) -> Compute:
     """Explain a DNS answer.
 
     An IP address is explained by the names and services that have it.
     """
     index = context.state().index
-    return compute_explanation(request, lambda: json_response(explanation_row(context, request), index))
-
-
-def compute_explanation(request: Request, work: Callable[[], Response]) -> Compute:
-    """Do the work in a thread: it reads all services, and perhaps all records or earlier ones."""
-    return Compute(work, kind="past" if request.query.get("at") else "rows")
+    # This needs a thread: it reads all services, and perhaps all records.
+    return Compute(lambda: json_response(explanation_row(context, request), index))
 
 
 def explanation_row(context: ApiContext, request: Request) -> ExplanationRow:
-    """Explain the answer to ``name`` and ``type``, now or at the log index ``at``. Raises ``Problem``."""
+    """Explain the answer to ``name`` and ``type``. Raises ``Problem``."""
     state, address = context.state(), _address(request)
-    index = read_count(request, "at", 0) if request.query.get("at") else 0
     client = read_client(request.query["from"]) if request.query.get("from") else ""
-    if client and index:
-        raise Problem("bad_request", "earlier classes are not kept: give a client or a log index, not both")
-    try:
-        if address is not None:
-            state = state_at(state, index).state if index else state
-            explanation = explain_address(state, address, _iter_all_rrsets(state))
-        else:
-            name, type_ = _read_question(request)
-            explanation = (
-                explain_at(state, name, type_, index) if index else explain(state, name, type_, client)
-            )
-    except HistoryUnavailable as error:
-        raise not_held_problem(error) from None
+    if address is not None:
+        explanation = explain_address(state, address, _iter_all_rrsets(state))
+    else:
+        name, type_ = _read_question(request)
+        explanation = explain(state, name, type_, client)
     shown = msgspec.structs.replace(explanation, name=explanation.name.removesuffix(".") or ".")
     return ExplanationRow(**as_dict(shown), node=context.node)
 
@@ -119,11 +104,6 @@ def _read_question(request: Request) -> tuple[Name, int]:
     if not text:
         raise Problem("bad_request", "name is missing: /v1/explain?name=www.example.org&type=A")
     return read_name(text), read_type(request.query.get("type", "A"))
-
-
-def not_held_problem(error: HistoryUnavailable) -> Problem:
-    """Return the problem for a log index without history."""
-    return Problem("gone" if error.is_old else "not_found", str(error), "qdns event list")
 
 
 PATTERNS_MAX = 20
@@ -205,7 +185,6 @@ class LogEntry(Struct):
     actor: str
     reason: str
     events: list[EventRow]
-    services: Sequence[ServiceChange]
     records: Sequence[RecordChange]
     notes: Annotated[Sequence[str], doc("missing information")]
 
@@ -222,8 +201,8 @@ def entry_row(context: ApiContext, state: State, index: int) -> LogEntry:
     """Return what a log entry changed. Raises ``Problem``."""
     try:
         details = entry_details(state, index)
-    except HistoryUnavailable as error:
-        raise not_held_problem(error) from None
+    except UnknownEntry as error:
+        raise Problem("gone" if error.is_old else "not_found", str(error), "qdns event list") from None
     return LogEntry(
         index=details.index,
         node=context.node,
@@ -231,7 +210,6 @@ def entry_row(context: ApiContext, state: State, index: int) -> LogEntry:
         actor=details.actor,
         reason=details.reason,
         events=[event_row(event) for event in details.events],
-        services=details.services,
         records=details.records,
         notes=details.notes,
     )

@@ -1,7 +1,7 @@
 """What operators do to services: drain, force, maintenance, failover and refresh."""
 
 import ipaddress
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from fnmatch import fnmatchcase
 from typing import Annotated, Literal, TypeVar
@@ -23,12 +23,12 @@ from node.responses.builders.services import maintenance_row, override_row
 from node.responses.field_types import Row
 from node.responses.services import MaintenanceRow, OverrideRow
 from node.state.apply.overrides import ENDPOINTS_MAX
-from node.state.changes.history import HistoryUnavailable, state_at
+from node.state.changes.own_write import services_after_write
 from node.state.model.command import Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
-from node.state.state import Accepted, State, listed_services
+from node.state.state import Accepted, ServiceState, State, listed_services
 from node.util.validation import Require
-from node.zone.name import Name, plain
+from node.zone.name import plain
 from node.zone.zone import sort_names
 
 DURATION_S_MAX = 366 * 86_400
@@ -386,17 +386,16 @@ def _clear_overrides(context: ApiContext, request: Request, *kinds: OverrideKind
 
 def _overrides_proposal(command: Command, keys: Sequence[EndpointKey]) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
-        state = _state_at_write(state, accepted, {key.fqdn for key in keys})
-        return write_response(
-            state, accepted, OverridesChanged, endpoints=[_changed_endpoint(state, key) for key in keys]
-        )
+        services = services_after_write(state, accepted.index, {key.fqdn for key in keys})
+        endpoints = [_changed_endpoint(services.get(key.fqdn), key) for key in keys]
+        return write_response(state, accepted, OverridesChanged, endpoints=endpoints)
 
     return Proposal(command, answer)
 
 
 def _maintenance_proposal(command: SetMaintenance) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
-        stored = _state_at_write(state, accepted, {command.fqdn}).services.get(command.fqdn)
+        stored = services_after_write(state, accepted.index, {command.fqdn}).get(command.fqdn)
         row: Row = {"service": plain(command.fqdn), "maintenance": None}
         if stored is not None:
             counts = {"published": len(stored.published), "endpoints": len(stored.endpoints)}
@@ -406,16 +405,7 @@ def _maintenance_proposal(command: SetMaintenance) -> Proposal:
     return Proposal(command, answer)
 
 
-def _state_at_write(state: State, accepted: Accepted, fqdns: Collection[Name]) -> State:
-    """Return the State right after the write, so that the answer does not describe later changes."""
-    try:
-        return state if state.index == accepted.index else state_at(state, accepted.index, fqdns).state
-    except HistoryUnavailable:
-        return state
-
-
-def _changed_endpoint(state: State, key: EndpointKey) -> ChangedEndpoint:
-    stored = state.services.get(key.fqdn)
+def _changed_endpoint(stored: ServiceState | None, key: EndpointKey) -> ChangedEndpoint:
     if stored is None:
         return ChangedEndpoint(plain(key.fqdn), key.address, published=False, ttl=None, override=None)
     override = override_row(dict(stored.overrides).get(key.address))

@@ -22,13 +22,9 @@ if TYPE_CHECKING:
 
 
 def show(entry: Json, out: Printer) -> None:
-    """Print a log entry with its events and the changes to services and zones."""
+    """Print a log entry with its events and the changes to zones."""
     out.heading("   ".join(_head(entry)))
     out.table(entry["events"], _columns())
-    for service in entry["services"]:
-        out.line()
-        for line in service["lines"]:
-            out.line("  " * line["depth"] + line["text"])
     for zone in entry["records"]:
         out.line()
         out.line(f"{zone['zone']}   serial {zone['serial_from']} -> {zone['serial_to']}")
@@ -146,6 +142,7 @@ _AUDIT_LINES_MAX = 10
     help=f"Maximum number of changes ({AUDIT_LIMIT}).",
 )
 @click.option("--all", "is_all", is_flag=True, help="All changes, for an export.")
+@click.option("--dropped", "shows_dropped", is_flag=True, help="Show what the audit log no longer has.")
 @client_options
 def list_audit(
     session: Session,
@@ -153,12 +150,18 @@ def list_audit(
     until: str | None,
     limit: int | None,
     is_all: bool,
+    shows_dropped: bool,
     **filters: str | None,
 ) -> None:
     """List who changed what, when and why.
 
     Votes, pushes and other work of the nodes are not listed. qdns undo INDEX undoes a change.
     """
+    if shows_dropped:
+        if since or until or limit or is_all or any(filters.values()):
+            raise usage("--dropped cannot be combined with filters or limits", "qdns event audit --dropped")
+        session.out.show(session.client.get("/v1/audit/dropped"), _show_dropped)
+        return
     if is_all and limit is not None:
         raise usage("--all cannot be combined with --limit", "use only one of them")
     limit = limit or AUDIT_LIMIT
@@ -210,43 +213,18 @@ def _audit_columns() -> tuple[Column, ...]:
         Column("WHY", lambda row: row["reason"]),
         Column("KIND", lambda row: " ".join(dict.fromkeys(event_["kind"] for event_ in row["events"]))),
         Column("CHANGE", lambda row: "; ".join(_audit_lines(row))),
-        Column("HASH", "hash"),
     )
 
 
-@event.command("verify", example="qdns event verify")
-@click.option("--hash", "noted", metavar="HASH", help="A hash that you saved earlier.")
-@client_options
-def verify_audit(session: Session, noted: str | None) -> int:
-    """Verify that the audit log was not changed.
-
-    Each entry has the hash of the one before it. Note the newest hash outside the cluster, and compare it later with --hash: anyone
-    who can write to all nodes could otherwise compute new hashes for the whole log.
-    """
-    verified = session.client.get("/v1/audit/verify", **_params(hash=noted))
-    text = f"{pluralize(verified['entries'], 'entry', 'entries')} verified. Newest hash: {verified['hash']}"
-    session.out.result(verified, verified["problem"] or text)
-    if session.out.is_for_people:
-        for dropped in _describe_dropped(verified):
-            session.out.line(dropped)
-    return ExitCode.DIFFERENT if verified["problem"] else ExitCode.DONE
-
-
-def _describe_dropped(verified: Json) -> list[str]:
-    """Return lines about what the audit log no longer has."""
-    lines = []
-    if verified["without_undo"]:
-        lines.append(f"Entries that can no longer be undone: {verified['without_undo']}")
-    if verified["dropped"]:
-        lines.append(f"Dropped entries: {verified['dropped']}")
-        lines.append(f"Entries covered by the hash since the last dropped one: {verified['chained']}")
-    for summary in verified["dropped_early"]:
+def _show_dropped(dropped: Json, out: Printer) -> None:
+    out.line(f"Entries that can no longer be undone: {dropped['without_undo']}")
+    out.line(f"Dropped entries: {dropped['dropped']}")
+    for summary in dropped["dropped_early"]:
         what = ", ".join((*summary["kinds"], *summary["zones"]))
         count = pluralize(summary["entries"], "entry", "entries")
-        lines.append(
+        out.line(
             f"Dropped early: {count} of {summary['actor']}, {summary['first']} to {summary['last']}: {what}"
         )
-    return lines
 
 
 def _params(**params: str | int | None) -> dict[str, str]:

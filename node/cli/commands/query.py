@@ -11,7 +11,7 @@ import dns.flags
 from node.cli.commands.node import ask_node, dns_server
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
-from node.cli.options import LogIndex, client_options, complete_services
+from node.cli.options import client_options, complete_services
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
 from node.dns_client import BadResponse, LookupFailed, Record, ask, rcode_to_text, resolve_name_servers
@@ -116,22 +116,20 @@ def query_nameservers(zone: str, timeout_s: float) -> set[str] | None:
 
 @click.command(
     cls=Command,
-    example="qdns explain www.example.org AAAA\nqdns explain 192.0.2.11\nqdns explain www.example.org/192.0.2.11 --at 48190",
+    example="qdns explain www.example.org AAAA\nqdns explain 192.0.2.11\nqdns explain www.example.org/192.0.2.11 -v",
 )
 @click.argument("name", metavar="NAME[/ENDPOINT]|ADDRESS", shell_complete=complete_services)
 @click.argument("type_", metavar="[TYPE]", required=False)
-@click.option("--at", type=LogIndex(), metavar="INDEX", help="Log index of an earlier state.")
 @_FROM
 @client_options
-def explain(session: Session, name: str, type_: str | None, at: int | None, client: str | None) -> None:
+def explain(session: Session, name: str, type_: str | None, client: str | None) -> None:
     """Explain the answer to a DNS query.
 
-    -v adds the votes, rules and overrides of each endpoint. With --at it explains an earlier state, as far back as the
-    nodes keep events: qdns event list shows the indexes.
+    -v adds the votes, rules and overrides of each endpoint.
     """
     fqdn, _, address = name.partition("/")
     query_type = type_ or ("AAAA" if ":" in address else "A")
-    params = {"at": at, "from": client}
+    params = {"from": client}
     explanation = session.client.get("/v1/explain", name=fqdn, type=query_type.upper(), **params)
     if address:
         kept = [endpoint for endpoint in explanation["endpoints"] if endpoint["address"] == address.lower()]

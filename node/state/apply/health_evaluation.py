@@ -5,8 +5,6 @@ A service is evaluated in three stages, each from the result of the one before:
 1. The service's rule turns the health votes on each endpoint into a verdict.
 2. A changed verdict may start or end a hold (flap damping, failback).
 3. ``select`` turns verdicts, holds and overrides into the addresses to publish.
-
-Each event holds the change and the former value, so that ``node.state.changes.history`` can go back.
 """
 
 from collections import Counter

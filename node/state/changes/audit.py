@@ -196,7 +196,7 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
         if rrset := was or now:
             rrsets += ((rrset.name, rrset.type),)
     return AuditEntry(
-        changed.events[0].index, entry.at_ms, entry.actor, entry.reason, b"", events, encoded, own, rrsets
+        changed.events[0].index, entry.at_ms, entry.actor, entry.reason, events, encoded, own, rrsets
     )
 
 

@@ -1,4 +1,4 @@
-"""Keep the entries of the audit log within limits, and verify their hashes.
+"""Keep the entries of the audit log within limits.
 
 Each owner has a share of the log. An owner is one actor, or all tokens of one user together (``owner_of``).
 An owner that exceeds its share loses its own data, oldest first:
@@ -7,18 +7,12 @@ An owner that exceeds its share loses its own data, oldest first:
 2. Its entries go. Until they are ``KEPT_DAYS`` old, a summary for each day says how many there were, of which kinds, and in which zones.
 
 When the whole log is full, expired entries go first, and then those of owners with large shares.
-
-Each entry holds the hash of the one before it, so an entry that was tampered with no longer matches its successor.
-An attacker who computes all later hashes again ends up with a newest hash other than the one that an operator wrote down
-elsewhere. A dropped entry interrupts this chain; dropped undo data does not.
 """
 
-import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import groupby
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from node.state.shares import Share, make_shares, owner_of
@@ -37,18 +31,6 @@ _DAY_MS = 86_400_000
 _ENTRY_BYTES = 500
 """Estimated bytes of memory for an entry without its texts."""
 
-_encode = msgspec.msgpack.Encoder().encode
-
-
-def hash_bytes(data: bytes) -> bytes:
-    """Return the hash that the audit log uses."""
-    return hashlib.blake2b(data, digest_size=20).digest()
-
-
-def entry_hash(entry: AuditEntry) -> bytes:
-    """Compute the hash of an entry. It stays the same without the undo data, and in a later version with more fields."""
-    return hash_bytes(_encode(replace(entry, changes=b"", hash=b"")))
-
 
 def entry_size(entry: AuditEntry) -> int:
     """Return about how many bytes an entry takes without its undo data."""
@@ -63,15 +45,10 @@ def entry_size(entry: AuditEntry) -> int:
 def with_entry(log: AuditLog, entry: AuditEntry) -> AuditLog:
     """Add an entry, and drop what exceeds the limits."""
     changes, owner = entry.changes, owner_of(entry.actor)
-    # The entry's hash covers the undo data only through ``changes_hash``. So the data can be checked while it is
-    # there, and can be dropped without breaking the chain.
-    bare = replace(entry, previous=log.hash, changes=b"", changes_hash=changes and hash_bytes(changes))
-    entry = replace(bare, changes=changes, hash=hash_bytes(_encode(bare)))
     log = replace(
         log,
         entries=log.entries.set(log.next, entry),
         next=log.next + 1,
-        hash=entry.hash,
         shares=log.shares.with_item(owner, log.next, entry_size(entry)),
         undo_shares=log.undo_shares.with_item(owner, log.next, len(changes)) if changes else log.undo_shares,
     )
@@ -110,7 +87,7 @@ def _without_undo_data(log: AuditLog, owner: str) -> AuditLog:
     entry = log.entries[number]
     return replace(
         log,
-        entries=log.entries.set(number, replace(entry, changes=b"")),
+        entries=log.entries.set(number, replace(entry, changes=b"", lost_changes=True)),
         undo_shares=log.undo_shares.without_oldest(owner, [len(entry.changes)]),
     )
 
@@ -182,16 +159,14 @@ def with_summaries(log: AuditLog, summaries: list[AuditSummary]) -> AuditLog:
 
 
 def with_restored(log: AuditLog, rows: list[tuple[int, AuditEntry]]) -> AuditLog:
-    """Add entries of a backup as they are. Later entries continue the chain. Raises ``ValueError``."""
+    """Add entries of a backup as they are. Raises ``ValueError``."""
     numbers = [log.next - 1, *(number for number, _ in rows)]
     if numbers != sorted(set(numbers)):
         raise ValueError("the entries of the audit log are out of order")
     if not rows:
         return log
-    log, (number, newest) = with_rows(log, rows), rows[-1]
-    return replace(
-        log, next=number + 1, hash=newest.hash, dropped=number - len(log.entries), first_own=number + 1
-    )
+    log, number = with_rows(log, rows), numbers[-1]
+    return replace(log, next=number + 1, dropped=number - len(log.entries), first_own=number + 1)
 
 
 def iter_newest(log: AuditLog, before: int | None = None) -> Iterator[tuple[int, AuditEntry]]:
@@ -214,33 +189,3 @@ def find_entry(log: AuditLog, index: int) -> AuditEntry | None:
             return entry if entry.index == index else None
     own = (entry for number, entry in log.entries.items() if entry.index == index and number >= log.first_own)
     return next(own, None)
-
-
-def first_changed(log: AuditLog, pause: Callable[[], None]) -> int | None:
-    """Return the number of the newest entry that was tampered with, or None.
-
-    ``pause`` is called before each entry. It lets other threads run, and may raise to cancel the search.
-    """
-    for number, entry in iter_newest(log):
-        pause()
-        has_other_values = bool(entry.changes) and hash_bytes(entry.changes) != entry.changes_hash
-        # An entry that was changed and hashed again agrees with itself, but not with what its successor recorded.
-        if has_other_values or not entry_hash(entry) == entry.hash == recorded_hash(log, number):
-            return number
-    return None
-
-
-def recorded_hash(log: AuditLog, number: int) -> bytes | None:
-    """Return the hash that the next entry recorded for an entry, else the entry's own; None if both were dropped."""
-    if number == log.next - 1:
-        return log.hash
-    if number + 1 in log.entries:
-        return log.entries[number + 1].previous
-    return log.entries[number].hash if number in log.entries else None
-
-
-def chain_start(log: AuditLog, number: int) -> int:
-    """Return the oldest entry that the hash of an entry covers: the chain ends at a dropped one."""
-    while number - 1 in log.entries:
-        number -= 1
-    return number

@@ -1,33 +1,29 @@
-"""Describe one log entry: its events, and services and records before and after.
+"""Describe one log entry: its events, and the records that it removed and added.
 
 They come from the State alone, so all nodes show the same.
 """
 
 from collections.abc import Iterator
+from itertools import takewhile
 
 import msgspec
 
-from node.state.apply.health_evaluation import describe_service_changes, format_some
-from node.state.changes.history import HistoryUnavailable, PastState, oldest_index, require_history, state_at
-from node.state.service_explanation import Line, explain_service
-from node.state.state import EndpointState, Event, ServiceState, State, iter_events_after, record_values
+from node.state.changes.older_events import iter_kept_events
+from node.state.state import Event, State, has_gap
 from node.zone.name import Name, from_text, plain, to_text
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset, iter_record_texts, type_to_text
 from node.zone.zone import Delta
 
 RECORDS_SHOWN_MAX = 100
 """Maximum removed, and maximum added records that are shown for one zone; an import has more."""
-ENDPOINTS_SHOWN_MAX = 100
 
 
-class ServiceChange(msgspec.Struct, frozen=True):
-    """Published addresses of a service before and after, with an explanation."""
+class UnknownEntry(ValueError):
+    """The State has no events of a log entry. ``is_old``: it may have had some."""
 
-    service: str
-    before: tuple[str, ...] | None
-    """None if unknown."""
-    after: tuple[str, ...]
-    lines: tuple[Line, ...]
+    def __init__(self, text: str, *, is_old: bool = False) -> None:
+        super().__init__(text)
+        self.is_old = is_old
 
 
 class RecordChange(msgspec.Struct, frozen=True):
@@ -50,38 +46,36 @@ class EntryDetails(msgspec.Struct, frozen=True):
     actor: str
     reason: str
     events: tuple[Event, ...]
-    services: tuple[ServiceChange, ...]
     records: tuple[RecordChange, ...]
     notes: tuple[str, ...]
+    """What is no longer known."""
 
 
 def entry_details(state: State, index: int) -> EntryDetails:
-    """Return the details of the entry at this log index. Raises ``HistoryUnavailable``."""
-    require_history(state, index)
-    events = tuple(_events_at(state, index))
+    """Return the details of the entry at this log index. Raises ``UnknownEntry``."""
+    if index > state.index:
+        raise UnknownEntry(f"index {index} does not exist yet: the newest is {state.index}")
+    recent = takewhile(lambda event: event.index >= index, iter_kept_events(state))
+    events = tuple(event for event in recent if event.index == index)[::-1]
+    # The oldest of the newest events may not be the first one of its entry.
+    is_old = has_gap(state, index - 1)
+    if not events and is_old:
+        raise UnknownEntry(f"the events of index {index} are no longer kept", is_old=True)
     if not events:
-        raise HistoryUnavailable(f"the entry at index {index} has no events{_neighbours(state, index)}")
-    fqdns = dict.fromkeys(from_text(event.data["service"]) for event in events if "service" in event.data)
-    after = state_at(state, index, fqdns)
-    before = state_at(state, index - 1, fqdns) if index - 1 >= oldest_index(state) else None
-    notes = [] if before is not None else [f"the state before index {index} is unknown"]
-    return EntryDetails(
-        index,
-        events[0].at_ms,
-        events[0].actor,
-        events[0].reason,
-        events,
-        tuple(_service_change(fqdn, before, after) for fqdn in fqdns),
-        tuple(_record_changes(state, events, index)),
-        tuple(notes),
-    )
-
-
-def _events_at(state: State, index: int) -> Iterator[Event]:
-    for event in iter_events_after(state, index - 1):
-        if event.index != index:
-            return
-        yield event
+        raise UnknownEntry(f"the entry at index {index} has no events{_neighbours(state, index)}")
+    notes = ["some of its events may no longer be kept"] if is_old else []
+    records = []
+    for zone_name in dict.fromkeys(
+        from_text(event.subject) for event in events if event.kind == "zone.changed"
+    ):
+        zone = state.zones.get(zone_name)
+        deltas = [] if zone is None else [delta for delta in zone.history if delta.index == index]
+        if deltas:
+            records.append(_record_change(zone_name, deltas))
+        else:
+            notes.append(f"the changed records of {plain(zone_name)} are no longer kept")
+    first = events[0]
+    return EntryDetails(index, first.at_ms, first.actor, first.reason, events, tuple(records), tuple(notes))
 
 
 def _neighbours(state: State, index: int) -> str:
@@ -91,74 +85,6 @@ def _neighbours(state: State, index: int) -> str:
     later = min((other for other in indexes if other > index), default=None)
     near = " and ".join(str(other) for other in (earlier, later) if other is not None)
     return f"; the nearest events are at {near}" if near else ""
-
-
-# --- services -------------------------------------------------------------------------------------
-
-
-def _service_change(fqdn: Name, before: PastState | None, after: PastState) -> ServiceChange:
-    old = before.state.services.get(fqdn) if before is not None else None
-    new = after.state.services.get(fqdn)
-    published = record_values(new) if new is not None else ()
-    was: tuple[str, ...] | None = None
-    if before is not None:
-        was = record_values(old) if old is not None else ()
-    lines = [Line(0, _headline(fqdn, was, published))]
-    if new is None:
-        lines.append(Line(1, "the service is gone"))
-    elif old is None and before is not None:
-        lines.append(Line(1, "the service is new"))
-    elif old is not None and old.service != new.service:
-        lines.append(Line(1, f"its definition changed: {describe_service_changes(old.service, new.service)}"))
-    if new is not None:
-        lines.extend(_endpoint_lines(after.state, old, new))
-    earlier_notes = before.notes.get(fqdn, ()) if before is not None else ()
-    notes = dict.fromkeys((*earlier_notes, *after.notes.get(fqdn, ())))
-    lines.extend(Line(1, note) for note in notes)
-    return ServiceChange(plain(fqdn), was, published, tuple(lines))
-
-
-def _headline(fqdn: Name, before: tuple[str, ...] | None, after: tuple[str, ...]) -> str:
-    now = format_some(list(after)) or "nothing"
-    if before is None:
-        return f"{to_text(fqdn)} has {now} in DNS"
-    if before == after:
-        return f"{to_text(fqdn)} has {now} in DNS, as before"
-    return f"{to_text(fqdn)} had {format_some(list(before)) or 'nothing'} in DNS, and has {now}"
-
-
-def _endpoint_lines(state: State, old: ServiceState | None, new: ServiceState) -> Iterator[Line]:
-    """Explain the endpoints that changed, or all if that is unknown."""
-    changed = [
-        explanation
-        for explanation in explain_service(state, new)
-        if old is None or _facts(explanation.address, old) != _facts(explanation.address, new)
-    ]
-    for explanation in changed[:ENDPOINTS_SHOWN_MAX]:
-        yield from (Line(line.depth + 1, line.text) for line in explanation.lines)
-    if len(changed) > ENDPOINTS_SHOWN_MAX:
-        yield Line(1, f"and {len(changed) - ENDPOINTS_SHOWN_MAX} more endpoints")
-
-
-def _facts(address: str, service_state: ServiceState) -> tuple[bool, EndpointState | None, object]:
-    return (
-        address in service_state.published,
-        dict(service_state.endpoints).get(address),
-        dict(service_state.overrides).get(address),
-    )
-
-
-# --- records --------------------------------------------------------------------------------------
-
-
-def _record_changes(state: State, events: tuple[Event, ...], index: int) -> Iterator[RecordChange]:
-    for text in dict.fromkeys(event.data["zone"] for event in events if event.kind == "zone.changed"):
-        zone = state.zones.get(from_text(text))
-        if zone is None:
-            continue
-        deltas = [delta for delta in zone.history if delta.index == index]
-        if deltas:
-            yield _record_change(zone.name, deltas)
 
 
 def _record_change(zone: Name, deltas: list[Delta]) -> RecordChange:

@@ -1,6 +1,6 @@
 """Keep the events of quiet zones after a busy zone has pushed them out of the newest ones.
 
-The newest events have no gaps, as the history needs all of them. At 200 writes per second they cover less than a minute,
+The newest events have no gaps, as streams and notifications need all of them. At 200 writes per second they cover less than a minute,
 and a receiver that is down for longer would never learn of an ``endpoint.down``. So events that are not about single
 records move on to ``State.older_events``, where each zone has its share.
 """
@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Iterator
 
 from immutables import Map
-from msgspec.structs import replace
 
 from node.state.state import Event, State, ZoneView, newest_events
 from node.zone.name import to_text
@@ -19,7 +18,7 @@ OLDER_EVENTS_MAX = 10_000
 
 def with_older_event(older: "Map[int, Event]", newest: int, event: Event) -> "Map[int, Event]":
     """Add an event. At the limit, keep half: the latest events of each owner in turn."""
-    older = older.set(newest, replace(event, undo=b""))
+    older = older.set(newest, event)
     if len(older) <= OLDER_EVENTS_MAX:
         return older
     # An event's rank is the number of later events of its owner. So each owner keeps its newest event before any

@@ -116,10 +116,9 @@ def test_one_down_vote_is_not_enough(cluster: HealthCluster) -> None:
     assert "down -> up" == up["text"].partition(" (")[0]
     votes = [each for each in cluster.events(1, before, "vote.cast") if each["index"] <= down["index"]]
     assert {"ns1", "ns2"} == {each["data"]["node"] for each in votes if each["data"]["vote"] == "down"}
-    why = same_response(cluster, f"/v1/explain?name={WWW}&at={down['index']}")
-    assert f"{THREE} is not published: it is down".encode() in why
+    why = same_response(cluster, f"/v1/events/{down['index']}")
+    assert b"verdict.changed" in why
     assert b"no connection within 900 ms" in why
-    assert b"verdict.changed" in same_response(cluster, f"/v1/events/{down['index']}")
 
 
 def test_isolated_node_does_not_vote(cluster: HealthCluster) -> None:

@@ -26,7 +26,6 @@ def test_events(shell: Shell) -> None:
     wait_until(lambda: "127.0.0.11 out" in shell(published), "the endpoint is withdrawn")
     index = json.loads(shell(published))[-1]["index"]
     assert "verdict.changed" in shell(f"qdns event show {index}")
-    assert "down" in shell(f"qdns explain www.demo.test A --at {index}")
 
 
 def test_notifications(tmp_path: Path) -> None:

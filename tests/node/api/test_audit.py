@@ -121,19 +121,6 @@ def test_revoked_tokens_stay_revoked(api: Api) -> None:
     assert {Put, Delete} <= {type(entry.command) for entry in api.cluster.entries}
 
 
-def test_verification(api: Api) -> None:
-    put(api, RECORD, rdatas=["192.0.2.1"])
-    noted = audited(api)[0]["hash"]
-    put(api, RECORD, rdatas=["192.0.2.2"])
-    found = api.get(f"/v1/audit/verify?hash={noted}").json()
-    assert ("", audited(api)[0]["hash"]) == (found["problem"], found["hash"])
-    number, digest = noted.split(":")
-    other = f"{number}:{digest[::-1]}"
-    assert "was changed since" in api.get(f"/v1/audit/verify?hash={other}").json()["problem"]
-    assert "entry 99 is missing" in api.get(f"/v1/audit/verify?hash=99:{digest}").json()["problem"]
-    assert 400 == api.get("/v1/audit/verify?hash=x").status_code
-
-
 def test_a_page_of_the_api_ends_after_many_changes(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "PAGE_CHANGES_MAX", 0)
     put(api, RECORD, rdatas=["192.0.2.1"])

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from typing import Any
 
-import msgspec
 import pytest
 from hypothesis import Phase, example, find, given, settings
 from hypothesis import strategies as st
@@ -215,28 +214,21 @@ def test_an_administrator_allows_a_member_inside_another_zone() -> None:
 # --- shared stores ----------------------------------------------------------------------------------
 
 
-def test_verification_reports_what_the_audit_log_dropped(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_audit_log_reports_what_it_dropped(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit_log, "ACTOR_ENTRIES_MAX", 6)
     monkeypatch.setattr(audit_log, "ACTOR_UNDO_BYTES_MAX", 1)
     accept(api.cluster, put_records("example.org", "a.example.org", "A", "192.0.2.1"))
-    index, noted = api.cluster.state.index, api.get("/v1/audit/verify").json()["hash"]
+    index = api.cluster.state.index
     for number in range(10):
         api.cluster.do(put_records("example.org", "_acme-challenge.example.org", "TXT", f"t{number}"), "acme")
-    verified = api.get("/v1/audit/verify").json()
-    counts = {key: verified[key] for key in ("problem", "entries", "chained", "dropped", "without_undo")}
-    assert {"problem": "", "entries": 8, "chained": 6, "dropped": 4, "without_undo": 5} == counts
-    assert [("acme", 4)] == [(row["actor"], row["entries"]) for row in verified["dropped_early"]]
-    assert "" == api.get(f"/v1/audit/verify?hash={noted}").json()["problem"]
-    assert 410 == api.get(f"/v1/audit/verify?hash=4:{'0' * 40}").status_code
+    dropped = api.get("/v1/audit/dropped").json()
+    assert (4, 5) == (dropped["dropped"], dropped["without_undo"])
+    assert [("acme", 4)] == [(row["actor"], row["entries"]) for row in dropped["dropped_early"]]
     oldest = api.get("/v1/audit?actor=acme").json()["items"][-1]
     assert ["_acme-challenge.example.org TXT"] == [change["name"] for change in oldest["changes"]]
     assert "_acme-challenge.example.org TXT was changed" in api.get("/audit").text
     assert 410 == api.get(f"/v1/audit/{oldest['index']}/undo").status_code
     assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
-    log = api.cluster.state.audit
-    shortened = msgspec.structs.replace(log, entries=log.entries.delete(2))
-    api.cluster.state = msgspec.structs.replace(api.cluster.state, audit=shortened)
-    assert "but the log has" in api.get("/v1/audit/verify").json()["problem"]
 
 
 @pytest.mark.parametrize("limit", ["CLIENT_REQUESTS_MAX", "ALL_CLIENT_REQUESTS_MAX"])

@@ -9,7 +9,7 @@ from node.api.context import Token
 from node.api.v1.overrides import matches_endpoint
 from node.health.service import Endpoint
 from node.state.model.command import PutService
-from node.state.model.command_types import ApplySchedule, EndpointKey, SetOverrides
+from node.state.model.command_types import ApplySchedule, EndpointKey, SetMaintenance, SetOverrides
 from tests.node.api.conftest import NOW_MS, Api, service
 from tests.node.api.conftest import WWW as NAME
 
@@ -255,6 +255,11 @@ def test_answer_ignores_later_writes(api: Api) -> None:
     api.overtake(SetOverrides((place,), "up"))
     drained = api.put(f"{WWW}/endpoints/{ONE}/drain", json={}).json()["endpoints"][0]
     assert ("drain", False) == (drained["override"]["kind"], drained["published"])
+
+
+def test_maintenance_answer_ignores_later_writes(api: Api) -> None:
+    api.overtake(SetMaintenance(NAME, False))
+    assert api.put(f"{WWW}/maintenance", json={}).json()["maintenance"]["active"]
 
 
 def test_other_override_stays(api: Api) -> None:

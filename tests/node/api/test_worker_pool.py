@@ -13,7 +13,7 @@ from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.problem_details import Problem
 from node.api.http.worker_pool import WorkerPool, wait_forever
 from node.compat.etcd import reads
-from node.dns.explain import explain_at
+from node.state.changes.entry_details import entry_details
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
@@ -121,12 +121,12 @@ def test_close() -> None:
 
 def test_pools_are_separate(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """While one request about it is at work everything else is answered; those of its kind wait, one too many is told so."""
-    past, begun, gate, asked = "/v1/explain?name=www.example.org&at=1", threading.Event(), threading.Event(), []
+    past, begun, gate, asked = "/v1/events/1", threading.Event(), threading.Event(), []
 
     def slowly(*words: Any) -> Any:
         begun.set()
         assert gate.wait(20)
-        return explain_at(*words)
+        return entry_details(*words)
 
     async def never_the_default(*_: Any) -> None:
         raise AssertionError("the threads of the node's own work")
@@ -134,14 +134,14 @@ def test_pools_are_separate(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     real = WorkerPool.run
     monkeypatch.setattr(WorkerPool, "run", lambda self, *rest: (asked.append(rest), real(self, *rest))[1])
     monkeypatch.setattr(dispatch.asyncio, "to_thread", never_the_default)
-    monkeypatch.setattr("node.api.v1.events.explain_at", slowly)
+    monkeypatch.setattr("node.api.v1.events.entry_details", slowly)
 
     async def ask(client: Any) -> None:
         first = [asyncio.create_task(client.get(past)) for _ in range(8)]
         await eventually(lambda: len(asked) == 8 and begun.is_set(), 20)
         for path in ("/v1/zones", "/v1/events", "/metrics", "/v1/explain?name=www.example.org"):
             assert 200 == (await client.get(path)).status_code
-        for path in (past, "/v1/events/1"):
+        for path in (past, "/v1/audit/1/undo"):
             refused = await client.get(path)
             assert (503, "busy", "1") == (
                 refused.status_code,

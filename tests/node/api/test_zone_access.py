@@ -98,7 +98,7 @@ def urls(route: Route, zone: str) -> list[str]:
     }  # fmt: skip
     parts = (values.get(each[1:-1], ["1"]) if "{" in each else [each] for each in route.pattern.split("/"))
     queries = [
-        "q=192.0.2.10", "q=*ver*", "q=ver", f"name=www.{zone}", "name=192.0.2.10", "name=192.0.2.10&at=3", "at=3",
+        "q=192.0.2.10", "q=*ver*", "q=ver", f"name=www.{zone}", "name=192.0.2.10", "at=3",
         "at=4", "done=3", "recursive=true", "scope=local", f"service=www.{zone}", "after=0",
     ]  # fmt: skip
     if route.pattern.startswith("/v1/"):
@@ -156,7 +156,6 @@ def test_own_zone_with_history_and_undo(api: Api) -> None:
     assert [written] == [each["index"] for each in api.get("/v1/audit", headers=OWN).json()["items"]]
     assert 200 == api.call("POST", f"/v1/audit/{written}/undo", json={}, headers=OWN).status_code
     assert "a.example.org" in api.get("/v1/events/3", headers=OWN).text
-    assert "192.0.2.10" in api.get(f"/v1/explain?name=new.example.org&at={written}", headers=OWN).text
     for path in ("/", "/services/www.example.org", "/activity", "/search?q=www", "/v1/status"):
         page = api.get(path, headers=OWN, follow_redirects=True)
         assert (200, True) == (page.status_code, "example.org" in page.text)

@@ -1,4 +1,4 @@
-"""``qdns event audit``, ``event verify`` and ``undo``."""
+"""``qdns event audit`` and ``undo``."""
 
 import csv
 import io
@@ -39,20 +39,20 @@ def test_later_changes_prevent_undo(run_commands: RunCommands, cluster: FakeClus
     assert (7, True) == (refused.code, "! record mail.example.org A   it has been changed since" in refused.err)
 
 
-def test_verification_shows_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.state.changes.audit_log.ACTOR_ENTRIES_MAX", 1)
-    *_, verified = run_commands(
-        *(f"record set a.example.org A 192.0.2.{last}" for last in (1, 2)), "event verify"
+    *_, dropped, filtered = run_commands(
+        *(f"record set a.example.org A 192.0.2.{last}" for last in (1, 2)),
+        "event audit --dropped",
+        "event audit --dropped --actor bob",
     )
-    assert "\nDropped entries: " in verified.out
-    assert "\nDropped early: " in verified.out
+    assert "\nDropped entries: " in dropped.out
+    assert "\nDropped early: " in dropped.out
+    assert 2 == filtered.code
 
 
-def test_export_and_verification(run_commands: RunCommands) -> None:
-    (exported,) = run_commands("event audit --all -o csv")
-    newest = list(csv.DictReader(io.StringIO(exported.out)))[-1]["hash"]
-    verified, changed = run_commands(
-        f"event verify --hash {newest}", f"event verify --hash {newest.split(':')[0]}:{'0' * 40}"
+def test_export(run_commands: RunCommands) -> None:
+    _, exported = run_commands(
+        "record set a.example.org A 192.0.2.1 --reason CHG-7", "event audit --all -o csv"
     )
-    assert (0, True) == (verified.code, f"Newest hash: {newest}" in verified.out)
-    assert (12, True) == (changed.code, "was changed since" in changed.out)
+    assert "CHG-7" == list(csv.DictReader(io.StringIO(exported.out)))[-1]["why"]

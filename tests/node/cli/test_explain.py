@@ -46,17 +46,10 @@ def test_explain(qdns: Qdns, serve: Serve) -> None:
     assert "type=AAAA" in (qdns("explain", "www.example.org", "aaaa"), node.requests[-1].target)[1]
 
 
-def test_explain_at_index(qdns: Qdns, serve: Serve) -> None:
-    node = serve({"GET /v1/explain": EXPLANATION})
-    assert 0 == qdns("explain", "www.example.org", "--at", "48190.2").code
-    assert "/v1/explain?name=www.example.org&type=A&at=48190" == node.requests[0].target
-    assert 2 == qdns("explain", "www.example.org", "--at", "yesterday").code
-
-
 def test_event_show_with_omitted_records(qdns: Qdns, serve: Serve) -> None:
     record = {"zone": "example.org", "serial_from": 1, "serial_to": 2, "removed": [], "added": ["x"], "more": 9}
     entry = {"index": 7, "node": "ns1", "at": "2026-11-22T14:08:02.000Z", "actor": "alice", "reason": "work"}
-    rest = {"events": [], "services": [], "records": [record], "notes": ["what was before index 7 is not held"]}
+    rest = {"events": [], "records": [record], "notes": ["what was before index 7 is not held"]}
     serve({"GET /v1/events/7": entry | rest})
     out = qdns("event", "show", "7").out
     assert 'index 7   14:08:02   by alice   "work"   (ns1)\n' in out

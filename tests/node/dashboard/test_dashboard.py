@@ -179,7 +179,7 @@ def test_transfer_leader(cluster: FakeCluster) -> None:
 
 
 def test_entry_page(api: Api) -> None:
-    """Each event links to all about its entry: who, why, the votes of then and the records, and on to the answer of then."""
+    """Each event links to all about its entry: who, why, the evidence and the records."""
     api.cluster.vote("192.0.2.10", False, "ns1", "ns2", evidence="HTTP 503")
     index = api.cluster.state.index
     api.cluster.vote("192.0.2.10", True)
@@ -189,20 +189,12 @@ def test_entry_page(api: Api) -> None:
     for words in (
         f"qdns event show {index}",
         "verdict.changed",
-        "192.0.2.10 is not published: it is down",
-        "▼ ns2 ams HTTP 503",
+        "ns2 down: HTTP 503",
+        "2 of 3 nodes: HTTP 503",
         "removed: www.example.org. 5 A 192.0.2.10",
     ):
         assert words in seen
-    then = f"/query?name=www.example.org&amp;type=A&amp;at={index}"
-    assert f'href="{then}"' in page.text
-    answer = text(api.get(then.replace("&amp;", "&")).text)
-    assert "192.0.2.10: not in DNS Down" in answer
-    assert f"qdns explain www.example.org A --at {index}" in answer
-    assert "192.0.2.10: in DNS Up" in text(api.get("/query?name=www.example.org&type=A&at=").text)
     assert 404 == api.get("/activity?at=99").status_code
-    assert "index 99 does not exist" in text(api.get("/query?name=www.example.org&at=99").text)
-    assert "is not a" in text(api.get("/query?name=www.example.org&at=now").text)
 
 
 def test_commands_are_quoted(api: Api) -> None:

@@ -137,14 +137,13 @@ def test_check_of_a_zone(api: Api) -> None:
     assert finding["text"] in api.get("/zones/example.org/check").text
 
 
-def test_export_and_verification_of_the_audit_log(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_export_of_the_audit_log(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.dashboard.audit.ENTRIES_SHOWN", 1)
     for address in ("192.0.2.77", "192.0.2.78"):
         send(api, SERVICE, action="add", address=address)
     entries = api.get("/v1/audit?actor=local").json()["items"]
     assert entries == [json.loads(line) for line in api.get("/audit/export?actor=local").text.splitlines()]
     assert 400 == api.get("/audit/export?since=then").status_code
-    assert entries[0]["hash"] in api.get("/audit/verify").text
 
 
 @pytest.mark.parametrize(

@@ -5,12 +5,11 @@ from typing import Any
 
 import dns.message
 import msgspec
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from node.dns.classes import ClassViews
-from node.dns.explain import explain, explain_at
+from node.dns.explain import explain
 from node.dns.lookup import lookup
 from node.dns.query_types import Client, Send, View
 from node.dns.respond import respond
@@ -19,13 +18,10 @@ from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
 from node.state.apply.push_targets import TARGET
-from node.state.changes.history import HistoryUnavailable
 from node.state.model.command import (
     ChangeZone,
     ClearVotes,
     Command,
-    DeleteService,
-    DeleteZone,
     Member,
     PutService,
     PutZone,
@@ -33,7 +29,6 @@ from node.state.model.command import (
     ZoneSettings,
 )
 from node.state.model.command_types import (
-    ClearOverrides,
     EndpointKey,
     LeaseRequest,
     PutRRset,
@@ -41,7 +36,6 @@ from node.state.model.command_types import (
     SetOverrides,
     Target,
 )
-from node.state.service_explanation import Explanation
 from node.state.snapshot import dump, load
 from node.state.state import Applied, State
 from node.zone.lease import LeaseKey
@@ -201,16 +195,10 @@ NAMES = ("www", "alias", "loop", "x.wild", "deep", "off", "short", "nothing")
 
 @given(SERVICES, st.lists(ACTIONS, max_size=12))
 def test_explain_agrees_with_lookup(fields: dict[str, Any], actions: list[Any]) -> None:
-    """Also after a restart from a snapshot, and for earlier log indexes."""
+    """Also after a restart from a snapshot."""
     cluster = Cluster(**fields)
-    states = []
     for action in actions:
         cluster.try_(action)
-        states.append(cluster.state)
-    for state in states:
-        assert from_history(explain(state, WWW, A)) == from_history(
-            explain_at(cluster.state, WWW, A, state.index)
-        )
     restored = load(dump(cluster.state))
     for name in (*(from_text(f"{each}.example.org") for each in NAMES), from_text("www.example.net")):
         for type_ in (A, AAAA, TXT, 255):
@@ -226,14 +214,6 @@ def test_explain_agrees_with_lookup(fields: dict[str, Any], actions: list[Any]) 
             assert bool(sent(cluster.state, name, type_)) == bool(rdatas)
 
 
-def from_history(result: Explanation) -> list[Any]:
-    """Return the parts of an explanation that the history has: no push targets and no waiting times."""
-    missing = ("push target", "not held for flapping:", "held ", "up again since")
-    lines = [*result.lines, *(line for each in result.endpoints for line in each.lines)]
-    texts = [each.text for each in lines if not each.text.startswith(missing)]
-    return [result.records, result.kind, [(each.address, each.reason) for each in result.endpoints], texts]
-
-
 def sent(state: State, name: Name, type_: int) -> set[str]:
     """Return the rdatas of a response, which may be a selection of the published ones."""
     view = View(state.zones, True, "n1", classes=ClassViews("n1").of(state))
@@ -242,29 +222,3 @@ def sent(state: State, name: Name, type_: int) -> set[str]:
     assert isinstance(outcome, Send)
     answer = dns.message.from_wire(outcome.packet).answer
     return {rdata_to_text(each.rdtype, rdata.to_wire()) for each in answer for rdata in each}
-
-
-def test_explain_at_earlier_index() -> None:
-    """With the votes and overrides of that time, also after the service was deleted."""
-    cluster = Cluster()
-    cluster.cast(ONE, False, "n1", "n2")
-    down = cluster.state.index
-    cluster.cast(ONE, True)
-    cluster.do(SetOverrides((EndpointKey(WWW, ONE),), "drain"))
-    drained = cluster.state.index
-    cluster.do(ClearOverrides((EndpointKey(WWW, ONE),)))
-    cluster.do(DeleteService(WWW))
-    cluster.do(DeleteZone(ZONE))
-    assert "is not in any zone" in cluster.text("www.example.org")
-    text = "\n".join(
-        line.text for each in explain_at(cluster.state, WWW, A, down).endpoints for line in each.lines
-    )
-    for expected in ("it is down", "▼ n2 ams  HTTP 503", "down on 2 of 3 nodes", "· n3  no vote"):
-        assert expected in text, text
-    endpoint = explain_at(cluster.state, WWW, A, drained).endpoints[0]
-    assert (False, "drained") == (endpoint.published, endpoint.reason)
-    assert "UTC by alice: work" in endpoint.lines[1].text
-    zone_lines = [line.text for line in explain_at(cluster.state, WWW, A, down).lines]
-    assert any("example.org: the zone was deleted at index" in each for each in zone_lines), zone_lines
-    with pytest.raises(HistoryUnavailable):
-        explain_at(cluster.state, WWW, A, cluster.state.index + 1)

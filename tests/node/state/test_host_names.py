@@ -12,7 +12,6 @@ from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.changes.audit import read_changes
-from node.state.changes.history import state_at
 from node.state.changes.plan import DesiredState, make_plan
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import (
@@ -598,13 +597,7 @@ def test_a_busy_tenant_does_not_keep_the_services_of_others_waiting(cluster):
     assert cluster.answer("zzzzzzzz.example.com") == ONE
 
 
-# --- history and backups --------------------------------------------------------------------------
-
-
-def test_history_has_the_former_addresses(aliased):
-    index = aliased.state.index
-    aliased.agree(APEX, TWO)
-    assert state_at(aliased.state, index).state.services[ORG].hosts[LB].addresses == (ONE,)
+# --- backups --------------------------------------------------------------------------------------
 
 
 def test_a_restored_cluster_keeps_addresses_and_follows_its_zones(aliased):

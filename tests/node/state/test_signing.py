@@ -17,7 +17,6 @@ from node.state import snapshot
 from node.state.apply.push_targets import TARGET
 from node.state.apply.signing import DELEGATIONS_MAX, SIGNED_NAMES_MAX, own_rrset, signing_work
 from node.state.changes.audit_log import find_entry
-from node.state.changes.history import state_at
 from node.state.changes.plan import DesiredState, make_plan
 from node.state.changes.undo import plan_undo
 from node.state.draft import CHANGED_NAMES_MAX
@@ -674,18 +673,6 @@ def test_a_plan_keeps_what_signed_zones_below_need() -> None:
     assert {NS, DS} <= {each.type for each in cluster.zone.nodes[child].rrsets}
     wanted = (PutZone(ZONE, SETTINGS, (rrset("host", "A", "192.0.2.7"),)), PutZone(child, SETTINGS))
     assert make_plan(cluster.state, DesiredState(wanted, (), ())).differences == ()
-
-
-def test_history_knows_the_zone_before_a_renewal() -> None:
-    """Renewals have no events, and do not hide what was there."""
-    cluster = signed()
-    cluster.keep(TIME_S + DAY_S)
-    index = cluster.state.index
-    cluster.keep(TIME_S + 12 * DAY_S)
-    cluster.do(ChangeZone(ZONE, (DeleteRRset(from_text("host", ZONE), A),)))
-    past = state_at(cluster.state, index)
-    assert past.notes == {}
-    assert past.state.zones[ZONE].get(from_text("host", ZONE), A) is not None
 
 
 def test_name_servers_signal_the_ds_until_the_parent_zone_has_it() -> None:

@@ -32,7 +32,7 @@ from node.state.model.command import (
     StageImport,
 )
 from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
-from node.state.model.quota_types import ALL
+from node.state.model.quota_types import ALL, Quota
 from node.state.model.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
 from node.state.shares import owner_of
 from node.state.state import Accepted, Refused, State
@@ -171,6 +171,14 @@ def test_rate_has_a_burst_and_a_debt() -> None:
     assert 0 == rates.wait_s(state, "other", 0.0)
     rates.count(state, "ci", 2_199, 1_000.0)  # a long pause saves up no more than the burst
     assert 1 == rates.wait_s(state, "ci", 1_000.0)
+
+
+def test_raised_rate_ends_the_wait(cluster: Cluster) -> None:
+    rates = WriteRates()
+    rates.count(cluster.state, "ci", 3_000, 0.0)
+    assert rates.wait_s(cluster.state, "ci", 0.0) > 0
+    accept(cluster, QUOTA.put(Quota("client", "ci", (("writes_per_s", 1_000),))))
+    assert 0 == rates.wait_s(cluster.state, "ci", 0.0)
 
 
 def test_history_of_long_records_is_short(cluster: Cluster) -> None:

@@ -11,6 +11,7 @@ from node.state.changes.audit import is_undoable
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import find_differences
 from node.state.state import State, ZoneView
+from node.state.texts.events import event_text
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import raise_if_cancelled
 
@@ -30,7 +31,7 @@ def preview(context: ApiContext, request: Request, proposal: Proposal) -> Respon
     entry = find_readable_entry(after, applied.state.index)
     if entry is not None:
         body.changes = [change_row(difference) for difference in find_differences(entry, raise_if_cancelled)]
-        body.events = [ExpectedEvent(*event) for event in entry.events]
+        body.events = [ExpectedEvent(event.kind, event.subject, event_text(event)) for event in entry.events]
         body.can_undo = is_undoable(entry)
     return json_response(body, visible.index)
 

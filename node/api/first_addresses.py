@@ -22,6 +22,7 @@ from node.state.host_targets import names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
 from node.state.model.token_scopes import whole_zones
 from node.state.state import State, published_addresses
+from node.state.texts.events import event_text
 from node.zone.name import Name, from_text, iter_ancestors, plain
 from node.zone.rrset import AAAA, CNAME, A
 
@@ -103,7 +104,7 @@ def unresolved_warnings(state: State, identity: Identity, index: int) -> list[st
             break
         if event.index == index and event.kind == "endpoint.unresolved":
             service = event.data["service"].removesuffix(".")
-            warnings.append(f"{service} points to {event.data['endpoint']}: {event.text}")
+            warnings.append(f"{service} points to {event.data['endpoint']}: {event_text(event)}")
     return warnings[::-1]
 
 

@@ -14,9 +14,10 @@ from node.api.http.query_params import read_count
 from node.api.v1.event_rows import event_row
 from node.api.v1.events import entry_row, read_patterns
 from node.dashboard.layout import page, render_page
-from node.dashboard.sentences import ActivityLine, describe_event, entry_lines
+from node.dashboard.sentences import ActivityLine, entry_lines
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State, event_matches
+from node.state.texts.sentences import describe_event
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
 
@@ -61,7 +62,9 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
     words = request.query.get("q", "").strip().lower()
 
     def is_wanted(cause: Event) -> bool:
-        return topic in ("", _topic_of(cause)) and _mentions(cause, words)
+        # An undo or a configuration file can be about any topic.
+        is_general = cause.kind in ("change.undone", "configuration.applied") and topic != "health"
+        return (is_general or topic in ("", _topic_of(cause))) and _mentions(cause, words)
 
     lines: list[ActivityLine] = []
     older = None

@@ -21,12 +21,13 @@ from node.api.v1.audit import (
 from node.api.v1.bulk import change_row, plan_row
 from node.dashboard.layout import form, page, redirect_with_message, render_page
 from node.dashboard.login import OWN_PAGE
-from node.dashboard.sentences import CHANGES_BYTES_MAX, describe_entry
+from node.dashboard.sentences import event_summaries
 from node.responses.field_types import Row
 from node.responses.times import format_time
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry, AuditLog, State
+from node.state.texts.sentences import CHANGES_BYTES_MAX, describe_request
 from node.state.zone_view import find_readable_entry, readable_audit
 from node.util.cancellation import raise_if_cancelled
 
@@ -88,12 +89,12 @@ def _entry_row(entry: AuditEntry, *, can_undo: bool) -> Row:
     return {
         "index": entry.index,
         "at": format_time(entry.at_ms),
-        "text": describe_entry(entry),
+        "text": describe_request(entry),
         "actor": entry.actor,
         "reason": entry.reason,
         "changes": [change_row(difference) for difference in differences[:LINES_SHOWN]],
         "more": max(0, len(differences) - LINES_SHOWN),
-        "summaries": [f"{subject.removesuffix('.')}: {text}" for _, subject, text in entry.events if text],
+        "summaries": event_summaries(entry),
         "can_undo": can_undo,
     }
 
@@ -128,7 +129,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
     entry = find_readable_entry(state, int(index))
     return render_page(
         "records_plan.html.j2", context, request, part="activity", command=f"qdns undo {index}",
-        title="Undo a change", about=describe_entry(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
+        title="Undo a change", about=describe_request(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
         kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
         sent={"plan": row.plan}, submit_label="Undo this change",
@@ -142,7 +143,7 @@ def post_undo(context: ApiContext, request: Request) -> Reply:
     is_partial = any(change.change == "left" for change in plan_row(plan, state.index).changes)
     if "plan" not in request.form and (is_partial or not plan.steps):
         return RedirectResponse(request.path, 303)
-    reply = propose_undo(plan, state, request.form.get("plan", ""))
+    reply = propose_undo(request, plan, state, request.form.get("plan", ""))
     if not isinstance(reply, Proposal):
         return reply
     path = request.form.get("next", "")

@@ -204,7 +204,7 @@ async def log_out(context: ApiContext, request: Request) -> Response:
         request.identity = identity
         try:
             await request.submit(
-                request, RevokeUserTokens(identity.user, (authentication.session_name(secret),))
+                request, RevokeUserTokens(identity.user, (authentication.session_name(secret),)), None
             )
         except Problem as problem:
             logger.warning("logout.failed", user=identity.user, detail=problem.detail)

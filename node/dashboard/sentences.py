@@ -1,20 +1,19 @@
-"""Events and audit entries as plain sentences, such as "admin added a TXT record to example.org"."""
+"""The lines of the Activity lists: which events get one, and in which tone."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, islice
 from operator import attrgetter
 
+from msgspec.structs import replace
+
 from node.responses.times import format_time
-from node.state.changes.audit import RecordPair, read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.state import AuditEntry, Event, State
-from node.util.text import pluralize
-from node.zone.name import plain
-from node.zone.rrset import type_to_text
+from node.state.texts.events import event_text, verdict_evidence
+from node.state.texts.sentences import describe_event, describe_request
+from node.state.zone_view import find_readable_entry
 
-CHANGES_BYTES_MAX = 16_384
-"""A larger change, such as an import, is described by its event: reading it would make a page slow."""
 EVENTS_READ_MAX = 5000
 
 _DETAIL_KINDS = (
@@ -26,43 +25,6 @@ _DETAIL_KINDS = (
     "zone.refreshed",
 )
 """Prefixes of kinds that are routine, or that only accompany another event."""
-_SENTENCES = {
-    "cluster.seeded": "The cluster was created with {text}",
-    "dnssec.step_changed": "DNSSEC of {name}: {text}",
-    "dnssec.ds_seen": "DNSSEC of {name}: {text}",
-    "dnssec.ds_missing": "DNSSEC of {name}: {text}",
-    "dnssec.unsigned": "{name} is no longer signed",
-    "node.added": "{text}",
-    "node.role_changed": "{text}",
-    "node.address_changed": "{text}",
-    "service.down": "{name} has no healthy endpoint",
-    "service.up": "{name} has a healthy endpoint again",
-    "service.fail_open_started": "{name} has too few healthy endpoints, so all stay in DNS",
-    "service.fail_open_ended": "{name} has enough healthy endpoints again",
-    "push.failed": "The push to {name} failed: {text}",
-    "notification.failed": "A notification to {name} failed: {text}",
-}
-_ACTIONS = {
-    "zone.imported": "imported {name}",
-    "zone.changed": "changed {name}",
-    "endpoint.drained": "drained {name}",
-    "endpoint.forced_up": "forced {name} up",
-    "endpoint.forced_down": "forced {name} down",
-    "endpoint.override_cleared": "cleared the override of {name}",
-    "cluster.defaults_changed": "changed the health check defaults",
-    "maintenance.started": "started maintenance of {name}",
-    "maintenance.scheduled": "scheduled maintenance of {name}",
-    "maintenance.ended": "ended maintenance of {name}",
-}
-_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "paused", "resumed")
-_NOUNS = {
-    "target": "push target",
-    "tsig": "TSIG key",
-    "class": "client class",
-    "receiver": "notification receiver",
-}
-_TYPES_AFTER_AN = "AEFHILMNORSX"
-"""Letters whose names start with a vowel: "an MX record"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,31 +41,48 @@ class ActivityLine:
     """The tone "ok" for a recovery, "warn" or "bad" for a failure, else empty."""
 
 
-def activity_lines(state: State, events: Iterable[Event]) -> Iterator[ActivityLine]:
-    """Yield one line for each change or failure in the events, which are newest first. Votes and other routine get none."""
+def activity_lines(state: State, events: Iterable[Event], *, service: str = "") -> Iterator[ActivityLine]:
+    """Yield one line for each change or failure in the events, which are newest first. Votes and other routine get none.
+
+    If these are only the events of a ``service``, requests about other objects are shown by their effect on it.
+    """
     for _, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
-        yield from entry_lines(state, list(group))
+        yield from entry_lines(state, list(group), service=service)
 
 
 def entry_lines(
-    state: State, events: Sequence[Event], is_wanted: Callable[[Event], bool] = lambda _cause: True
+    state: State,
+    events: Sequence[Event],
+    is_wanted: Callable[[Event], bool] = lambda _cause: True,
+    *,
+    service: str = "",
 ) -> Iterator[ActivityLine]:
     """Yield the lines for the events of one log entry. ``is_wanted`` gets the event that a line would be about."""
     outages = {event.subject: event for event in events if event.kind == "service.down"}
-    for cause in filter(is_wanted, _find_causes(events)):
-        text = describe_event(cause)
-        if cause.kind == "zone.changed":
-            entry = find_entry(state.whole.audit, cause.index)
-            if entry is None:
-                continue  # a new serial after a failover, or new signatures
-            # A client limited to zones may not read an entry that also changed other zones.
-            if state is state.whole or entry.zones == (cause.zone,):
-                text = describe_entry(entry)
+    causes = _find_causes(events)
+    # A client that is limited to zones may not read an entry that also changed other zones. It gets its events.
+    entry = find_readable_entry(state, causes[0].index) if causes else None
+    if entry is not None and service in ("", entry.request.subject.partition(" ")[0]):
+        request = entry.request
+        own = {"kind": request.kind, "subject": request.subject, "data": request.data}
+        causes = [replace(causes[0], **own, actor=entry.actor, reason=entry.reason)]
+    else:
+        entry = None
+    for cause in filter(is_wanted, causes):
+        if cause.kind == "zone.changed" and entry is None and not find_entry(state.whole.audit, cause.index):
+            continue  # a new serial after a failover, or new signatures
+        text = describe_event(cause) if entry is None else describe_request(entry)
         outage = outages.pop(cause.subject.partition(" ")[0], None)
         if outage is not None and outage is not cause:
             text += f". {describe_event(outage)}"
         at, tone = format_time(cause.at_ms), _tone_of(outage or cause)
         yield ActivityLine(cause.index, at, text, cause.reason, _detail_of(cause), tone)
+
+
+def event_summaries(entry: AuditEntry) -> list[str]:
+    """Return the subject and text of each event of an audit entry that has a text."""
+    texts = ((event.subject.removesuffix("."), event_text(event)) for event in entry.events)
+    return [f"{subject}: {text}" for subject, text in texts if text]
 
 
 def _find_causes(events: Sequence[Event]) -> list[Event]:
@@ -117,77 +96,22 @@ def _find_causes(events: Sequence[Event]) -> list[Event]:
         event
         for event in told
         if event.kind == "verdict.changed"
-        and (event.data["before"], event.data["after"]) != ("undecided", "up")
+        and (event.data.get("before"), event.data.get("after")) != ("undecided", "up")
     ]
 
 
 def _detail_of(event: Event) -> str:
-    if event.kind == "verdict.changed":  # its text is "up -> down (2 of 3 nodes: HTTP 503)"
-        return event.text[event.text.find("(") :]
-    return f"({event.text})" if event.kind == "service.changed" and event.text else ""
+    detail = ""
+    if event.kind == "verdict.changed":
+        detail = verdict_evidence(event.data)
+    elif event.kind == "service.changed":
+        detail = event_text(event)
+    return f"({detail})" if detail else ""
 
 
 def _tone_of(event: Event) -> str:
     if event.kind == "verdict.changed":
-        return {"up": "ok", "down": "warn"}.get(event.data["after"], "")
+        return {"up": "ok", "down": "warn"}.get(event.data.get("after", ""), "")
     if event.kind.endswith("failed"):
         return "warn"
     return {"service.down": "bad", "service.up": "ok", "zone.expired": "bad"}.get(event.kind, "")
-
-
-def describe_event(event: Event) -> str:
-    """Return a sentence without a full stop."""
-    if event.kind == "verdict.changed":
-        service, _, address = event.subject.partition(" ")
-        verdict = (
-            "up again" if (event.data["before"], event.data["after"]) == ("down", "up") else event.data["after"]
-        )
-        return f"{service.removesuffix('.')}: {address} is {verdict}"
-    return _describe(event.kind, event.subject, event.text, event.actor)
-
-
-def describe_entry(entry: AuditEntry) -> str:
-    """Return a sentence without a full stop."""
-    if not entry.events:
-        return f"{entry.actor} made a change"
-    kind, subject, text = entry.events[0]
-    if kind == "zone.changed" and len(entry.changes) <= CHANGES_BYTES_MAX:
-        pairs = read_changes(entry).records
-        if pairs:
-            return f"{entry.actor} {_describe_records(pairs)}"
-    return _describe(kind, subject, text, entry.actor)
-
-
-def _describe(kind: str, subject: str, text: str, actor: str) -> str:
-    owner, _, address = subject.partition(" ")
-    owner = owner.removesuffix(".")
-    name = f"{address} of {owner}" if address else owner
-    if kind in _SENTENCES:
-        return _SENTENCES[kind].format(name=name, text=text)
-    noun, _, verb = kind.partition(".")
-    if kind in _ACTIONS:
-        return f"{actor or 'The cluster'} {_ACTIONS[kind].format(name=name)}"
-    if verb in _PLAIN_VERBS:
-        return f"{actor or 'The cluster'} {verb} the {_NOUNS.get(noun, noun)} {name}"
-    detail = text or kind.replace(".", " ").replace("_", " ")
-    return f"{name}: {detail}" + (f" (by {actor})" if actor else "")
-
-
-def _describe_records(pairs: tuple[RecordPair, ...]) -> str:
-    added, removed, changed, types = 0, 0, 0, set()
-    for _, before, after in pairs:
-        old, new = set(before.rdatas if before else ()), set(after.rdatas if after else ())
-        added, removed = added + len(new - old), removed + len(old - new)
-        changed += len(new) if old == new else 0
-        types |= {type_to_text(rrset.type) for rrset in (before, after) if rrset is not None}
-    zones = {zone for zone, _, _ in pairs}
-    place = plain(pairs[0][0]) if len(zones) == 1 else f"{len(zones)} zones"
-    count = max(1, max(added, removed) + changed)
-    noun = f"{min(types)} record" if len(types) == 1 else "record"
-    article = "an" if noun[0] in _TYPES_AFTER_AN else "a"
-    records = f"{article} {noun}" if count == 1 else pluralize(count, noun)
-    if added and not removed and not changed:
-        return f"added {records} to {place}"
-    if removed and not added and not changed:
-        return f"deleted {records} from {place}"
-    return f"changed {records} in {place}"

@@ -324,7 +324,7 @@ def get_history(context: ApiContext, request: Request) -> Compute:
         events = list(islice(filter(is_wanted, latest), EVENTS_SHOWN))
         return render_service_page(
             "service_history.html.j2", context, request, stored, tab="history", uptimes=uptimes,
-            lines=list(activity_lines(state, events)), is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
+            lines=list(activity_lines(state, events, service=text)), is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
         )  # fmt: skip
 
     return Compute(show)

@@ -11,6 +11,7 @@ from node.api.http.names import named_zone
 from node.api.http.query_params import read_count
 from node.api.record_index import record_text, records_of
 from node.dashboard.layout import page
+from node.dashboard.sentences import event_summaries
 from node.dashboard.zones import AUDIT_ENTRIES_READ, may_read_entry, render_zone_page, zones_of_entry
 from node.responses.field_types import Row
 from node.responses.times import format_time
@@ -18,6 +19,7 @@ from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry
+from node.state.texts.sentences import CHANGES_BYTES_MAX
 from node.util.cancellation import raise_if_cancelled
 from node.util.field_types import write_seconds
 from node.zone.name import Name, is_within, plain, relative_text, to_text
@@ -25,8 +27,6 @@ from node.zone.rrset import RRset, type_to_text
 
 ENTRIES_SHOWN = 25
 LINES_SHOWN = 10
-CHANGES_BYTES_MAX = 16_384
-"""A larger change, such as an import, is shown by its summary: reading it would make the page slow."""
 
 
 @page("/zones/{zone}/history")
@@ -60,9 +60,7 @@ def _entry_row(entry: AuditEntry, apex: Name, *, can_undo: bool) -> Row:
         if not _is_about_other_zone(difference, apex):
             lines += _difference_lines(difference, apex)
     if not lines:
-        lines = [
-            ("changed", f"{subject.removesuffix('.')}: {text}") for _, subject, text in entry.events if text
-        ]
+        lines = [("changed", summary) for summary in event_summaries(entry)]
     return {
         "index": entry.index,
         "at": format_time(entry.at_ms),

@@ -24,6 +24,7 @@ from node.responses.builders.zones import zone_row
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.apply.signing import format_minute
 from node.state.changes.staging import PART_CHANGES
+from node.state.model.command import Purpose
 from node.state.state import is_read_only
 from node.stats.reader import Question
 from node.stats.samples import DAY_S
@@ -171,9 +172,11 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     if command is None:
         import_id = uuid4().hex
         parts = tuple(plan.parts(import_id))
-        proposal = Proposal(plan.commit(import_id, len(parts)), write_response, staging=parts)
+        proposal = Proposal(
+            plan.commit(import_id, len(parts)), write_response, staging=parts, purpose=Purpose("import")
+        )
     else:
-        proposal = Proposal(command, write_response)
+        proposal = Proposal(command, write_response, purpose=Purpose("import"))
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Import {name}", message="Zone file imported.",
         command=f"qdns zone import {name} FILE", next_path=zone_path(apex),

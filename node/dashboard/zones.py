@@ -81,7 +81,7 @@ def _last_changes(state: State, names: Collection[Name]) -> dict[Name, AuditEntr
 def zones_of_entry(entry: AuditEntry) -> Collection[str]:
     """Return the zones that an entry changed, with final dots."""
     return entry.zones or [
-        subject for kind, subject, _ in entry.events if kind.startswith(("zone.", "dnssec."))
+        event.subject for event in entry.events if event.kind.startswith(("zone.", "dnssec."))
     ]
 
 

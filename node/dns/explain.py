@@ -22,6 +22,7 @@ from node.state.service_explanation import (
     fallback_lines,
 )
 from node.state.state import ServiceState, State, answering_service, is_loaded, is_served
+from node.state.texts.problems import describe_transfer_problem
 from node.util.addresses import read_plain
 from node.util.text import pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, plain, to_text
@@ -109,7 +110,8 @@ def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Expla
     else:
         secondary = state.secondary_zones[zone]
         kind = Kind.BROKEN
-        why = f"is an {secondary.status} secondary zone: {secondary.problem or 'its first transfer is running'}"
+        problem = describe_transfer_problem(secondary.problem) or "its first transfer is running"
+        why = f"is an {secondary.status} secondary zone: {problem}"
     head = Line(0, f"{plain(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records")
     lines = head, Line(1, f"{plain(zone)} {why}")
     return Explanation(

@@ -21,7 +21,7 @@ SILENT_WAIT_MS = 30_000
 """Time for which voters that differ on a new name wait for those without a report."""
 CHANGE_WAIT_MS = 360_000
 """Time for which voters may differ while a target changes. Each looks it up at least every five minutes."""
-NO_ADDRESS = "it does not exist or has no address"
+NO_ADDRESS = "no-address"
 
 Basis = Literal["first", "majority", "differing", "own"]
 Family = Literal["both", "ipv4", "ipv6"]
@@ -52,7 +52,7 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     unresolved_ms: int = 0
     """Since when the name has no address, in milliseconds since 1970 UTC; else 0. ``addresses`` stay for ``KEEP_MS``."""
     problem: str = ""
-    """Why it is unresolved."""
+    """Why it is unresolved: a code such as ``NO_ADDRESS``, or what a voter reported."""
     service: Name | None = None
     """The service of this cluster that answers for the name."""
     levels: int = 0

@@ -9,6 +9,7 @@ from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.times import format_time
 from node.state.state import State, entry_time_ms
+from node.state.texts.problems import describe_transfer_problem
 from node.util.text import pluralize
 from node.util.times import is_in_future
 from node.zone.name import plain
@@ -33,7 +34,7 @@ def find_transfer_problems(state: State, nodes: list[NodeStatus]) -> Iterator[St
         if names:
             first = min(names)
             more = f" and {len(names) - 1} more are" if len(names) > 1 else " is"
-            text = f"the secondary zone {plain(first)}{more} {what}: {troubled[first].problem}"
+            text = f"the secondary zone {plain(first)}{more} {what}: {describe_transfer_problem(troubled[first].problem)}"
             command = f"qdns zone show {plain(first)}"
             yield problem_row(code, "critical" if what == "expired" else "warning", text, command)
     for row in nodes:

@@ -24,6 +24,7 @@ from node.notify.schedule import back_off_s, is_subscribed
 from node.notify.settings import Mail, NotifierSettings, Receiver
 from node.state.notification import Notification, NotificationError
 from node.state.state import Event
+from node.state.texts.events import event_text
 from node.util.faults import Fault, faults
 from node.util.tasks import start_task
 from node.util.text import one_line
@@ -331,7 +332,7 @@ class Alarms:
     async def _record(self, alarms: list[Alarm]) -> None:
         await self._file.wait()
         for alarm in alarms:
-            if not await self._record_node(alarm.subject, alarm.has_ended, _describe(alarm)):
+            if not await self._record_node(alarm.subject, alarm.has_ended, event_text(alarm_event(alarm))):
                 return
             self._note_delivered([alarm], _EVENT_LIST)
 
@@ -393,14 +394,6 @@ def _read_alarms(shared: object) -> list[Alarm]:
         return []
 
 
-def _describe(alarm: Alarm) -> str:
-    if alarm.code == "node_unreachable":
-        return f"{alarm.subject} is back" if alarm.has_ended else f"{alarm.subject} is down: {alarm.text}"
-    if alarm.code == "no_quorum" and alarm.has_ended:
-        return "the quorum is back; writes and failover work again"
-    return f"resolved: {alarm.text}" if alarm.has_ended else alarm.text
-
-
 def alarm_event(alarm: Alarm) -> Event:
     """Return the event that receivers get; it is the same whichever node sends it."""
     started, ended = _EVENT_NAMES.get(alarm.code, _OTHER_EVENT_NAMES)
@@ -412,8 +405,9 @@ def alarm_event(alarm: Alarm) -> Event:
         "code": alarm.code,
         "severity": alarm.severity,
         "next": alarm.command,
+        "detail": alarm.text,
     }
     if alarm.is_service:
         data["service"] = f"{alarm.subject}."
     kind = ended if alarm.has_ended else started
-    return Event(alarm.index, -1, alarm.at_ms, kind, subject.strip(), _describe(alarm), alarm.node, data=data)
+    return Event(alarm.index, -1, alarm.at_ms, kind, subject.strip(), data, alarm.node)

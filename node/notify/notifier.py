@@ -138,7 +138,9 @@ class Notifier:
         if receiver is None:
             return None
         at_ms = self._wall_ms()
-        event = local_event("notification.test", self._state().index, at_ms, name, text, f"{name}-{at_ms}")
+        event = local_event(
+            "notification.test", self._state().index, at_ms, name, f"{name}-{at_ms}", detail=text
+        )
         return await self._send(receiver, (self._notification(event),), self._node)
 
     async def _run_receiver(self, schedule: ReceiverSchedule, wake: asyncio.Event) -> None:

@@ -11,7 +11,6 @@ from node.state.notification import SEVERITIES, event_name, event_severity, loca
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Event, State
 from node.state.state import Receiver as Progress
-from node.util.text import pluralize
 from node.zone.name import BadName, from_text
 
 _MUTED = (
@@ -260,10 +259,9 @@ def _due_from_older(
     if not dropped:
         return events, wanted[-1] + 1 if wanted else first
     oldest = state.events[first]
-    text = (
-        f"{pluralize(dropped, 'event')} {'was' if dropped == 1 else 'were'} dropped before they could be sent"
+    missed = local_event(
+        "events.missed", oldest.index, oldest.at_ms, "cluster", str(since), dropped=str(dropped)
     )
-    missed = local_event("events.missed", oldest.index, oldest.at_ms, "cluster", text, str(since))
     return (missed, *events[: limit - 1]), end
 
 

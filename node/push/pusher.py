@@ -37,10 +37,11 @@ from node.push.schedule import (
 )
 from node.push.settings import PusherSettings
 from node.push.withdrawal_limit import Withdrawals
-from node.state.apply.push_targets import FAILURES_MAX, TARGET, PushProgress, failure_text
+from node.state.apply.push_targets import FAILURES_MAX, TARGET, PushProgress
 from node.state.model.command import Command
 from node.state.model.command_types import HoldPush, RecordFailure, ReportPush, Target
 from node.state.state import Accepted, Delivery, Refused, State
+from node.state.texts.problems import failure_text
 from node.util.tasks import start_task
 from node.util.text import pluralize
 from node.zone.name import Name

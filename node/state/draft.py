@@ -16,7 +16,7 @@ import msgspec
 from node.state.auto_hints import FOLLOWERS_MAX, crowded_target, with_hints
 from node.state.changes.older_events import with_older_event
 from node.state.model.class_types import ClassRRset
-from node.state.model.command import BatchCommand, ChangeZone, CommitImport, Entry
+from node.state.model.command import BatchCommand, ChangeZone, CommitImport, Entry, Step
 from node.state.state import (
     EVENTS_MAX,
     Accepted,
@@ -122,6 +122,8 @@ class Draft:
         """Services whose host names ``follow_changes`` must evaluate again."""
         self.followed_zones: set[str] = set()
         """Zones that changed only because their services follow a host name; known after ``following``."""
+        self.step_events: list[tuple[Step, list[Event]]] = []
+        """The steps of a batch that had events, each with them."""
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
         self._digests: list[tuple[Name, int]] = []
@@ -169,11 +171,13 @@ class Draft:
         """Return the keys that ``put_row`` or ``mark_service`` got so far. Their rows may be as they were."""
         return self._touched.get(table, ())
 
-    def add_event(self, kind: str, subject: str, text: str, **data: str) -> None:
-        """Add an event; it is dropped if the command is refused. Data without a text is left out."""
+    def add_event(self, kind: str, subject: str, /, **data: str) -> None:
+        """Add an event; it is dropped if the command is refused. Empty values are left out.
+
+        The values are names, numbers and codes, never our own words: give a new kind its text in ``node.state.texts``.
+        With ``zone`` or ``service``, the clients of that zone can read the event.
+        """
         entry = self.entry
-        # The text is not charged: versions of this program and of dnspython word it differently, and all nodes
-        # must count the same steps.
         charge(10 + len(subject) // 2)
         self._events.append(
             Event(
@@ -182,13 +186,17 @@ class Draft:
                 at_ms=entry.at_ms,
                 kind=kind,
                 subject=subject,
-                text=text,
                 actor=entry.actor,
                 reason=entry.reason,
                 data={key: value for key, value in data.items() if value},
                 zone=self._zone_of_service(data["service"]) if data.get("service") else data.get("zone", ""),
             )
         )
+
+    def note_step(self, step: Step, first_event: int) -> None:
+        """Record that a step of a batch caused the events from the number ``first_event`` on."""
+        if events := self._events[first_event:]:
+            self.step_events.append((step, events))
 
     def drop_events(self, first: int, is_dropped: Callable[[Event], bool]) -> None:
         """Remove some of the events from the number ``first`` on."""
@@ -461,7 +469,7 @@ class Draft:
         if renewed:
             return  # thousands of such changes would push out all other events
         text = to_text(zone.name)
-        self.add_event("zone.changed", text, f"serial {after.serial}", zone=text, serial=str(after.serial))
+        self.add_event("zone.changed", text, zone=text, serial=str(after.serial))
 
     def limit_followers(self, zone: Zone, replacements: list[Replacement]) -> None:
         """Refuse the entry if these changes gave the zone too many automatic hints for one target."""
@@ -751,7 +759,7 @@ def _without_repetitions(events: list[Event]) -> list[Event]:
         key = event.kind, event.zone
         omitted = totals[key] - REPEATED_EVENTS_MAX
         if omitted > 0 and left[key] == REPEATED_EVENTS_MAX:
-            kept.append(msgspec.structs.replace(event, text=f"{event.text}, after {omitted} more such events"))
+            kept.append(msgspec.structs.replace(event, data=event.data | {"omitted": str(omitted)}))
         elif left[key] <= REPEATED_EVENTS_MAX:
             kept.append(event)
         left[key] -= 1

@@ -2,6 +2,7 @@
 
 from node.health.hosts import KEEP_MS, HostReport, HostState
 from node.health.terms import HostStatus
+from node.state.texts.problems import describe_host_problem
 
 _NO_ADDRESS = "NXDOMAIN or no address"
 
@@ -18,7 +19,7 @@ def describe_host(name: str, host: HostState) -> str:
     status = host_status(host)
     if status == "unresolved":
         kept = f"; its last addresses stay for up to {KEEP_MS // 60_000} minutes" if host.addresses else ""
-        return f"does not resolve: {host.problem or _NO_ADDRESS}{kept}"
+        return f"does not resolve: {describe_host_problem(host.problem) or _NO_ADDRESS}{kept}"
     if status == "pending":
         return "waiting for a majority of the nodes to look it up"
     if not host.lookup:

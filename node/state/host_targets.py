@@ -30,7 +30,9 @@ from node.zone.rrset import AAAA, CNAME, DNAME, NS, A
 from node.zone.zone import Zone
 
 CNAMES_MAX = 8
-CNAME_LOOP = f"its CNAMEs form a loop or a chain of more than {CNAMES_MAX}"
+CNAME_LOOP = "cname-loop"
+NOT_SERVED = "not-served"
+"""These are codes for ``HostState.problem``."""
 _IPV4_MAPPED = bytes(10) + b"\xff\xff"
 """The start of IPv6 addresses that stand for IPv4 addresses. Versions of Python write them differently."""
 
@@ -82,7 +84,7 @@ def find_target(state: State, host: str, zones: Collection[Name] | None) -> Host
 def _read_zone(state: State, zone: Zone, name: Name) -> HostTarget | Name:
     """Return the zone's answer for a name, or the name to which a CNAME or DNAME leads."""
     if not is_served(state, zone.name):
-        return HostTarget(problem="its zone is not served")
+        return HostTarget(problem=NOT_SERVED)
     path = [above for above in iter_ancestors(name) if len(above) >= len(zone.name)]
     for above in reversed(path):
         if above != zone.name and _rdatas(zone, above, NS):

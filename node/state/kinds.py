@@ -74,12 +74,8 @@ def store(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
         return
     write_row(draft, edit, **row_fields)
     subject = to_text(edit.key) if isinstance(edit.key, bytes) else edit.name
-    if edit.after is None:
-        text = kind.deletion_text or kind.describe(edit.spec)
-        draft.add_event(f"{kind.name}.{kind.deletion_verb}", subject, text)
-    else:
-        verb = "created" if edit.before is None else "changed"
-        draft.add_event(f"{kind.name}.{verb}", subject, kind.describe(edit.after))
+    verb = "created" if edit.before is None else "changed" if edit.after is not None else kind.deletion_verb
+    draft.add_event(f"{kind.name}.{verb}", subject, **kind.event_values(edit.spec))
 
 
 def write_row(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
@@ -101,7 +97,7 @@ class BaseKind(ABC, Generic[S]):
     table: str
     """The field of the State that holds the objects."""
     describe: Callable[[S], str]
-    """Return a short text for events and plans. It never has a secret."""
+    """Return a short text for plans. It never has a secret."""
     shown_as: str = ""
     """The word for it in plans, if that is not ``name``."""
     deletion_verb: str = "deleted"
@@ -225,8 +221,8 @@ class Kind(BaseKind[S]):
     """The key is the name of a zone that the commands may change; see ``node.state.apply.effects``."""
 
     # Events and plans.
-    deletion_text: str = ""
-    """The text of the event, in place of the description."""
+    event_values: Callable[[S], dict[str, str]] = lambda _spec: {}
+    """Return the values of its events, without secrets; see ``Draft.add_event``."""
     in_file: bool = False
     """``cluster.toml`` can define such objects; ``node.config.schema.Root`` has a list of them, or the single one."""
 
@@ -294,8 +290,8 @@ def store_setting(draft: Draft, edit: Edit[Any]) -> None:
     if edit.before == edit.after:
         return
     write_row(draft, edit)
-    text = "removed" if edit.after is None else edit.kind.describe(edit.after)
-    draft.add_event("settings.changed", edit.kind.noun, text)
+    values = {"change": "removed"} if edit.after is None else edit.kind.event_values(edit.after)
+    draft.add_event("settings.changed", edit.kind.name, **values)
 
 
 DECODING_ERRORS = (msgspec.DecodeError, ValueError)

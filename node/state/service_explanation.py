@@ -9,7 +9,7 @@ from node.health.fail_open import write_fail_open
 from node.health.selection import Reason, Selection, family_service, split_families
 from node.health.service import Endpoint, Maintenance, Override, Service, alias_target
 from node.health.verdict import evaluate_votes
-from node.state.apply.health_evaluation import ISOLATED, current_selection
+from node.state.apply.health_evaluation import current_selection
 from node.state.apply.overrides import OVERRIDE_TEXTS
 from node.state.host_explanation import describe_host, describe_report, is_outvoted
 from node.state.model.command import Member
@@ -24,6 +24,7 @@ from node.state.state import (
     addresses_of,
     iter_events_after,
 )
+from node.state.texts.problems import ISOLATED
 from node.util.text import pluralize
 from node.zone.name import ROOT, plain, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text

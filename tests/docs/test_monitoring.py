@@ -41,8 +41,8 @@ def test_every_fault_is_listed() -> None:
 def event(name: str) -> Event:
     noun, _, verb = name.partition(".")
     if noun == "endpoint" and verb in ("up", "down", "undecided"):
-        return Event(1, 0, 0, "verdict.changed", "", "", data={"after": verb})
-    return Event(1, 0, 0, name, "", "")
+        return Event(1, 0, 0, "verdict.changed", "", data={"after": verb})
+    return Event(1, 0, 0, name, "")
 
 
 def test_every_event_is_listed_with_its_severity() -> None:
@@ -68,7 +68,10 @@ def test_every_event_is_listed_with_its_severity() -> None:
 
 def test_every_event_of_the_state_machine_has_a_name() -> None:
     """Otherwise ``[[notify]] events`` would refuse it."""
-    modules = "".join(path.read_text() for path in (ROOT / "node" / "state").rglob("*.py"))
+    of_requests = ("audit_request.py", "sentences.py")
+    modules = "".join(
+        path.read_text() for path in (ROOT / "node" / "state").rglob("*.py") if path.name not in of_requests
+    )
     nouns = {name.partition(".")[0] for name in NAMES}
     kinds = {kind for kind in re.findall(r'"([a-z]+\.[a-z_]+)"', modules) if kind.partition(".")[0] in nouns}
     assert set() == kinds - {*NAMES, "verdict.changed"}

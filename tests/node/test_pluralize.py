@@ -5,6 +5,7 @@ import pytest
 from node.state.machine import apply_entry
 from node.state.model.command import Entry, Member, PutZone, Seed
 from node.state.state import State
+from node.state.texts.events import event_text
 from node.util.text import pluralize
 from tests.node.api.conftest import SETTINGS, ZONE, service
 
@@ -27,5 +28,5 @@ def test_the_events_of_a_cluster_of_one() -> None:
     """A single node with one endpoint is told of as such."""
     seed = Seed((Member("dev"),), (PutZone(ZONE, SETTINGS),), (service("192.0.2.1"),))
     state = apply_entry(State(), 1, Entry(seed, 7)).state
-    texts = {event.kind: event.text for event in state.events.values()}
+    texts = {event.kind: event_text(event) for event in state.events.values()}
     assert ("1 node: dev", "1 endpoint") == (texts["cluster.seeded"], texts["service.created"])

@@ -17,7 +17,7 @@ from node.api.http.worker_pool import wait_forever
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.health.service import Service
 from node.responses.writes import MissingAddresses, Written
-from node.state.model.command import Command
+from node.state.model.command import Command, Purpose
 from node.state.model.token_scopes import covers, includes, includes_in_zone
 from node.state.state import Accepted, Event, Refused, State
 from node.util.addresses import client_network
@@ -31,7 +31,9 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """Methods that change nothing (RFC 9110 section 9.2.1)."""
 
 
-async def _submit_nothing(_request: "Request", _command: Command) -> Accepted | Refused:
+async def _submit_nothing(
+    _request: "Request", _command: Command, _purpose: Purpose | None
+) -> Accepted | Refused:
     raise RuntimeError("only a request that the dispatcher serves can write")
 
 
@@ -178,7 +180,7 @@ class Request:
     """Returns when the client has disconnected; call it only after the body was read."""
     mark_authenticated: Callable[[], object] = lambda: None
     """Call it when the client is authenticated: its connection is then closed after all others."""
-    submit: "Callable[[Request, Command], Awaitable[Accepted | Refused]]" = field(
+    submit: "Callable[[Request, Command, Purpose | None], Awaitable[Accepted | Refused]]" = field(
         default=_submit_nothing, repr=False
     )
     """``Dispatcher._submit``, for handlers that write several entries. Others return a ``Proposal``."""
@@ -219,6 +221,7 @@ class Proposal:
     """Run the handler again if a precondition failed that it added itself."""
     staging: tuple[Command, ...] = ()
     """Commands to propose first. They have no effect until ``command`` is applied."""
+    purpose: Purpose | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """/v1/audit: who changed what, when and why; undo."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Annotated
 
 from msgspec import Struct
@@ -23,7 +23,10 @@ from node.state.changes.audit import is_about
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.undo import find_differences, plan_undo
+from node.state.model.command import Purpose
 from node.state.state import AuditEntry, AuditLog, AuditSummary, State
+from node.state.texts.events import event_text
+from node.state.texts.sentences import describe_request
 from node.state.zone_view import find_readable_entry, readable_audit
 from node.util.cancellation import raise_if_cancelled
 
@@ -40,6 +43,15 @@ class AuditEvent(Struct):
     text: str
 
 
+class AuditRequest(Struct):
+    """What the author of an entry asked for."""
+
+    kind: Annotated[str, doc("that of an event, or one such as change.undone")]
+    subject: str
+    data: Mapping[str, str]
+    text: str
+
+
 class AuditEntryRow(Struct):
     """A change: who, what, when and why."""
 
@@ -48,6 +60,7 @@ class AuditEntryRow(Struct):
     at: Timestamp
     actor: str
     reason: str
+    request: AuditRequest
     events: Annotated[list[AuditEvent], doc("the first 20")]
     changes: list[PlanChange]
     can_undo: bool
@@ -100,7 +113,8 @@ def read_entry_filter(request: Request) -> Callable[[AuditEntry], bool]:
     def is_selected(entry: AuditEntry) -> bool:
         if not since_ms <= entry.at_ms <= until_ms or query.get("actor", entry.actor) != entry.actor:
             return False
-        if patterns and not any(pattern.matches(kind) for pattern in patterns for kind, _, _ in entry.events):
+        kinds = [event.kind for event in (entry.request, *entry.events)] if patterns else []
+        if patterns and not any(pattern.matches(kind) for pattern in patterns for kind in kinds):
             return False
         return name is None or is_about(entry, name)
 
@@ -116,13 +130,15 @@ def _read_time(request: Request, key: str, default_ms: int) -> int:
 
 
 def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> AuditEntryRow:
+    request = entry.request
     return AuditEntryRow(
         number=number,
         index=entry.index,
         at=format_time(entry.at_ms),
         actor=entry.actor,
         reason=entry.reason,
-        events=[AuditEvent(kind=kind, subject=subject, text=text) for kind, subject, text in entry.events],
+        request=AuditRequest(request.kind, request.subject, request.data, describe_request(entry)),
+        events=[AuditEvent(event.kind, event.subject, event_text(event)) for event in entry.events],
         changes=[change_row(difference) for difference in find_differences(entry, raise_if_cancelled)],
         can_undo=number >= log.first_own and bool(entry.changes),
     )
@@ -193,15 +209,15 @@ def post_undo(context: ApiContext, request: Request) -> Reply:
 
     Later changes stay.
     """
-    return propose_undo(*plan_entry_undo(context, request), read_model(UndoBody, request).plan)
+    return propose_undo(request, *plan_entry_undo(context, request), read_model(UndoBody, request).plan)
 
 
-def propose_undo(plan: Plan, state: State, agreed: str) -> Reply:
-    """Propose the steps of a plan. Raises ``Problem`` if later changes prevent all of them."""
+def propose_undo(request: Request, plan: Plan, state: State, agreed: str) -> Reply:
+    """Propose the plan of ``plan_entry_undo``. Raises ``Problem`` if later changes prevent all of them."""
     if plan.differences and not plan.steps:
         first = plan.differences[0]
         raise Problem("conflict", f"this cannot be undone: {first.name}: {first.text}")
-    return propose_plan(plan, agreed, state)
+    return propose_plan(plan, agreed, state, Purpose("undo", int(request.values["index"])))
 
 
 def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]:
@@ -216,7 +232,7 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
     if entry.lost_changes:
         raise Problem("gone", f"the previous values of index {index} are no longer kept", "qdns event audit")
     if not entry.changes:
-        raise Problem("conflict", f"{entry.events[0][0]} cannot be undone")
+        raise Problem("conflict", f"{entry.request.kind} cannot be undone")
     try:
         plan = plan_undo(state, entry, raise_if_cancelled)
     except TooManyDifferences as error:

@@ -36,7 +36,7 @@ from node.state.changes.plan import Plan, TooManyDifferences, make_plan
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.staging import split_steps
 from node.state.machine import apply_entry, bad_name, over_budget_hint
-from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Step, ZoneSettings
+from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Purpose, Step, ZoneSettings
 from node.state.model.command_types import (
     Delete,
     Put,
@@ -289,10 +289,10 @@ def post_plan(context: ApiContext, request: Request) -> Response:
 def post_apply(context: ApiContext, request: Request) -> Reply:
     """Apply a configuration file, as qdns apply sends it; needs the scopes of all changes."""
     plan_request, state = _read(request), context.state()
-    return propose_plan(_plan(plan_request, state), plan_request.plan, state)
+    return propose_plan(_plan(plan_request, state), plan_request.plan, state, Purpose("apply"))
 
 
-def propose_plan(plan: Plan, agreed_digest: str, state: State) -> Reply:
+def propose_plan(plan: Plan, agreed_digest: str, state: State, purpose: Purpose | None = None) -> Reply:
     """Propose the steps of a plan. Raises ``Problem`` if ``agreed_digest`` is the digest of another one; empty for any."""
     if agreed_digest and agreed_digest != plan.digest:
         raise Problem("precondition", "the cluster changed since the plan was made", "make the plan again")
@@ -309,7 +309,7 @@ def propose_plan(plan: Plan, agreed_digest: str, state: State) -> Reply:
         return problem
 
     staging, command = split_steps(state, plan.steps, uuid4().hex)
-    return Proposal(command, answer, refuse, can_replan=True, staging=staging)
+    return Proposal(command, answer, refuse, can_replan=True, staging=staging, purpose=purpose)
 
 
 def _plan(plan_request: wire.PlanRequest, state: State) -> Plan:

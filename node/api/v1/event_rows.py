@@ -10,6 +10,7 @@ from node.responses.field_types import Index, Timestamp, doc
 from node.responses.times import format_time
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State
+from node.state.texts.events import event_text
 
 
 class EventRow(Struct):
@@ -34,7 +35,7 @@ def event_row(event: Event) -> EventRow:
         at=format_time(event.at_ms),
         kind=event.kind,
         subject=event.subject,
-        text=event.text,
+        text=event_text(event),
         actor=event.actor,
         reason=event.reason,
         data=event.data,

@@ -38,6 +38,7 @@ from node.responses.zones import FindingRow, ZoneCheck
 from node.state.apply.quotas import zone_usage
 from node.state.apply.signing import own_rrsets
 from node.state.auto_hints import iter_hint_findings
+from node.state.model.command import Purpose
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
 from node.state.state import (
@@ -254,7 +255,7 @@ async def _apply_plan(context: ApiContext, request: Request, plan: ImportPlan) -
     commands = plan.iter_commands(context.state())
     first = await asyncio.to_thread(next, commands)  # it looks at all changes
     for command in chain([first], commands):
-        result = await request.submit(request, command)
+        result = await request.submit(request, command, Purpose("import"))
         if isinstance(result, Refused):
             break
     return result

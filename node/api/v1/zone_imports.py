@@ -38,7 +38,7 @@ from node.imports.zones import (
 from node.responses.imports import ImportReports
 from node.responses.writes import MissingAddresses
 from node.state.apply.zone_import import IMPORTS_MAX
-from node.state.model.command import BatchCommand, StageImport
+from node.state.model.command import BatchCommand, Purpose, StageImport
 from node.state.state import Refused, State
 from node.zone.name import Name, plain
 
@@ -98,7 +98,7 @@ async def _apply_all(
         if not isinstance(command.steps[0], StageImport):  # reading and staging may have taken minutes
             with translate_import_refusal():
                 await asyncio.to_thread(require_no_new_conflicts, context.state(), plans)
-        result = await request.submit(request, command)
+        result = await request.submit(request, command, Purpose("import"))
         if isinstance(result, Refused):
             raise refusal_problem(result)
     body.index, body.changed = result.index, True

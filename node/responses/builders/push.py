@@ -6,9 +6,10 @@ from node.responses.builders.kinds import object_row
 from node.responses.field_types import Row
 from node.responses.push import Attempt, PushFailure, TargetStatus
 from node.responses.times import format_time
-from node.state.apply.push_targets import PushProgress, describe_delivery
+from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import RecordFailure
 from node.state.state import Delivery, State
+from node.state.texts.problems import describe_delivery
 from node.zone.name import plain
 from node.zone.rrset import type_to_text
 
@@ -40,7 +41,7 @@ def iter_target_statuses(
         yield TargetStatus(
             name=name,
             state=word,
-            held=delivery.held,
+            held=detail if delivery.held else "",
             applied_index=delivery.applied_index,
             desired_index=desired_index,
             behind_s=behind_s,

@@ -10,6 +10,7 @@ from node.state.apply.secondary_zones import expiry_ms
 from node.state.model.command import ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import State, count_rrsets, is_catalog, is_served
+from node.state.texts.problems import describe_transfer_problem
 from node.zone.name import Name, plain, to_text
 from node.zone.zone import Zone
 
@@ -49,7 +50,7 @@ def source_row(state: State, name: Name) -> ZoneSource | None:
         next_at=format_time(stored.due_ms),
         expires_at=None if stored.status == "empty" else format_time(expiry_ms(state, stored)),
         failures=stored.failures,
-        problem=stored.problem,
+        problem=describe_transfer_problem(stored.problem),
         index=stored.index,
     )
 

@@ -13,7 +13,7 @@ import msgspec
 
 from node.health.service import Service, canonical_endpoint, is_host_name, make_alias
 from node.state.apply import quotas, services
-from node.state.apply.health_evaluation import format_some
+from node.state.apply.health_evaluation import list_values
 from node.state.draft import Draft
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import (
@@ -147,10 +147,8 @@ def _disable(draft: Draft, apex: Name, aliases: list[RRset]) -> None:
         draft.with_serial(after, zone.serial, tuple(zone.history)), {alias.name for alias in aliases}
     )
     draft.changed_aliases.clear()
-    text, names = to_text(apex), format_some([plain(alias.name) for alias in aliases])
-    draft.add_event(
-        "zone.aliases_disabled", text, f"{names}: enable each ALIAS to see why it cannot work", zone=text
-    )
+    text, names = to_text(apex), list_values("names", [plain(alias.name) for alias in aliases])
+    draft.add_event("zone.aliases_disabled", text, zone=text, **names)
 
 
 def _delete_service(draft: Draft, apex: Name, name: Name) -> Refused | None:

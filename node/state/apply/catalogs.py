@@ -129,6 +129,7 @@ CATALOG = Kind(
     list_command="qdns catalog list",
     path="/v1/catalogs",
     describe=lambda catalog: f"zones {' '.join(catalog.zones)}",
+    event_values=lambda catalog: {"zones": " ".join(catalog.zones)},
     problem=catalog_problem,
     apply=_apply,
     force_put="allow patterns that match no zone or remove most members",

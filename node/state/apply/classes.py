@@ -170,6 +170,7 @@ CLASS = Kind(
     list_command="qdns class list",
     path="/v1/classes",
     describe=describe_class,
+    event_values=lambda spec: {"networks": str(len(spec.networks)), "sites": " ".join(spec.sites)},
     problem=_class_problem,
     apply=_apply,
     read_scope="read",
@@ -208,7 +209,7 @@ def put_map(draft: Draft, command: PutClassMap) -> Result:
     if old is None and len(maps) >= MAPS_MAX:
         return draft.refused("conflict", f"a cluster can have at most {MAPS_MAX} maps", "qdns class unload MAP")
     draft.put_row("class_maps", new.name, new)
-    draft.add_event("class.map_loaded", new.name, new.source)
+    draft.add_event("class.map_loaded", new.name, source=new.source)
     for name in new.classes:
         result = None if name in draft.state.classes else put_object(draft, CLASS, ClientClass(name))
         if isinstance(result, Refused):
@@ -223,7 +224,7 @@ def delete_map(draft: Draft, command: DeleteClassMap) -> Result:
     if old is None:
         return draft.refused("not-found", f"there is no map {command.name[:63]}", "qdns class maps")
     draft.put_row("class_maps", old.name, None)
-    draft.add_event("class.map_deleted", old.name, old.source)
+    draft.add_event("class.map_deleted", old.name, source=old.source)
     return check_index(draft, "map", command.if_index, old.index) or draft.accepted()
 
 
@@ -396,7 +397,11 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
     draft.put_class_rrsets(name, rrsets)
     draft.refresh_hints(zone, name)
     draft.add_event(
-        "class.records_changed", to_text(name), f"{type_to_text(type_)} for {class_name}", zone=to_text(zone)
+        "class.records_changed",
+        to_text(name),
+        zone=to_text(zone),
+        type=type_to_text(type_),
+        client_class=class_name,
     )
     return draft.accepted()
 

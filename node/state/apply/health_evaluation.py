@@ -8,7 +8,7 @@ A service is evaluated in three stages, each from the result of the one before:
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -25,7 +25,9 @@ from node.zone.budget import charge, scan
 from node.zone.name import Name, plain, to_text
 from node.zone.zone import Replacement
 
-_ENDPOINTS_SHOWN_MAX = 4
+LISTED_MAX = 4
+"""Items of a long list that events keep and texts show."""
+_VALUE_CHARACTERS_MAX = 200
 RETIRED_MAX = 64
 
 
@@ -33,45 +35,54 @@ def describe_changes(before: Any, after: Any) -> str:
     """Write the fields that differ between two values: ``ttl 5 -> 10, rise 2 -> 3``."""
     if before is None or after is None:
         return ""
-    fields = (field for field in after.__struct_fields__ if field != "endpoints")
-    parts = (_field_change(field, getattr(before, field), getattr(after, field)) for field in fields)
-    return ", ".join(part for part in parts if part)
+    return ", ".join(describe_field_change(*change) for change in _changed_fields(before, after))
 
 
-def describe_service_changes(before: Service, after: Service) -> str:
-    """Write the differences between two definitions of a service, with its endpoints."""
+def describe_field_change(field: str, before: str, after: str) -> str:
+    """Write ``ttl 5 -> 10``. The values are equal if only hidden parts differ, such as the headers of a check."""
+    return f"{field} {before} -> {after}" if before != after else f"options of {field}"
+
+
+def field_values(before: Any, after: Any, prefix: str = "") -> dict[str, str]:
+    """Return the fields that differ as values of an event: ``before.ttl`` and ``after.ttl``, with a prefix for ``ttl``."""
+    values = {}
+    for field, old, new in _changed_fields(before, after):
+        values[f"before.{prefix}{field}"] = old[:_VALUE_CHARACTERS_MAX]
+        values[f"after.{prefix}{field}"] = new[:_VALUE_CHARACTERS_MAX]
+    return values
+
+
+def service_change_values(before: Service, after: Service) -> dict[str, str]:
+    """Return the differences between two definitions of a service, with its endpoints, as values of an event."""
     old = {endpoint.address: endpoint for endpoint in before.endpoints}
     new = {endpoint.address: endpoint for endpoint in after.endpoints}
-    changed = [
-        f"{address}: {describe_changes(old[address], endpoint)}"
-        for address, endpoint in new.items()
-        if address in old and old[address] != endpoint
-    ]
-    parts = [
-        describe_changes(before, after),
-        _format_list([address for address in new if address not in old], "added"),
-        _format_list([address for address in old if address not in new], "removed"),
-        _format_list(changed, ""),
-    ]
-    text = "; ".join(part for part in parts if part)
-    return text or "order of endpoints"
+    changed = [address for address, endpoint in new.items() if address in old and old[address] != endpoint]
+    values = field_values(before, after)
+    values |= list_values("added", [address for address in new if address not in old])
+    values |= list_values("removed", [address for address in old if address not in new])
+    values |= list_values("changed", changed)
+    for address in changed[:LISTED_MAX]:
+        values |= field_values(old[address], new[address], f"{address}/")
+    return values
+
+
+def list_values(key: str, items: Sequence[str]) -> dict[str, str]:
+    """Return the first items and their total number as values of an event; nothing without items."""
+    return {key: " ".join(items[:LISTED_MAX]), f"{key}_count": str(len(items))} if items else {}
 
 
 def format_some(texts: list[str]) -> str:
     """Write the first texts of many: ``a, b, c, d and 3 more``."""
-    more = len(texts) - _ENDPOINTS_SHOWN_MAX
-    return ", ".join(texts[:_ENDPOINTS_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
+    more = len(texts) - LISTED_MAX
+    return ", ".join(texts[:LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def _format_list(texts: list[str], word: str) -> str:
-    return f"{format_some(texts)} {word}".strip() if texts else ""
-
-
-def _field_change(field: str, before: Any, after: Any) -> str:
-    if before == after:
-        return ""
-    old, new = _format_value(before), _format_value(after)
-    return f"{field} {old} -> {new}" if old != new else f"options of {field}"
+def _changed_fields(before: Any, after: Any) -> Iterator[tuple[str, str, str]]:
+    """Yield the fields that differ, except the endpoints, with both values in the notation of the configuration."""
+    for field in after.__struct_fields__:
+        old, new = getattr(before, field), getattr(after, field)
+        if field != "endpoints" and old != new:
+            yield field, _format_value(old), _format_value(new)
 
 
 def _format_value(value: Any) -> str:
@@ -91,10 +102,6 @@ def _format_value(value: Any) -> str:
     return "-" if value is None or value == "" else str(value)
 
 
-ISOLATED = "no endpoint answers"
-"""The reason given when a node clears its own votes. A leader that clears those of another node gives another one."""
-
-
 def current_selection(service_state: ServiceState) -> Selection:
     """Return the selection that follows from the service's present state."""
     verdicts = {address: state.verdict for address, state in service_state.endpoints}
@@ -105,12 +112,10 @@ def current_selection(service_state: ServiceState) -> Selection:
     return select(service, verdicts, dict(service_state.overrides), service_state.published, holds, empty)
 
 
-def endpoint_event(
-    draft: Draft, kind: str, service: Service, address: str, text: str, *, hold: str = "", cause: str = ""
-) -> None:
-    """Add an event about an endpoint; ``cause`` is what ended a hold: time or operator."""
+def endpoint_event(draft: Draft, kind: str, service: Service, address: str, /, **data: str) -> None:
+    """Add an event about an endpoint."""
     fqdn = to_text(service.fqdn)
-    draft.add_event(kind, f"{fqdn} {address}", text, service=fqdn, endpoint=address, hold=hold, cause=cause)
+    draft.add_event(kind, f"{fqdn} {address}", service=fqdn, endpoint=address, **data)
 
 
 def report_published(draft: Draft, before: ServiceState, after: ServiceState) -> None:
@@ -118,35 +123,23 @@ def report_published(draft: Draft, before: ServiceState, after: ServiceState) ->
     withdrawn = [address for address in before.published if address not in after.published]
     published = [address for address in after.published if address not in before.published]
     reasons: dict[str, str] = dict(current_selection(after).reasons) if after.service.endpoints else {}
-    parts = [
-        _format_moved(withdrawn, "out", reasons, "no longer an endpoint"),
-        _format_moved(published, "in", reasons, "fallback"),
-        f"ttl {before.ttl} -> {after.ttl}" if before.ttl != after.ttl else "",
-        _format_records(after),
-    ]
-    fqdn = to_text(after.service.fqdn)
+    fqdn, records = to_text(after.service.fqdn), record_values(after)
+    is_cname, has_new_ttl = after.service.answer == "cname", before.ttl != after.ttl
     draft.add_event(
         "service.records_changed",
         fqdn,
-        "; ".join(part for part in parts if part),
         service=fqdn,
         withdrawn=" ".join(withdrawn),
+        withdrawn_reasons=",".join(reasons.get(address, "removed") for address in withdrawn[:LISTED_MAX]),
         published=" ".join(published),
-        ttl_before=str(before.ttl) if before.ttl != after.ttl else "",
+        published_reasons=",".join(reasons.get(address, "fallback") for address in published[:LISTED_MAX]),
+        ttl_before=str(before.ttl) if has_new_ttl else "",
+        ttl=str(after.ttl) if has_new_ttl else "",
+        answer="cname" if is_cname else "",
+        # Without host names, the records are the published endpoints.
+        records=" ".join(records[:LISTED_MAX]) if is_cname or after.hosts else "",
+        records_count=str(len(records)),
     )
-
-
-def _format_moved(addresses: list[str], where: str, reasons: Mapping[str, str], other: str) -> str:
-    """Write ``192.0.2.1 out (down)``; ``other`` is the reason for addresses that are no endpoints."""
-    return format_some([f"{address} {where} ({reasons.get(address, other)})" for address in addresses])
-
-
-def _format_records(service_state: ServiceState) -> str:
-    values = record_values(service_state)
-    if service_state.service.answer == "cname":
-        return f"the CNAME points to {values[0]}" if values else "no CNAME is in DNS"
-    count = "1 address is in DNS" if len(values) == 1 else f"{len(values) or 'no'} addresses are in DNS"
-    return f"{count}: {format_some(list(values))}" if values and service_state.hosts else count
 
 
 def with_retired(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:
@@ -261,7 +254,7 @@ def _update_verdict(
     if endpoint.probe_from:
         sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
     votes = {name: vote.up for name, vote in state.votes}
-    verdict, why = verdict_without_votes(service_state, endpoint.address)
+    verdict, grounds = verdict_without_votes(service_state, endpoint.address)
     if verdict is None:
         is_push = service.check.kind == "push"
         verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
@@ -272,36 +265,40 @@ def _update_verdict(
         alias_target(service) or (state.verdict, verdict) == ("undecided", "up")
     ):
         return after  # nothing was checked, so there is nothing to report
-    agreeing = [vote for name, vote in state.votes if name in sites and vote.up == (verdict == "up")]
-    # The event names the failure that most nodes saw.
-    causes = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
-    cause = f": {causes[0][0]}" if causes else ""
+    if not grounds:
+        agreeing = [vote for name, vote in state.votes if name in sites and vote.up == (verdict == "up")]
+        # The event names the failure that most nodes saw.
+        failures = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
+        evidence = failures[0][0] if failures else ""
+        grounds = {"votes": str(len(agreeing)), "voters": str(len(sites)), "evidence": evidence}
     fqdn = to_text(service.fqdn)
     draft.add_event(
         "verdict.changed",
         f"{fqdn} {endpoint.address}",
-        f"{state.verdict} -> {verdict} ({why or f'{len(agreeing)} of {len(sites)} nodes{cause}'})",
         service=fqdn,
         endpoint=endpoint.address,
         before=state.verdict,
         after=verdict,
         rule=write_rule(service.rule),
+        **grounds,
     )
     if state.verdict == "undecided":
         return after  # leaving "undecided" is neither a flap nor a recovery
     return _update_hold(draft, service_state, endpoint.address, after)
 
 
-def verdict_without_votes(service_state: ServiceState, address: str) -> tuple[HealthVerdict | None, str]:
-    """Return the verdict and its reason; None if the votes decide."""
+def verdict_without_votes(
+    service_state: ServiceState, address: str
+) -> tuple[HealthVerdict | None, dict[str, str]]:
+    """Return the verdict, and its reason as values of an event; None if the votes decide."""
     host = service_state.hosts.get(address)
     if host is not None and host.is_down:
-        return "down", "all its endpoints are down"
+        return "down", {"cause": "service_down"}
     if host is not None and host.is_gone:
-        return "down", host.problem
+        return "down", {"cause": "unresolved", "problem": host.problem}
     if service_state.service.check.kind == "none":
-        return "up", "it has no check"
-    return None, ""
+        return "up", {"cause": "no_check"}
+    return None, {}
 
 
 # --- holds ----------------------------------------------------------------------------------------
@@ -345,13 +342,10 @@ def _update_hold(
 def _report_hold(draft: Draft, service: Service, address: str, hold: Hold) -> None:
     limit, failback = service.flap_limit, service.failback
     if hold.kind == "flapping" and limit is not None:
-        times = f"{limit.changes} times within {limit.per_ms / 1000:g} s"
-        text = f"up and down {times}: not published until it has been stable for {limit.hold_ms / 1000:g} s"
-    elif failback.kind == "after":
-        text = f"up again: published after {failback.after_ms / 1000:g} s"
+        values = {"changes": str(limit.changes), "per_ms": str(limit.per_ms), "wait_ms": str(limit.hold_ms)}
     else:
-        text = "up again: waiting for a manual failback"
-    endpoint_event(draft, "endpoint.hold_started", service, address, text, hold=hold.kind)
+        values = {"wait_ms": str(failback.after_ms) if failback.kind == "after" else ""}
+    endpoint_event(draft, "endpoint.hold_started", service, address, hold=hold.kind, **values)
 
 
 def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceState:
@@ -362,8 +356,7 @@ def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceSta
         if state.hold is not None and state.hold.kind == "failback" and address in service_state.published
     ]
     for address in published_anyway:
-        text = "published: no better endpoint is left"
-        endpoint_event(draft, "endpoint.hold_ended", service_state.service, address, text, hold="failback")
+        endpoint_event(draft, "endpoint.hold_ended", service_state.service, address, hold="failback")
     return without_holds(service_state, published_anyway) if published_anyway else service_state
 
 
@@ -386,24 +379,14 @@ def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> 
     text = to_text(after.service.fqdn)
     if before.fail_open != after.fail_open:
         if after.fail_open:
-            draft.add_event(
-                "service.fail_open_started",
-                text,
-                "too many endpoints are down: all stay published",
-                service=text,
-            )
+            draft.add_event("service.fail_open_started", text, service=text)
         else:
-            draft.add_event(
-                "service.fail_open_ended",
-                text,
-                "health checks decide again which endpoints are published",
-                service=text,
-            )
+            draft.add_event("service.fail_open_ended", text, service=text)
     if before.is_down != after.is_down:
         if after.is_down:
-            draft.add_event("service.down", text, "every endpoint is down", service=text)
+            draft.add_event("service.down", text, service=text)
         else:
-            draft.add_event("service.up", text, "an endpoint is up again", service=text)
+            draft.add_event("service.up", text, service=text)
 
 
 def write_rrsets(draft: Draft, service_state: ServiceState) -> None:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from node.health.hosts import (
     FAMILY_ADDRESSES_MAX,
-    KEEP_MS,
     LEVELS_MAX,
     NO_ADDRESS,
     Family,
@@ -29,7 +28,7 @@ from node.health.service import alias_target, canonical_address, host_names
 from node.state.apply.health_evaluation import (
     endpoint_event,
     evaluate_service,
-    format_some,
+    list_values,
     store_service,
     with_retired,
 )
@@ -37,6 +36,7 @@ from node.state.auto_hints import count_followers, key_weight
 from node.state.draft import Draft
 from node.state.host_targets import (
     CNAME_LOOP,
+    CNAMES_MAX,
     ancestor_changes,
     find_target,
     readable_zones,
@@ -71,7 +71,8 @@ _WRITE_STEPS = 100
 _HINT_STEPS = 150
 _SIGNED_WRITE_STEPS = 800
 """Estimated steps to write the records of one service. They are written together, after the evaluations."""
-TOO_DEEP = f"it leads into a loop, or through more than {LEVELS_MAX} levels of services and ALIAS records"
+TOO_DEEP = "too-deep"
+"""A code for ``HostState.problem``."""
 
 
 # --- definitions ----------------------------------------------------------------------------------
@@ -148,7 +149,7 @@ def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str |
     state = draft.state
     target = find_target(state, key, host.zones)
     if target.problem == CNAME_LOOP:
-        return CNAME_LOOP
+        return f"its CNAMEs form a loop or a chain of more than {CNAMES_MAX}"
     level = [] if target.service is None else [target.service]
     for _ in range(LEVELS_MAX):
         if fqdn in level:
@@ -169,7 +170,8 @@ def _refuse_longer_chains(draft: Draft) -> Refused | None:
     for fqdn, key, old, new in _iter_changed_hosts(draft):
         is_own = own_zones is None or draft.state.services[fqdn].service.zone in own_zones
         if is_own and new.problem == TOO_DEEP != old.problem:
-            detail = f"{plain(fqdn)} points to {key}, and then {TOO_DEEP}"
+            levels = f"more than {LEVELS_MAX} levels of services and ALIAS records"
+            detail = f"{plain(fqdn)} points to {key}, and then it leads into a loop, or through {levels}"
             return draft.refused("invalid", detail, "point to a name at the end of the chain")
     return None
 
@@ -414,19 +416,18 @@ def report_removed_hosts(draft: Draft, old: ServiceState, remaining: Container[s
     """End the problems of unresolved host names that a service no longer has, so that receivers close them."""
     for key, host in old.hosts.items():
         if host.unresolved_ms and key not in remaining:
-            endpoint_event(draft, "endpoint.resolved", old.service, key, "it is no longer used")
+            endpoint_event(draft, "endpoint.resolved", old.service, key, cause="removed")
 
 
 def _report_host(draft: Draft, service_state: ServiceState, key: str, old: HostState, new: HostState) -> None:
     service = service_state.service
-    addresses = format_some(list(new.addresses)) or "no address"
+    addresses = list_values("addresses", new.addresses)
     if new.unresolved_ms and not old.unresolved_ms:
-        kept = f"; its last addresses stay for {KEEP_MS // 60_000} minutes" if new.addresses else ""
-        endpoint_event(draft, "endpoint.unresolved", service, key, f"{new.problem}{kept}")
+        endpoint_event(draft, "endpoint.unresolved", service, key, problem=new.problem, **addresses)
     elif old.unresolved_ms and not new.unresolved_ms:
-        endpoint_event(draft, "endpoint.resolved", service, key, f"it resolves again: {addresses}")
+        endpoint_event(draft, "endpoint.resolved", service, key, **addresses)
     elif (
         old is not _NEW_HOST and old.addresses != new.addresses and service_state.published_index != draft.index
     ):
         # A change of the records has its own event.
-        endpoint_event(draft, "endpoint.addresses_changed", service, key, addresses)
+        endpoint_event(draft, "endpoint.addresses_changed", service, key, **addresses)

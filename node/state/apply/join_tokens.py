@@ -64,6 +64,7 @@ JOIN_TOKEN = Kind(
     list_command="qdns node join-token --list",
     path="/v1/join-tokens",
     describe=_describe,
+    event_values=lambda token: {"role": token.role, "replaces": token.replaces},
     problem=_problem,
     apply=_apply,
     read_scope="cluster:admin",
@@ -71,7 +72,6 @@ JOIN_TOKEN = Kind(
     needs_confirmation=("put",),
     in_batch=(),
     deletion_verb="revoked",
-    deletion_text="it can no longer be used",
     has_secret=True,
     # An undo would bring a token back as unused.
     can_undo=lambda change, _before, _after: change.before is None,
@@ -117,7 +117,7 @@ def use_join_token(draft: Draft, command: UseJoinToken) -> Result:
     )
     if used != row:
         draft.put_row("join_tokens", row.spec.name, used)
-        draft.add_event("join-token.used", row.spec.name, f"by {command.node} at {command.raft}")
+        draft.add_event("join-token.used", row.spec.name, node=command.node, address=command.raft)
     return draft.accepted()
 
 

@@ -151,12 +151,7 @@ def _apply_request(draft: Draft, zone_name: Name, request: LeaseRequest) -> Refu
     since = draft.index if present is None else present.since
     draft.put_lease(key, Lease(request.ttl_s, draft.index, since))
     if request.ttl_s and (present is None or present.ttl_s == 0):
-        draft.add_event(
-            "lease.granted",
-            to_text(key.name),
-            f"{describe_lease(key)} for {request.ttl_s} s",
-            **_event_data(key),
-        )
+        draft.add_event("lease.granted", to_text(key.name), **_event_data(key), ttl_s=str(request.ttl_s))
     return None
 
 
@@ -317,7 +312,7 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
         if has_more:
             break  # this lease and the next ones are still due
         ended.append(key)
-        draft.add_event("lease.expired", to_text(key.name), describe_lease(key), **_event_data(key))
+        draft.add_event("lease.expired", to_text(key.name), **_event_data(key))
         searched = len(zone.nodes) + len(draft.state.leases) if zone and key.type == SUBTREE else 0
         left -= searched // 400 + len(key.rdata) // 50
         if left <= 0:
@@ -400,4 +395,8 @@ def _names_ending_with(zone: Zone, top: Name) -> list[Name]:
 
 def _event_data(key: LeaseKey) -> dict[str, str]:
     data = {"zone": to_text(key.zone), "name": to_text(key.name)}
-    return data if key.type == SUBTREE else data | {"type": type_to_text(key.type)}
+    if key.type == SUBTREE:
+        return data
+    charge(2 * len(key.rdata))
+    rdata = stable_rdata_text(key.type, key.rdata) if key.rdata else ""
+    return data | {"type": type_to_text(key.type), "rdata": rdata}

@@ -86,24 +86,14 @@ def _report_changes(draft: Draft, before: State, nodes: tuple[ClusterNode, ...])
     for node in nodes:
         old_role, old_raft = roles.pop(node.name, (None, None))
         if old_role is None:
-            draft.add_event(
-                "node.added", node.name, f"{node.name} joined as a {node.role}", node=node.name, role=node.role
-            )
+            draft.add_event("node.added", node.name, node=node.name, role=node.role)
         elif old_role != node.role:
-            text = f"{node.name} changed from {old_role} to {node.role}"
-            draft.add_event(
-                "node.role_changed", node.name, text, node=node.name, role=node.role, before=old_role
-            )
+            draft.add_event("node.role_changed", node.name, node=node.name, role=node.role, before=old_role)
         elif old_raft != node.raft:
-            draft.add_event(
-                "node.address_changed",
-                node.name,
-                f"{node.name} has the new address {node.raft}",
-                node=node.name,
-            )
+            draft.add_event("node.address_changed", node.name, node=node.name, address=node.raft)
     for name in sorted(roles):
-        text, (role, _) = f"{name} left the cluster", roles[name]
-        draft.add_event("node.removed", name, text, node=name, before=role)
+        role, _ = roles[name]
+        draft.add_event("node.removed", name, node=name, before=role)
         join_tokens.forget_tokens_of(draft, name)
 
 

@@ -28,7 +28,7 @@ def report_node(draft: Draft, command: ReportNode) -> Result:
     if not 0 < len(command.node) <= NAME_CHARACTERS_MAX:
         return draft.refused("invalid", f"the name of a node must have 1 to {NAME_CHARACTERS_MAX} characters")
     kind = "node.up" if command.is_up else "node.down"
-    draft.add_event(kind, command.node, command.detail[:DETAIL_CHARACTERS_MAX], node=command.node)
+    draft.add_event(kind, command.node, node=command.node, detail=command.detail[:DETAIL_CHARACTERS_MAX])
     return draft.accepted()
 
 
@@ -61,9 +61,8 @@ def _record_failure(draft: Draft, command: ReportNotification, receiver: Receive
         return None
     detail = command.detail[:DETAIL_CHARACTERS_MAX]
     if not receiver.failures:
-        text = f"{command.node}: {detail}"
         draft.add_event(
-            "notification.failed", command.receiver, text, receiver=command.receiver, node=command.node
+            "notification.failed", command.receiver, receiver=command.receiver, node=command.node, detail=detail
         )
     return msgspec.structs.replace(
         receiver,
@@ -86,7 +85,7 @@ def _finish_events(draft: Draft, command: ReportNotification, receiver: Receiver
     if command.outcome == "delivered":
         return msgspec.structs.replace(after, delivered=receiver.delivered + 1, at_ms=draft.entry.at_ms)
     draft.add_event(
-        "notification.abandoned", command.receiver, detail, receiver=command.receiver, node=command.node
+        "notification.abandoned", command.receiver, receiver=command.receiver, node=command.node, detail=detail
     )
     return msgspec.structs.replace(after, abandoned=receiver.abandoned + 1)
 

@@ -80,15 +80,7 @@ def _end_holds(draft: Draft, fqdn: Name, addresses: list[str], cause: str) -> No
     for address in addresses:
         hold = states[address].hold
         kind = hold.kind if hold is not None else ""
-        endpoint_event(
-            draft,
-            "endpoint.hold_ended",
-            service_state.service,
-            address,
-            f"hold ended by {cause}",
-            hold=kind,
-            cause=cause,
-        )
+        endpoint_event(draft, "endpoint.hold_ended", service_state.service, address, hold=kind, cause=cause)
     store_service(draft, without_holds(service_state, addresses))
     evaluate_service(draft, fqdn)
 
@@ -108,6 +100,7 @@ An RRset whose automatic hints change counts as a service.
 _SCHEDULE_RESERVE_STEPS = LIMITED_STEPS_MAX // 2
 """Budget steps that are left for writing and signing the records of these services."""
 OVERRIDE_TEXTS: dict[OverrideKind, str] = {"drain": "drained", "up": "forced up", "down": "forced down"}
+_OVERRIDE_EVENTS = {"drain": "endpoint.drained", "up": "endpoint.forced_up", "down": "endpoint.forced_down"}
 
 
 @applies(SetOverrides)
@@ -325,7 +318,6 @@ def _report_maintenance(
     draft.add_event(
         f"maintenance.{word}",
         text,
-        f"maintenance {word}; down: {down}" if down else f"maintenance {word}",
         service=text,
         down=down,
         before=before,
@@ -371,17 +363,15 @@ def _report_override(
     draft: Draft, fqdn: Name, address: str, before: Override | None, after: Override | None
 ) -> None:
     if after is not None:
-        text = OVERRIDE_TEXTS[after.kind]
-        kind = f"endpoint.{text.replace(' ', '_')}"
+        kind = _OVERRIDE_EVENTS[after.kind]
     elif before is not None:
-        kind, text = "endpoint.override_cleared", f"no longer {OVERRIDE_TEXTS[before.kind]}"
+        kind = "endpoint.override_cleared"
     else:
         return
     service = to_text(fqdn)
     draft.add_event(
         kind,
         f"{service} {address}",
-        text,
         service=service,
         endpoint=address,
         before=before.kind if before is not None else "",

@@ -10,12 +10,10 @@ from node.state.model.command_base import applies
 from node.state.model.command_types import (
     ControlPush,
     HoldPush,
-    RecordFailure,
     ReportPush,
     Target,
 )
-from node.state.state import Delivery, PushAttempt, Result
-from node.state.terms import DeliveryWord
+from node.state.state import Delivery, MassWithdrawal, PushAttempt, Result
 from node.util.times import is_in_future
 from node.zone.name import to_text
 from node.zone.rrset import type_to_text
@@ -24,10 +22,6 @@ DETAIL_CHARACTERS_MAX = 200
 TARGETS_MAX = 1_000
 FAILURES_MAX = 100
 """Limit of refused records that are listed; the others are only counted."""
-_RECORDS_FORGOTTEN = (
-    "too many records were deleted while the target was unreachable, and it may still have some; "
-    "create the zone there again, then: qdns push refresh"
-)
 
 
 class PushProgress(msgspec.Struct, frozen=True):
@@ -38,24 +32,6 @@ class PushProgress(msgspec.Struct, frozen=True):
     """Log index of the State that the target should have; 0 if there is nothing to push."""
     behind_s: float = 0.0
     """Seconds without progress."""
-
-
-def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[DeliveryWord, str]:
-    """Return a target's state in one word, with details."""
-    latest = max((attempt for _, attempt in delivery.attempts), key=lambda attempt: attempt.at_ms, default=None)
-    detail = latest.detail if latest is not None else ""
-    if delivery.held:
-        return "held", delivery.held
-    if delivery.paused:
-        return "paused", ""
-    if not desired_index:
-        return "idle", ""
-    if delivery.applied_index < desired_index:
-        failing = latest is not None and not latest.ok and latest.index > delivery.applied_index
-        return "failing" if failing else "behind", detail
-    if delivery.failed:
-        return "partial", failures_text(delivery.failures[0], delivery.failed)
-    return ("partial", _RECORDS_FORGOTTEN) if delivery.forgotten else ("synced", detail)
 
 
 def _apply(draft: Draft, edit: Edit[Target]) -> None:
@@ -77,12 +53,12 @@ TARGET = Kind(
     list_command="qdns push list",
     path="/v1/push",
     describe=lambda target: target.server or target.url,
+    event_values=lambda target: {"server": target.server or target.url},
     problem=lambda target: None if target.name else "a push target needs a name",
     apply=_apply,
     read_scope="read",
     write_scope="cluster:admin",
     needs_confirmation=("put",),
-    deletion_text="its records stay on the server",
     in_file=True,
 )
 
@@ -105,8 +81,7 @@ def report_push(draft: Draft, command: ReportPush) -> Result:
         after = _delivered(draft, command, after)
         _report_delivered(draft, command, before)
     if not command.ok and (last is None or last.ok):
-        text = f"{command.node}: {detail}"
-        draft.add_event("push.failed", command.target, text, target=command.target, node=command.node)
+        draft.add_event("push.failed", command.target, target=command.target, node=command.node, detail=detail)
     draft.update(deliveries=draft.state.deliveries.set(command.target, after))
     return draft.accepted()
 
@@ -139,34 +114,21 @@ def _report_delivered(draft: Draft, command: ReportPush, before: Delivery) -> No
         failure for failure in command.failures if (failure.zone, failure.name, failure.type) not in reported
     ]
     if fresh:
-        text = failures_text(fresh[0], command.failed)
-        draft.add_event("push.partially_failed", command.target, text, target=command.target, node=command.node)
+        first = fresh[0]
+        draft.add_event(
+            "push.partially_failed",
+            command.target,
+            target=command.target,
+            node=command.node,
+            failed=str(command.failed),
+            failed_zone=to_text(first.zone),  # not ``zone``: the clients of that zone must not see push targets
+            name=to_text(first.name) if first.type else "",
+            type=type_to_text(first.type) if first.type else "",
+            code=first.code[:DETAIL_CHARACTERS_MAX],
+            detail=first.detail[:DETAIL_CHARACTERS_MAX],
+        )
     elif not command.failed and (command.index > before.applied_index or before.failed):
-        text = f"{command.node} pushed all changes"
-        draft.add_event("push.succeeded", command.target, text, target=command.target, node=command.node)
-
-
-def failures_text(first: RecordFailure, failed: int) -> str:
-    """Return a sentence about the records that a target refused."""
-    more = f"; {failed - 1} more" if failed > 1 else ""
-    return f"not delivered: {failure_text(first)}{more}"
-
-
-def failure_text(failure: RecordFailure) -> str:
-    """Return ``www.example.org A: the reason``."""
-    if failure.type:
-        what = f"{to_text(failure.name)} {type_to_text(failure.type)}"
-    else:
-        what = f"zone {to_text(failure.zone)}"
-    return f"{what}: {failure.detail or failure.code}"
-
-
-_CONTROL_TEXTS = {
-    "paused": "no pushes until it is resumed",
-    "resumed": "changes are pushed again",
-    "refreshed": "all records are compared and repaired",
-    "released": "the held push continues",
-}
+        draft.add_event("push.succeeded", command.target, target=command.target, node=command.node)
 
 
 @applies(ControlPush)
@@ -192,19 +154,23 @@ def hold_push(draft: Draft, command: HoldPush) -> Result:
     delivery = draft.state.deliveries.get(command.target, Delivery())
     if delivery.held or command.index <= delivery.released_index:
         return draft.accepted()
-    why = (
-        f"{command.withdrawn} of {command.total} service records of {to_text(command.zone)} "
-        "were withdrawn within a minute"
+    _update_delivery(draft, command.target, held=MassWithdrawal(command.zone, command.withdrawn, command.total))
+    draft.add_event(
+        "push.held",
+        command.target,
+        target=command.target,
+        node=command.node,
+        held_zone=to_text(command.zone),
+        withdrawn=str(command.withdrawn),
+        total=str(command.total),
     )
-    _update_delivery(draft, command.target, held=why)
-    draft.add_event("push.held", command.target, why, target=command.target, node=command.node)
     return draft.accepted()
 
 
 def _release(draft: Draft, command: ControlPush, delivery: Delivery) -> Result:
     if not delivery.held:
         return draft.refused("precondition", f"{command.target} is not held", "qdns push list")
-    return _control(draft, command, "released", held="", released_index=draft.index)
+    return _control(draft, command, "released", held=None, released_index=draft.index)
 
 
 def _refresh(draft: Draft, command: ControlPush, delivery: Delivery) -> Result:
@@ -213,13 +179,13 @@ def _refresh(draft: Draft, command: ControlPush, delivery: Delivery) -> Result:
         return draft.refused("precondition", f"{command.target} is paused", hint)
     if delivery.held:
         hint = f"qdns push release {command.target}"
-        return draft.refused("precondition", f"{command.target} is held: {delivery.held}", hint)
+        return draft.refused("precondition", f"{command.target} is held", hint)
     return _control(draft, command, "refreshed", refresh_index=draft.index, forgotten=False)
 
 
 def _control(draft: Draft, command: ControlPush, word: str, **fields: Any) -> Result:
     _update_delivery(draft, command.target, **fields)
-    draft.add_event(f"push.{word}", command.target, _CONTROL_TEXTS[word], target=command.target)
+    draft.add_event(f"push.{word}", command.target, target=command.target)
     return draft.accepted()
 
 

@@ -80,12 +80,12 @@ QUOTA: Kind[Quota] = Kind(
     list_command="qdns quota list",
     path="/v1/quotas",
     describe=lambda quota: ", ".join(f"{limit} {value}" for limit, value in quota.limits),
+    event_values=lambda quota: {f"limit.{limit}": str(value) for limit, value in quota.limits},
     problem=quota_problem,
     apply=_apply,
     read_scope="cluster:admin",
     write_scope="cluster:admin",
     in_batch=(),
-    deletion_text="the defaults apply",
 )
 
 

@@ -45,6 +45,7 @@ RECEIVER = Kind(
     list_command="qdns notify list",
     path="/v1/notify",
     describe=lambda table: table.about,
+    event_values=lambda table: {"about": table.about},
     problem=partial(table_problem, "receiver"),
     apply=_apply_receiver,
     read_scope="read",
@@ -82,6 +83,7 @@ TSIG_KEY = Kind(
     list_command="qdns tsig list",
     path="/v1/tsig",
     describe=lambda table: table.about,
+    event_values=lambda table: {"about": table.about},
     problem=partial(table_problem, "tsig"),
     apply=_apply_key,
     read_scope="read",
@@ -101,7 +103,7 @@ def _apply_push_token(draft: Draft, edit: Edit[SealedTable]) -> None:
         return
     write_row(draft, edit)
     if edit.before is not None and edit.after is not None:
-        draft.add_event("target.changed", edit.key, "it has a new token")
+        draft.add_event("target.changed", edit.key, changed="token")
 
 
 PUSH_TOKEN = Kind(

@@ -48,6 +48,8 @@ INTERVAL_S_MIN, INTERVAL_S_MAX = 2, 86_400
 RETRY_S_MIN = 60
 """Minimum seconds for the retry of an SOA: each failed check costs a log entry."""
 TIMERS_PER_ENTRY = 500
+OVERDUE = "overdue"
+"""The problem of a zone that expired before any transfer ended."""
 PROBLEM_CHARACTERS_MAX = 500
 _PLACEHOLDER = ZoneSettings((INVALID,), INVALID, default_ttl=5)
 
@@ -110,7 +112,7 @@ def _apply(draft: Draft, edit: Edit[SecondaryZone]) -> Refused | None:
         row = draft.state.secondary_zones[zone]
         own = replace(source, name=zone, is_catalog=row.spec.is_catalog)
         _store(draft, _with_source(draft, row, own))
-    _add_event(draft, "zone.primaries_changed", name, " ".join(source.primaries))
+    _add_event(draft, "zone.primaries_changed", name, primaries=" ".join(source.primaries))
     return None
 
 
@@ -238,12 +240,12 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
         draft.put_zone(draft.state.zones[name], ())
         draft.note_aliases(Zone(name, 0), draft.state.zones[name])  # they had no effect so far
         draft.end_imports(name)
-        _add_event(draft, "zone.promoted", name, f"serial {draft.state.zones[name].serial}")
+        _add_event(draft, "zone.promoted", name, serial=str(draft.state.zones[name].serial))
     return delete_zone(draft, DeleteZone(command.zone)) if secondary.spec.is_catalog else draft.accepted()
 
 
-def _add_event(draft: Draft, kind: str, zone: Name, text: str) -> None:
-    draft.add_event(kind, to_text(zone), text, zone=to_text(zone))
+def _add_event(draft: Draft, kind: str, zone: Name, **data: str) -> None:
+    draft.add_event(kind, to_text(zone), zone=to_text(zone), **data)
 
 
 # --- refreshes ------------------------------------------------------------------------------------
@@ -291,7 +293,7 @@ def finish_refresh(draft: Draft, command: FinishRefresh) -> Result:
         if error:
             return error
         if before.failures:
-            _add_event(draft, "zone.refreshed", name, f"serial {command.serial}")
+            _add_event(draft, "zone.refreshed", name, serial=str(command.serial))
         due_ms = now_ms + refresh_interval_ms(draft.state.zones[name])
         secondary = replace(
             secondary, status="loaded", refreshed_ms=now_ms, due_ms=due_ms, failures=0, forced=forced
@@ -307,7 +309,7 @@ def _after_failure(draft: Draft, secondary: SecondaryState) -> SecondaryState:
     name, now_ms = secondary.spec.name, draft.entry.at_ms
     settings = zone_settings(draft.state.zones[name])
     if not secondary.failures:
-        _add_event(draft, "zone.refresh_failed", name, secondary.problem)
+        _add_event(draft, "zone.refresh_failed", name, problem=secondary.problem)
     backoff_s = 2 * 4 ** min(secondary.failures, 10)
     due_ms = now_ms + _interval_ms(min(max(settings.retry_s, RETRY_S_MIN), backoff_s))
     if is_in_future(secondary.refreshed_ms, now_ms):
@@ -325,7 +327,7 @@ def _after_failure(draft: Draft, secondary: SecondaryState) -> SecondaryState:
 def _expire(draft: Draft, secondary: SecondaryState) -> SecondaryState:
     name = secondary.spec.name
     expire_s = zone_settings(draft.state.zones[name]).expire_s
-    _add_event(draft, "zone.expired", name, f"no refresh for {expire_s} s: {secondary.problem}")
+    _add_event(draft, "zone.expired", name, expire_s=str(expire_s), problem=secondary.problem)
     return replace(secondary, status="expired")
 
 
@@ -343,7 +345,7 @@ def update_timers(draft: Draft, command: UpdateTimers) -> Result:
     for name in command.overdue:
         overdue = draft.state.secondary_zones.get(name)
         if overdue is not None and is_overdue(draft.state, overdue, draft.entry.at_ms):
-            problem = overdue.problem or "no transfer finished in time"
+            problem = overdue.problem or OVERDUE
             _store(draft, _expire(draft, replace(overdue, problem=problem)))
             draft.writable.add(name)
             draft.put_zone(draft.state.zones[name], ())  # its answers change
@@ -405,7 +407,7 @@ def _store_version(draft: Draft, command: FinishRefresh, serial: int, *, is_firs
 def _replace_zone(draft: Draft, zone: Zone, serial: int) -> None:
     """Put a version that the history does not lead to: our own secondaries get it as a whole."""
     draft.put_zone(with_serial(zone, serial, (Delta(serial, serial, draft.index, (), ()),)))
-    _add_event(draft, "zone.imported", zone.name, f"serial {serial}, from the primary")
+    _add_event(draft, "zone.imported", zone.name, serial=str(serial))
 
 
 # --- catalogs -------------------------------------------------------------------------------------

@@ -36,7 +36,6 @@ from node.state.state import (
 )
 from node.util import stable_msgpack
 from node.util.fields import find_problem
-from node.util.text import pluralize
 from node.zone.budget import charge, scan
 from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import AAAA, BESIDE_CNAME, CNAME, A, type_to_text
@@ -51,7 +50,6 @@ An RRset whose automatic hints change counts as a service.
 EVIDENCE_CHARACTERS_MAX = 200
 _SERVICE_STEPS = 100
 _ENDPOINT_STEPS = 30
-CHANGES_CHARACTERS_MAX = 400
 
 
 @applies(PutService)
@@ -111,10 +109,10 @@ def put_service(draft: Draft, command: PutService) -> Result:
         draft.defined_services[service.fqdn] = None
     text = to_text(service.fqdn)
     if old is None:
-        draft.add_event("service.created", text, pluralize(len(endpoints), "endpoint"), service=text)
+        draft.add_event("service.created", text, service=text, endpoints=str(len(endpoints)))
     else:
-        changes = health_evaluation.describe_service_changes(old.service, service)[:CHANGES_CHARACTERS_MAX]
-        draft.add_event("service.changed", text, changes, service=text)
+        changes = health_evaluation.service_change_values(old.service, service)
+        draft.add_event("service.changed", text, service=text, **changes)
     health_evaluation.evaluate_service(draft, service.fqdn, None if old is None else record_values(old))
     health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
     return draft.accepted()
@@ -126,10 +124,10 @@ def set_defaults(draft: Draft, command: SetServiceDefaults) -> Result:
     problem = find_problem(command.defaults)
     if problem:
         return draft.refused("invalid", f"defaults of services: {problem}")
-    changes = health_evaluation.describe_changes(draft.state.service_defaults, command.defaults)
+    changes = health_evaluation.field_values(draft.state.service_defaults, command.defaults)
     if changes:
         draft.update(service_defaults=command.defaults)
-        draft.add_event("cluster.defaults_changed", "cluster", changes[:CHANGES_CHARACTERS_MAX])
+        draft.add_event("cluster.defaults_changed", "cluster", **changes)
     return draft.accepted()
 
 
@@ -152,14 +150,13 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
     hosts.update_watches(draft, command.fqdn, old)
     hosts.report_removed_hosts(draft, old, ())
     if command.keep_records:
-        kept = " ".join(values)
-        draft.add_event("service.deleted", text, f"its addresses stay as records: {kept}", service=text)
+        draft.add_event("service.deleted", text, service=text, **health_evaluation.list_values("kept", values))
         # The records get the ordinary TTL, not ``ttl_min``: nothing would raise it again.
         health_evaluation.write_rrsets(draft, msgspec.structs.replace(old, is_unsettled=False))
         gone = tuple(address for address in health_evaluation.owned_values(old) if address not in values)
         health_evaluation.remember_removed(draft, old.service, gone)
         return draft.accepted()
-    draft.add_event("service.deleted", text, "the service and its records", service=text)
+    draft.add_event("service.deleted", text, service=text)
     nothing = msgspec.structs.replace(old.service, endpoints=())
     health_evaluation.report_published(
         draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=())
@@ -242,9 +239,8 @@ def clear_votes(draft: Draft, command: ClearVotes) -> Result:
     # The new epoch voids votes that the node sent before this entry and that are still on their way.
     epochs = draft.state.vote_epochs.set(command.node, draft.state.vote_epochs.get(command.node, 0) + 1)
     draft.update(services=services.finish(), vote_epochs=epochs)
-    reason = draft.entry.reason or health_evaluation.ISOLATED
-    text = f"{reason}; its votes on {pluralize(cleared, 'service')} no longer count"
-    draft.add_event("node.votes_cleared", command.node, text, node=command.node)
+    why = draft.entry.reason
+    draft.add_event("node.votes_cleared", command.node, node=command.node, services=str(cleared), why=why)
     return draft.accepted()
 
 
@@ -428,9 +424,7 @@ def _with_withdrawn_vote(
         return endpoint_state
     evidence = withdrawn.evidence[:EVIDENCE_CHARACTERS_MAX]
     reasons[node] = MissingVote(draft.index, draft.entry.at_ms, evidence)
-    before = _vote_text(vote)
-    what = f"{node} withdrew its vote {before}" if before else f"{node} cannot check it"
-    _add_vote_event(draft, "vote.withdrawn", withdrawn, node, what, before=before)
+    _add_vote_event(draft, "vote.withdrawn", withdrawn, node, before=_vote_text(vote))
     return msgspec.structs.replace(
         _without_votes_of(endpoint_state, node), withdrawn_votes=tuple(sorted(reasons.items()))
     )
@@ -445,9 +439,7 @@ def _with_vote(draft: Draft, node: str, new_vote: HealthVote, endpoint_state: En
     if text == before:
         return endpoint_state
     latency = str(new_vote.latency_ms or "")
-    _add_vote_event(
-        draft, "vote.cast", new_vote, node, f"{node} {text}", vote=text, before=before, latency_ms=latency
-    )
+    _add_vote_event(draft, "vote.cast", new_vote, node, vote=text, before=before, latency_ms=latency)
     return msgspec.structs.replace(_without_votes_of(endpoint_state, node), votes=tuple(sorted(votes.items())))
 
 
@@ -458,13 +450,12 @@ def _vote_text(vote: Vote | None) -> str:
 
 
 def _add_vote_event(
-    draft: Draft, kind: str, vote: HealthVote | WithdrawnVote, node: str, text: str, /, **data: str
+    draft: Draft, kind: str, vote: HealthVote | WithdrawnVote, node: str, /, **data: str
 ) -> None:
     fqdn, evidence = to_text(vote.fqdn), vote.evidence[:EVIDENCE_CHARACTERS_MAX]
     draft.add_event(
         kind,
         f"{fqdn} {vote.address}",
-        f"{text}: {evidence}" if evidence else text,
         service=fqdn,
         endpoint=vote.address,
         node=node,

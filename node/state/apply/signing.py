@@ -466,10 +466,9 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
         draft.signal_ds(draft.state.zones[command.zone])
         text = to_text(command.zone)
         if after.ds_tags:
-            shown = ", ".join(map(str, after.ds_tags))
-            draft.add_event("dnssec.ds_seen", text, f"the parent zone has a DS for the key {shown}", zone=text)
+            draft.add_event("dnssec.ds_seen", text, zone=text, tags=" ".join(map(str, after.ds_tags)))
         else:
-            draft.add_event("dnssec.ds_missing", text, "the parent zone has no DS for this zone", zone=text)
+            draft.add_event("dnssec.ds_missing", text, zone=text)
     is_old = _needs_old_key(after, after.ds_tags)
     if is_old and after.step in ("withdraw-key", "resign", "retire") and not after.emergency:
         _enter(draft, command.zone, after, "replace-ds")  # the old DS is back, so the old key must stay
@@ -527,8 +526,7 @@ def _set_time_back(draft: Draft, zone: Zone, signing: ZoneSigning, now_s: int) -
     draft.update(signing=draft.state.signing.set(zone.name, set_back(signing, now_s, draft.index)))
     draft.change_zone(zone, [], renewed=_first_names(zone, signing))
     text = to_text(zone.name)
-    sentence = f"the clock went back from {format_minute(signing.time_s)} to {format_minute(now_s)}; signatures from the future are replaced"
-    draft.add_event("dnssec.time_set_back", text, sentence, zone=text)
+    draft.add_event("dnssec.time_set_back", text, zone=text, before_s=str(signing.time_s), after_s=str(now_s))
 
 
 def _refuse_unsigned(draft: Draft, zone: Name) -> Refused:
@@ -579,7 +577,7 @@ def _enter(draft: Draft, name: Name, signing: ZoneSigning, step: SigningStep | N
     if step is None:
         draft.update(signing=draft.state.signing.delete(name))
         text = to_text(name)
-        draft.add_event("dnssec.unsigned", text, "the signatures have been removed", zone=text)
+        draft.add_event("dnssec.unsigned", text, zone=text)
         return
     if step == "signed":
         wait_s = max(0, signing.ds_from_s - signing.time_s)
@@ -596,21 +594,6 @@ def _enter(draft: Draft, name: Name, signing: ZoneSigning, step: SigningStep | N
     _put(draft, zone, after)
     if _is_small(zone, after) and step == "unsign":
         _enter(draft, name, after, None)
-
-
-_STEP_TEXTS: dict[SigningStep, str] = {
-    "signing": "the zone is being signed",
-    "signed": "the zone is signed",
-    "add-signatures": "a key of the new algorithm signs the zone, too",
-    "spread-signatures": "the zone has signatures of both algorithms",
-    "withdraw-key": "the key of the old algorithm is no longer published",
-    "publish": "the new key is published",
-    "replace-ds": "the DS in the parent zone must be replaced",
-    "resign": "the new key signs the zone",
-    "retire": "the old key is no longer used",
-    "withdraw-ds": "the DS must be removed from the parent zone",
-    "unsign": "the signatures are being removed",
-}
 
 
 def _is_small(zone: Zone, signing: ZoneSigning) -> bool:
@@ -663,13 +646,15 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
     if signing.step == "unsign":
         _remove_signatures(draft, draft.state.zones[zone.name], names)
     text = to_text(zone.name)
-    sentence, until = _STEP_TEXTS[signing.step], ""
-    if signing.next_s:
-        until = format_minute(signing.next_s)
-        sentence += f"; next step on {until}"
-    if signing.step == "resign" and signing.ds_tags and signing.ds_key.tag not in signing.ds_tags:
-        sentence += f"; resolvers reject it until the parent zone has a DS for the key {signing.ds_key.tag}"
-    draft.add_event("dnssec.step_changed", text, sentence, zone=text, step=signing.step, next=until)
+    lacks_ds = signing.step == "resign" and signing.ds_tags and signing.ds_key.tag not in signing.ds_tags
+    draft.add_event(
+        "dnssec.step_changed",
+        text,
+        zone=text,
+        step=signing.step,
+        next_s=str(signing.next_s or ""),
+        missing_ds=str(signing.ds_key.tag) if lacks_ds else "",
+    )
     _update_parent(draft, zone.name)
 
 

@@ -79,6 +79,7 @@ TOKEN = Kind(
     list_command="qdns token list",
     path="/v1/tokens",
     describe=lambda token: ", ".join(token.scopes),
+    event_values=lambda token: {"scopes": ", ".join(token.scopes)},
     problem=token_problem,
     apply=_apply,
     read_scope="cluster:admin",
@@ -86,7 +87,6 @@ TOKEN = Kind(
     needs_confirmation=("put",),
     in_batch=(),
     deletion_verb="revoked",
-    deletion_text="it can no longer be used",
     has_secret=True,
     # A former secret may be stolen, so it never comes back.
     can_undo=lambda change, _before, _after: change.before is None or _keeps_secret(change),

@@ -91,14 +91,13 @@ def put_user(draft: Draft, command: PutUser) -> Result:
         kept = tuple(row for row in after.tokens if row.spec.scopes or row.spec.name == command.kept_session)
         after = msgspec.structs.replace(after, tokens=kept)
     _store(draft, after, is_definition=True)
-    parts = []
-    if after.scopes != before.scopes:
-        parts.append(", ".join(after.scopes))
-    if has_new_password:
-        parts.append("new password")
-    if has_new_totp:
-        parts.append("new second factor" if after.totp else "second factor removed")
-    draft.add_event("user.changed" if old else "user.created", name, "; ".join(parts))
+    draft.add_event(
+        "user.changed" if old else "user.created",
+        name,
+        scopes=", ".join(after.scopes) if after.scopes != before.scopes else "",
+        password_changed="true" if has_new_password else "",
+        second_factor=("set" if after.totp else "removed") if has_new_totp else "",
+    )
     refusal = lockout(draft, name) if command.keeps_administrator else None
     return refusal or draft.accepted()
 
@@ -169,7 +168,6 @@ USER = Kind(
     write_scope="cluster:admin",
     needs_confirmation=("put",),
     in_batch=(),
-    deletion_text="all sessions and tokens of the user have ended",
     has_secret=True,
     can_undo=lambda _change, _before, _after: False,  # former passwords are not kept
 )
@@ -215,9 +213,9 @@ def add_user_token(draft: Draft, command: AddUserToken) -> Result:
     added = TokenState(token, draft.index, entry.at_ms, entry.actor)
     _store(draft, msgspec.structs.replace(user, tokens=(*kept, added)))
     if token.scopes:
-        draft.add_event("token.created", f"{user.name}/{token.name}", ", ".join(token.scopes))
+        draft.add_event("token.created", f"{user.name}/{token.name}", scopes=", ".join(token.scopes))
     else:
-        draft.add_event("user.logged_in", user.name, "")
+        draft.add_event("user.logged_in", user.name)
     return draft.accepted()
 
 
@@ -240,10 +238,10 @@ def revoke_user_tokens(draft: Draft, command: RevokeUserTokens) -> Result:
     _store(draft, msgspec.structs.replace(user, tokens=tuple(kept)))
     for row in revoked:
         if row.spec.scopes:
-            draft.add_event("token.revoked", f"{user.name}/{row.spec.name}", "it can no longer be used")
+            draft.add_event("token.revoked", f"{user.name}/{row.spec.name}")
     sessions = sum(not row.spec.scopes for row in revoked)
     if sessions:
-        draft.add_event("user.logged_out", user.name, "all sessions" if not command.names else "")
+        draft.add_event("user.logged_out", user.name, sessions="" if command.names else "all")
     return draft.accepted()
 
 

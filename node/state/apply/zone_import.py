@@ -16,7 +16,6 @@ from node.state.model.command import ChangeZone, CommitImport, ExpireImports, St
 from node.state.model.command_base import applies
 from node.state.model.zone_settings import apex_rrsets
 from node.state.state import Refused, Result, StagedImport, describe_owner, is_signed_elsewhere
-from node.util.text import pluralize
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge, scan
 from node.zone.name import Name, to_text
@@ -129,7 +128,7 @@ def _create(draft: Draft, command: CommitImport, staged: StagedImport) -> Result
     serial = 1 if command.serial is None else command.serial % 2**32
     draft.put_zone(with_serial(staged.zone, serial, ()))
     text = to_text(command.zone)
-    draft.add_event("zone.created", text, f"serial {serial}", zone=text, serial=str(serial))
+    draft.add_event("zone.created", text, zone=text, serial=str(serial))
     return draft.accepted(serial)
 
 
@@ -159,8 +158,8 @@ def _replace(draft: Draft, command: CommitImport, zone: Zone, copy: Zone) -> Res
         draft.update(signing=draft.state.signing.set(zone.name, signing))
     leases.end_obsolete_leases(draft, after)
     text = to_text(zone.name)
-    counts = f"{zone.rrset_count} -> {pluralize(after.rrset_count, 'RRset')}"
-    draft.add_event("zone.imported", text, f"serial {serial}, {counts}", zone=text, serial=str(serial))
+    counts = {"rrsets_before": str(zone.rrset_count), "rrsets": str(after.rrset_count)}
+    draft.add_event("zone.imported", text, zone=text, serial=str(serial), **counts)
     return draft.accepted(serial)
 
 
@@ -237,10 +236,5 @@ def drop(draft: Draft, command: ExpireImports) -> Result:
         if staged is not None and staged.index == index:
             draft.put_import(id_, None)
             text = to_text(staged.zone.name)
-            draft.add_event(
-                "import.expired",
-                text,
-                f"the import was not finished; parts received: {staged.parts}",
-                zone=text,
-            )
+            draft.add_event("import.expired", text, zone=text, parts=str(staged.parts))
     return draft.accepted()

@@ -367,7 +367,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     if above is not None and not is_read_only(draft.state, above):
         _undelegate(draft, above, zone, was_signed=was_signed)
     text = to_text(command.zone)
-    draft.add_event("zone.deleted", text, "the zone and all its records", zone=text)
+    draft.add_event("zone.deleted", text, zone=text)
     return draft.accepted()
 
 
@@ -459,7 +459,7 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
     draft.put_zone(zone)
     _store_policy(draft, command)
     text = to_text(command.zone)
-    draft.add_event("zone.created", text, f"serial {serial}", zone=text, serial=str(serial))
+    draft.add_event("zone.created", text, zone=text, serial=str(serial))
     return draft.accepted(serial)
 
 
@@ -494,7 +494,7 @@ def set_zone_metadata(draft: Draft, command: SetZoneMetadata) -> Result:
     if after != before:
         draft.put_row("zone_metadata", command.zone, after or None)
         keys = sorted({key for key, _ in set(before) ^ set(after)})
-        draft.add_event("zone.metadata_changed", text, ", ".join(keys), zone=text)
+        draft.add_event("zone.metadata_changed", text, zone=text, keys=", ".join(keys))
     _store_policy(draft, command)
     return draft.accepted()
 
@@ -505,7 +505,7 @@ def _store_policy(draft: Draft, command: PutZone | SetZoneMetadata) -> None:
         return
     draft.put_row("serial_policies", command.zone, None if policy == "increment" else policy)
     text = to_text(command.zone)
-    draft.add_event("zone.serial_policy_changed", text, f"serial policy {policy}", zone=text)
+    draft.add_event("zone.serial_policy_changed", text, zone=text, policy=policy)
 
 
 def _settings_changes(zone: Zone, settings: ZoneSettings) -> Iterator[Replacement]:

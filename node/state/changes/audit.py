@@ -15,6 +15,7 @@ import msgspec
 from node.health.selection import managed_types
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import with_entry
+from node.state.changes.audit_request import find_request
 from node.state.changes.service_kinds import DEFAULTS, MAINTENANCE, OVERRIDE, SERVICE
 from node.state.draft import Draft
 from node.state.kinds import BaseKind, Change
@@ -29,6 +30,7 @@ from node.state.state import (
     Applied,
     AuditEntry,
     Changed,
+    EventValues,
     Result,
     State,
     is_automatic,
@@ -89,7 +91,7 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     records: tuple[RecordPair, ...] = ()
     """Each pair follows the name of its zone. A deleted zone also has its SOA, for the serial."""
     missing: str = ""
-    """Why the rest of the changes is not here."""
+    """Why the rest of the changes is not here: ``TOO_LARGE`` or ``SIGNED_ZONE_DELETED``."""
     class_rrsets: tuple[tuple[ClassRRsetKey, RRset | None, RRset | None], ...] = ()
     class_maps: tuple[str, ...] = ()
     """The names of the changed maps. A few versions of a map's contents would push out all other entries."""
@@ -101,7 +103,6 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 _NO_CHANGES = AuditedChanges()
-_summary_of = attrgetter("kind", "subject", "text")
 _zone_of = attrgetter("zone")
 _encode = stable_msgpack.encode
 _decode_changes = msgspec.msgpack.Decoder(AuditedChanges).decode
@@ -140,7 +141,7 @@ def object_changes(audited: AuditedChanges) -> list[Change[Any]]:
 def is_about(entry: AuditEntry, name: Name) -> bool:
     """Return whether an entry changed something at or below a name, or what has this name."""
     text = plain(name)
-    subjects = (subject.partition(" ")[0].rstrip(".") for _, subject, _ in entry.events)
+    subjects = (event.subject.partition(" ")[0].rstrip(".") for event in entry.events)
     if any(subject == text or subject.endswith(f".{text}") for subject in subjects):
         return True
     changes = read_changes(entry)
@@ -158,7 +159,8 @@ def is_about(entry: AuditEntry, name: Name) -> bool:
 # --- what an entry changed ------------------------------------------------------------------------
 
 
-TOO_LARGE = "the change is too large to be kept"
+TOO_LARGE = "too-large"
+SIGNED_ZONE_DELETED = "signed-zone-deleted"
 
 
 def finish_with_audit(draft: Draft, result: Result) -> Applied:
@@ -187,7 +189,7 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
         followers = draft.followed_zones | {to_text(zone) for zone in changed.zones if zone in after.catalogs}
         asked = tuple(event for event in asked if event.zone not in followers) or asked
         zones -= followers
-    events = tuple(map(_summary_of, asked[:EVENTS_MAX]))
+    events = tuple([EventValues(event.kind, event.subject, event.data) for event in asked[:EVENTS_MAX]])
     zones.update(map(_zone_of, asked))
     # An event without a zone makes this an entry about the whole cluster, which names no zones.
     own = () if "" in zones or len(zones) > SCOPES_MAX else tuple(sorted(zones))
@@ -196,7 +198,15 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
         if rrset := was or now:
             rrsets += ((rrset.name, rrset.type),)
     return AuditEntry(
-        changed.events[0].index, entry.at_ms, entry.actor, entry.reason, events, encoded, own, rrsets
+        changed.events[0].index,
+        entry.at_ms,
+        entry.actor,
+        entry.reason,
+        find_request(draft, asked),
+        events,
+        encoded,
+        own,
+        rrsets,
     )
 
 
@@ -381,7 +391,7 @@ def _touched_names(old: Zone | None, new: Zone | None, names: Collection[Name]) 
         return new.nodes if new is not None and new.rrset_count <= _NEW_RRSETS_MAX else ()
     if new is None:
         if old.is_signed:
-            return "a signed zone was deleted"
+            return SIGNED_ZONE_DELETED
         if old.rrset_count * _RECORD_BYTES > ENTRY_BYTES_MAX:
             return TOO_LARGE
         return old.nodes

@@ -35,8 +35,8 @@ _ENTRY_BYTES = 500
 def entry_size(entry: AuditEntry) -> int:
     """Return about how many bytes an entry takes without its undo data."""
     size = _ENTRY_BYTES + len(entry.actor) + len(entry.reason) + sum(map(len, entry.zones))
-    for kind, subject, text in entry.events:
-        size += len(kind) + len(subject) + len(text)
+    for event in (entry.request, *entry.events):
+        size += len(event.kind) + len(event.subject) + sum(map(len, event.data.values()))
     for name, _ in entry.rrsets:
         size += len(name)
     return size
@@ -120,8 +120,7 @@ def _summarize(owner: str, entries: list[AuditEntry], old: AuditSummary | None) 
     for entry in entries:
         times.append(entry.at_ms)
         zones += entry.zones
-        for kind, _, _ in entry.events:
-            kinds.add(kind)
+        kinds.update(event.kind for event in entry.events)
     first_zones = tuple(dict.fromkeys(zones))[:SUMMARY_ZONES_MAX]
     return AuditSummary(
         owner, min(times), max(times), old.count + len(entries), tuple(sorted(kinds)), first_zones

@@ -27,6 +27,7 @@ from node.state.apply.sealed_tables import PUSH_TOKEN
 from node.state.apply.secondary_zones import SECONDARY_ZONE, catalog_of
 from node.state.apply.signing import is_kept
 from node.state.changes.audit import (
+    SIGNED_ZONE_DELETED,
     AuditedChanges,
     Values,
     object_changes,
@@ -181,9 +182,9 @@ def _keep_missing(builder: _ChangeBuilder, entry: AuditEntry, changes: AuditedCh
             "class", f"map {name}", "previous maps are not kept: use qdns class load or qdns class unload"
         )
     if changes.missing:
-        builder.keep(
-            "record", entry.events[0][1], f"the previous records cannot be restored, because {changes.missing}"
-        )
+        is_signed = changes.missing == SIGNED_ZONE_DELETED
+        why = "a signed zone was deleted" if is_signed else "the change is too large to be kept"
+        builder.keep("record", entry.request.subject, f"the previous records cannot be restored, because {why}")
     for owner, type_ in entry.rrsets if entry.lost_changes else ():
         builder.keep(
             "record", f"{plain(owner)} {type_to_text(type_)}", "was changed; the values are no longer kept"
@@ -218,9 +219,9 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     for change in objects:
         if change.kind is DEFAULTS:
             _undo_object(builder, change)
-    for kind, name, _ in entry.events:
-        if kind == "tsig.changed":
-            builder.keep("tsig", name, "previous versions of a key are not kept")
+    for event in entry.events:
+        if event.kind == "tsig.changed":
+            builder.keep("tsig", event.subject, "previous versions of a key are not kept")
     _keep_missing(builder, entry, changes)
     _mark_limited_aliases(builder, changes)
     return builder.finish()

@@ -463,6 +463,15 @@ class RequestId(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A log index that the proposer had applied before its first attempt."""
 
 
+class Purpose(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a client wants with a command that does not say it; for the audit log."""
+
+    kind: Literal["undo", "import", "apply", "convert"]
+    """``apply``: a configuration file. ``convert``: records become a service, which is the last step."""
+    index: int = 0
+    """The log index that is undone."""
+
+
 class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     """A command in the log."""
 
@@ -476,6 +485,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     """The zones that the actor may change as a whole; None for all. See ``node.state.apply.effects``."""
     has_small_budget: bool = False
     """The actor may not write everything, and so has the smaller budget of work; see ``node.zone.budget``."""
+    purpose: Purpose | None = None
 
 
 _encoder = msgspec.msgpack.Encoder()

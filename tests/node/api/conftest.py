@@ -24,6 +24,7 @@ from node.state.model.command import (
     Entry,
     HealthVote,
     Member,
+    Purpose,
     PutZone,
     RequestId,
     Seed,
@@ -107,9 +108,10 @@ class FakeCluster:
         own_zones: tuple[Name, ...] | None = None,
         *,
         has_small_budget: bool = False,
+        purpose: Purpose | None = None,
     ) -> Any:
         """Apply a command as the next entry and return its result."""
-        entry = Entry(command, self.now_ms, actor, reason, request_id, own_zones, has_small_budget)
+        entry = Entry(command, self.now_ms, actor, reason, request_id, own_zones, has_small_budget, purpose)
         self.entries.append(entry)
         applied = apply(self.state, self.state.index + 1, encode(entry), keyring=KEYRING)
         self.state = applied.state
@@ -128,6 +130,7 @@ class FakeCluster:
         request_id: RequestId | None,
         own_zones: tuple[Name, ...] | None = None,
         has_small_budget: bool = False,
+        purpose: Purpose | None = None,
     ) -> Outcome:
         """Apply at once, or fail as told."""
         if self.refusal is not None:
@@ -135,7 +138,9 @@ class FakeCluster:
         if self.before is not None:
             first, self.before = self.before, None
             first()
-        result = self.do(command, actor, reason, request_id, own_zones, has_small_budget=has_small_budget)
+        result = self.do(
+            command, actor, reason, request_id, own_zones, has_small_budget=has_small_budget, purpose=purpose
+        )
         return Committed(self.state.index, result)
 
     async def read_index(self, timeout_s: float) -> Outcome:

@@ -20,6 +20,7 @@ from node.state.model.command import ChangeZone, Command, PutZone, RequestId, St
 from node.state.model.command_types import LeaseRequest, PutRRset, Target
 from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted, Refused, State
+from node.state.texts.events import event_text
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
@@ -299,7 +300,7 @@ def test_one_entry_has_few_events_about_records() -> None:
     events = [cluster.state.events[number] for number in range(first, cluster.state.events_next)]
     granted = [event for event in events if event.kind == "lease.granted"]
     assert draft.REPEATED_EVENTS_MAX == len(granted) == len(events) - 1
-    assert granted[0].text.endswith("after 200 more such events")
+    assert event_text(granted[0]).endswith("after 200 more such events")
 
 
 def test_a_busy_zone_leaves_the_removed_records_of_others(monkeypatch: pytest.MonkeyPatch) -> None:

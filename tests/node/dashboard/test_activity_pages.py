@@ -57,12 +57,11 @@ def test_failures_in_one_log_entry_get_a_line_each(cluster: FakeCluster) -> None
             NOW_MS,
             "verdict.changed",
             f"{name} 192.0.2.1",
-            "()",
             data={"before": before, "after": after},
         )
         for number, (name, before, after) in enumerate(changes)
     ]
-    events.append(Event(9, 3, NOW_MS, "service.down", "c.", ""))
+    events.append(Event(9, 3, NOW_MS, "service.down", "c."))
     assert ["c: 192.0.2.1 is down. c has no healthy endpoint", "b: 192.0.2.1 is down"] == [
         line.text for line in activity_lines(cluster.state, reversed(events))
     ]
@@ -78,7 +77,7 @@ def test_activity_filters_and_undo(api: Api) -> None:
     assert 400 == api.get("/activity?topic=weather").status_code
     assert f'href="/undo/{index}"' in api.get("/activity").text
     send(api, f"/undo/{index}")
-    assert sentences(api, "/activity")[0].endswith("deleted an A record from example.org")
+    assert sentences(api, "/activity")[0].endswith(f"undid the change at index {index}")
 
 
 def test_older_pages_keep_the_filter_and_skip_nothing(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

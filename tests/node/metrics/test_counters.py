@@ -33,7 +33,7 @@ def test_what_the_log_decides_is_counted() -> None:
     tally = NodeCounters("ns1")
 
     def event(kind: str, **data: str) -> Event:
-        return Event(1, 0, 0, kind, "", "", data=data)
+        return Event(1, 0, 0, kind, "", data=data)
 
     votes = [event("vote.cast", node=node) for node in ("ns1", "ns2", "ns3")]
     tally.committed([event("verdict.changed", after="down"), event("zone.changed"), *votes])

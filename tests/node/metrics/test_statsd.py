@@ -18,8 +18,8 @@ from tests.support.process import Process
 from tests.support.wait import wait_until
 
 WWW = from_text("www.example.org")
-DOWN = Event(1, 0, 0, "verdict.changed", "", "", data={"after": "down"})
-VOTE = Event(1, 0, 0, "vote.cast", "", "", data={"node": "ns2"})
+DOWN = Event(1, 0, 0, "verdict.changed", "", data={"after": "down"})
+VOTE = Event(1, 0, 0, "vote.cast", "", data={"node": "ns2"})
 
 
 @contextlib.contextmanager

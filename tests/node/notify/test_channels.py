@@ -37,8 +37,8 @@ DOWN = Event(
     1_700_000_000_000,
     "verdict.changed",
     "www.example.com 192.0.2.10",
-    "up -> down (2 of 3 nodes: connection refused)",
-    data={"service": "www.example.com.", "endpoint": "192.0.2.10", "before": "up", "after": "down"},
+    {"service": "www.example.com.", "endpoint": "192.0.2.10", "before": "up", "after": "down"}
+    | {"votes": "2", "voters": "3", "evidence": "connection refused"},
 )
 NOTIFICATION = Notification("prod", DOWN)
 SECRET = b"a secret that nobody knows"
@@ -261,7 +261,8 @@ class MailServer(socketserver.ThreadingTCPServer):
 def test_mail() -> None:
     """An event cannot add a header."""
     evil = Notification(
-        "prod", local_event("notification.test", 7, 1_700_000_000_000, "x\r\nBcc: evil@test", "a\n\n.\nb", "k")
+        "prod",
+        local_event("notification.test", 7, 1_700_000_000_000, "x\r\nBcc: evil@test", "k", detail="a\n\n.\nb"),
     )
     with serving(server := MailServer()):
         assert "2 in a mail" == asyncio.run(send_mail(server.channel(), [evil, NOTIFICATION]))

@@ -11,7 +11,7 @@ from node.push.delivery import DeliveryResult, Replacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.pusher import Pusher
-from node.state.apply.push_targets import TARGET, describe_delivery
+from node.state.apply.push_targets import TARGET
 from node.state.machine import apply
 from node.state.model.command import (
     CastVotes,
@@ -26,6 +26,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import Target
 from node.state.state import Applied, Delivery, State
+from node.state.texts.problems import describe_delivery
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 

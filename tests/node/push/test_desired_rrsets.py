@@ -10,7 +10,7 @@ from node.health.service import Endpoint
 from node.push.delivery import plan_of, replacement, sentinel, sentinel_name
 from node.push.desired_rrsets import DesiredRRset, desired_rrsets, latest_change_index, too_large
 from node.push.schedule import assignment_order, has_failed, preferred_nodes
-from node.state.apply.push_targets import TARGET, describe_delivery
+from node.state.apply.push_targets import TARGET
 from node.state.model.command import (
     CastVotes,
     ChangeZone,
@@ -35,6 +35,7 @@ from node.state.model.command_types import (
 )
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Delivery, PushAttempt
+from node.state.texts.problems import describe_delivery
 from node.zone.name import from_text, to_text
 from node.zone.rrset import NS, SOA, RRset, make_rrset
 from node.zone.zone import HISTORY_DELTAS_MAX

@@ -10,6 +10,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command import DeleteService, PutService
 from node.state.model.command_types import ControlPush, HoldPush
 from node.state.state import Accepted, Delivery, Refused
+from node.state.texts.problems import describe_delivery
 from node.zone.name import from_text
 from tests.node.push.memory_target import (
     NODES,
@@ -103,13 +104,15 @@ def test_released_hold_is_not_repeated():
     log = Log(PutService(service(*ADDRESSES)), TARGET.put(target()))
     hold = HoldPush("far", "ns1", log.state.index, ZONE, 3, 4)
     log.do(hold)
-    assert log.state.deliveries["far"].held.startswith("3 of 4 service records of example.org.")
+    assert describe_delivery(log.state.deliveries["far"], 1)[1].startswith(
+        "3 of 4 service records of example.org."
+    )
     refused = log.do(ControlPush("far", "refresh")).result
     assert isinstance(refused, Refused)
     assert refused.code == "precondition"
     log.do(ControlPush("far", "release"))
     assert isinstance(log.do(hold).result, Accepted)
-    assert "" == log.state.deliveries["far"].held
+    assert log.state.deliveries["far"].held is None
     assert isinstance(log.do(ControlPush("far", "release")).result, Refused)
 
 
@@ -135,7 +138,7 @@ def test_mass_withdrawal_waits_for_release():
                 lambda: server.rdatas(WWW, A) == addresses(*ADDRESSES), "the server has what was decided"
             )
             log.do(PutService(service(ADDRESSES[0])))
-            await until(lambda: log.state.deliveries["far"].held != "", "the target is held")
+            await until(lambda: log.state.deliveries["far"].held is not None, "the target is held")
             await asyncio.sleep(30)
             assert addresses(*ADDRESSES) == server.rdatas(WWW, A)
             assert "held" == state_of(team.pushers[NODES[0]])

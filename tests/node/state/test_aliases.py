@@ -39,6 +39,7 @@ from node.state.model.command_types import (
 from node.state.model.quota_types import DEFAULTS
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
 from node.state.state import Accepted, Refused, is_alias
+from node.state.texts.events import event_text
 from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
@@ -262,7 +263,7 @@ def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: 
     assert (True, 7, before) == (zone.get(SHOP, ALIAS).disabled, zone.serial, addresses(cluster))
     assert not cluster.state.services
     (event,) = [event for event in applied.changed.events if event.kind == "zone.aliases_disabled"]
-    assert "shop.example.org" in event.text
+    assert "shop.example.org" in event_text(event)
 
 
 def test_a_loop_does_not_prevent_promotion(cluster: Cluster) -> None:

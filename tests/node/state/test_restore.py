@@ -28,6 +28,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import LeaseRequest, PutRRset, ReportPush, Target
 from node.state.state import Accepted, Delivery, Refused, RemovedRecord, State
+from node.state.texts.events import event_text
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import SOA
@@ -265,7 +266,7 @@ def test_unknown_nodes_in_probe_from_are_removed() -> None:
     before.do(PutService(msgspec.structs.replace(service_, endpoints=(first, *others))))
     cluster = restore(before.state)
     assert all(each.probe_from == () for each in cluster.state.services[WWW].service.endpoints)
-    texts = [each.text for each in cluster.state.events.values() if each.kind == "restore.completed"]
+    texts = [event_text(event) for event in cluster.state.events.values() if event.kind == "restore.completed"]
     assert "removed from probe_from (not in this cluster): ns1" in texts[0]
 
 

@@ -7,6 +7,7 @@ from node.health.verdict import Rule
 from node.state.model.command import CastVotes, DeleteService, HealthVote, PutService
 from node.state.model.command_types import ApplySchedule, SetMaintenance, SetOverrides
 from node.state.state import Event
+from node.state.texts.events import event_text
 from tests.node.state.strategies import WWW, endpoint_keys
 from tests.support.state.services import ONE, THREE, TWO, ServiceCluster
 
@@ -24,10 +25,15 @@ def test_event_has_reason_for_withdrawal() -> None:
     cluster.do(CastVotes("n2", (HealthVote(WWW, ONE, False),)))
     assert "majority" == newest(cluster, "verdict.changed").data["rule"]
     event = newest(cluster, "service.records_changed")
-    assert f"{ONE} out (down); 2 addresses are in DNS" == event.text
-    assert {"service": "www.example.org.", "withdrawn": ONE} == event.data
+    assert f"{ONE} out (down); 2 addresses are in DNS" == event_text(event)
+    assert {
+        "service": "www.example.org.",
+        "withdrawn": ONE,
+        "withdrawn_reasons": "down",
+        "records_count": "2",
+    } == event.data
     cluster.do(SetOverrides(endpoint_keys(TWO), "drain", until_ms=9_000_000))
-    assert f"{TWO} out (drained); 1 address is in DNS" == newest(cluster, "service.records_changed").text
+    assert f"{TWO} out (drained); 1 address is in DNS" == event_text(newest(cluster, "service.records_changed"))
     assert "9000000" == newest(cluster, "endpoint.drained").data["until_ms"]
     cluster.do(SetOverrides(endpoint_keys(TWO), "up"))
     assert "drain" == newest(cluster, "endpoint.forced_up").data["before"]
@@ -39,7 +45,7 @@ def test_event_has_reason_for_withdrawal() -> None:
     event = newest(cluster, "service.records_changed")
     assert (
         f"{TWO} out (no longer an endpoint), {THREE} out (no longer an endpoint); no addresses are in DNS"
-        == event.text
+        == event_text(event)
     )
 
 
@@ -52,10 +58,10 @@ def test_event_has_changes_of_definition() -> None:
     event = newest(cluster, "service.changed")
     assert (
         f"rule majority -> any, ttl 5 -> 7; 192.0.2.9 added; {THREE} removed; {ONE}: weight 1 -> 3"
-        == event.text
+        == event_text(event)
     )
     cluster.do(PutService(msgspec.structs.replace(other, endpoints=endpoints[::-1])))
-    assert "order of endpoints" == newest(cluster, "service.changed").text
+    assert "order of endpoints" == event_text(newest(cluster, "service.changed"))
     many = tuple(Endpoint(f"192.0.2.{number}") for number in range(10, 20))
     cluster.do(PutService(msgspec.structs.replace(other, endpoints=many)))
-    assert "and 6 more added" in newest(cluster, "service.changed").text
+    assert "and 6 more added" in event_text(newest(cluster, "service.changed"))

@@ -4,7 +4,7 @@ import pytest
 
 from node.health.flap_damping import Failback, FlapLimit, changes_within
 from node.state.apply.overrides import due_services
-from node.state.apply.push_targets import TARGET, describe_delivery
+from node.state.apply.push_targets import TARGET
 from node.state.apply.signing_time import DOUBT_S
 from node.state.apply.tokens import TOKEN, has_future_tokens
 from node.state.model.command import ChangeZone, PutZone
@@ -23,6 +23,7 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.state import Refused, State
+from node.state.texts.problems import describe_delivery
 from node.zone.dnssec.signer import VALIDITY_S
 from node.zone.name import from_text
 from node.zone.rrset import CDS, DS, RRSIG

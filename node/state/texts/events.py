@@ -1,0 +1,441 @@
+"""The text of each kind of event, such as ``up -> down (2 of 3 nodes: HTTP 503)``.
+
+It stands beside the event's kind and subject in responses, notifications and logs.
+"""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+from node.health.hosts import KEEP_MS
+from node.state.apply.health_evaluation import LISTED_MAX, describe_field_change
+from node.state.apply.overrides import OVERRIDE_TEXTS
+from node.state.apply.signing import format_minute
+from node.state.model.command_types import RecordFailure
+from node.state.state import Event, EventValues, MassWithdrawal
+from node.state.texts.problems import (
+    ISOLATED,
+    describe_host_problem,
+    describe_transfer_problem,
+    describe_withdrawal,
+    failures_text,
+)
+from node.util.text import pluralize
+from node.zone.name import from_text
+from node.zone.rrset import type_from_text
+
+CHANGES_CHARACTERS_MAX = 400
+
+Values = Mapping[str, str]
+"""``Event.data``, and ``subject``. Events leave out empty values, so read those that can be empty with ``get``."""
+Template = str | Callable[[Values], str]
+"""A text for ``str.format_map``, or a function."""
+BAD_VALUES = (LookupError, ValueError, OverflowError, OSError)
+"""What a template raises for missing or unexpected values; ``datetime`` raises the last two."""
+
+
+def event_text(event: Event | EventValues) -> str:
+    """Return the text of an event, which may be empty.
+
+    An event of another version or from a backup may have an unknown kind or other values. Its values are listed then.
+    """
+    text = None
+    if event.kind in TEXTS:
+        with suppress(*BAD_VALUES):
+            text = fill(TEXTS[event.kind], {"subject": event.subject, **event.data})
+    if text is None:
+        return ", ".join(f"{key} {value}" for key, value in event.data.items())
+    return f"{text}, after {event.data['omitted']} more such events" if "omitted" in event.data else text
+
+
+def fill(template: Template, values: Values) -> str:
+    """Return the text of a template. Raises one of ``BAD_VALUES``."""
+    return template.format_map(values) if isinstance(template, str) else template(values)
+
+
+def _optional(key: str) -> Template:
+    return lambda values: values.get(key, "")
+
+
+def _count(values: Values, key: str, noun: str) -> str:
+    return pluralize(int(values[key]), noun)
+
+
+def _commas(values: Values, key: str) -> str:
+    return ", ".join(values.get(key, "").split())
+
+
+def _first_of(texts: list[str], count: int) -> str:
+    """Return ``a, b, c, d and 3 more``."""
+    more = count - LISTED_MAX
+    return ", ".join(texts[:LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def _listed(values: Values, key: str) -> str:
+    """Return a list that ``list_values`` stored."""
+    return _first_of(values.get(key, "").split(), int(values.get(f"{key}_count", 0)))
+
+
+def _join(*parts: str) -> str:
+    return "; ".join(filter(None, parts))
+
+
+def _seconds(values: Values, key: str) -> str:
+    return f"{int(values[key]) / 1000:g} s"
+
+
+# --- services ---------------------------------------------------------------------------------------
+
+
+def verdict_evidence(values: Values) -> str:
+    """Return why a verdict changed, such as ``2 of 3 nodes: HTTP 503``; empty if the values do not say it."""
+    if "cause" in values:
+        causes = {"no_check": "it has no check", "service_down": "all its endpoints are down"}
+        return causes.get(values["cause"]) or describe_host_problem(values.get("problem", values["cause"]))
+    if "votes" not in values or "voters" not in values:
+        return ""
+    return _with_evidence(f"{values['votes']} of {values['voters']} nodes", values)
+
+
+def _with_evidence(text: str, values: Values) -> str:
+    return f"{text}: {values['evidence']}" if "evidence" in values else text
+
+
+def _verdict_changed(values: Values) -> str:
+    change, evidence = f"{values['before']} -> {values['after']}", verdict_evidence(values)
+    return f"{change} ({evidence})" if evidence else change
+
+
+def _vote_withdrawn(values: Values) -> str:
+    what = f"withdrew its vote {values['before']}" if "before" in values else "cannot check it"
+    return _with_evidence(f"{values['node']} {what}", values)
+
+
+def _votes_cleared(values: Values) -> str:
+    return (
+        f"{values.get('why', ISOLATED)}; its votes on {_count(values, 'services', 'service')} no longer count"
+    )
+
+
+def _field_changes(values: Values, endpoint: str = "") -> str:
+    """Return the fields that ``field_values`` stored for the object itself, or for one of its endpoints."""
+    changes = []
+    for key, before in values.items():
+        if key.startswith("before."):
+            name = key.removeprefix("before.")
+            owner, _, field = name.rpartition("/")
+            if owner == endpoint:
+                changes.append(describe_field_change(field, before, values[f"after.{name}"]))
+    return ", ".join(changes)
+
+
+def _service_changed(values: Values) -> str:
+    changed = [f"{address}: {_field_changes(values, address)}" for address in values.get("changed", "").split()]
+    text = _join(
+        _field_changes(values),
+        *(f"{_listed(values, key)} {key}" for key in ("added", "removed") if key in values),
+        _first_of(changed, int(values.get("changed_count", 0))),
+    )
+    return text[:CHANGES_CHARACTERS_MAX] or "order of endpoints"
+
+
+def _service_deleted(values: Values) -> str:
+    if "kept" in values:
+        return f"its addresses stay as records: {_listed(values, 'kept')}"
+    return "the service and its records"
+
+
+def _moved(values: Values, key: str, direction: str) -> str:
+    """Return ``192.0.2.1 out (down)``."""
+    addresses, reasons = values.get(key, "").split(), values.get(f"{key}_reasons", "").split(",")
+    words = {"removed": "no longer an endpoint"}
+    pairs = zip(addresses, reasons, strict=False)
+    texts = [f"{address} {direction} ({words.get(reason, reason)})" for address, reason in pairs]
+    return _first_of(texts, len(addresses))
+
+
+def _records_changed(values: Values) -> str:
+    count = int(values["records_count"])
+    if values.get("answer") == "cname":
+        records = f"the CNAME points to {values['records']}" if count else "no CNAME is in DNS"
+    else:
+        records = "1 address is in DNS" if count == 1 else f"{count or 'no'} addresses are in DNS"
+        records += f": {_listed(values, 'records')}" if "records" in values else ""
+    ttl = f"ttl {values['ttl_before']} -> {values['ttl']}" if "ttl_before" in values else ""
+    return _join(_moved(values, "withdrawn", "out"), _moved(values, "published", "in"), ttl, records)
+
+
+def _hold_started(values: Values) -> str:
+    if values["hold"] == "flapping":
+        times = f"{values['changes']} times within {_seconds(values, 'per_ms')}"
+        return f"up and down {times}: not published until it has been stable for {_seconds(values, 'wait_ms')}"
+    if "wait_ms" in values:
+        return f"up again: published after {_seconds(values, 'wait_ms')}"
+    return "up again: waiting for a manual failback"
+
+
+def _hold_ended(values: Values) -> str:
+    return f"hold ended by {values['cause']}" if "cause" in values else "published: no better endpoint is left"
+
+
+def _override_cleared(values: Values) -> str:
+    words: dict[str, str] = dict(OVERRIDE_TEXTS.items())
+    return f"no longer {words[values['before']]}"
+
+
+def _maintenance_ended(values: Values) -> str:
+    return f"maintenance ended; down: {values['down']}" if "down" in values else "maintenance ended"
+
+
+def _unresolved(values: Values) -> str:
+    kept = f"its last addresses stay for {KEEP_MS // 60_000} minutes" if "addresses" in values else ""
+    return _join(describe_host_problem(values["problem"]), kept)
+
+
+def _host_addresses(values: Values) -> str:
+    return _listed(values, "addresses") or "no address"
+
+
+def _resolved(values: Values) -> str:
+    is_removed = values.get("cause") == "removed"
+    return "it is no longer used" if is_removed else f"it resolves again: {_host_addresses(values)}"
+
+
+# --- zones ------------------------------------------------------------------------------------------
+
+
+def _zone_imported(values: Values) -> str:
+    if "rrsets" not in values:
+        return f"serial {values['serial']}, from the primary"
+    return f"serial {values['serial']}, {values['rrsets_before']} -> {_count(values, 'rrsets', 'RRset')}"
+
+
+def _transfer_problem(values: Values) -> str:
+    return describe_transfer_problem(values.get("problem", ""))
+
+
+def _leased(values: Values) -> str:
+    if "type" not in values:
+        return f"everything at and below {values['name']}"
+    return f"{values['name']} {values['type']} {values.get('rdata', '')}".rstrip()
+
+
+_SIGNING_STEPS = {
+    "signing": "the zone is being signed",
+    "signed": "the zone is signed",
+    "add-signatures": "a key of the new algorithm signs the zone, too",
+    "spread-signatures": "the zone has signatures of both algorithms",
+    "withdraw-key": "the key of the old algorithm is no longer published",
+    "publish": "the new key is published",
+    "replace-ds": "the DS in the parent zone must be replaced",
+    "resign": "the new key signs the zone",
+    "retire": "the old key is no longer used",
+    "withdraw-ds": "the DS must be removed from the parent zone",
+    "unsign": "the signatures are being removed",
+}
+
+
+def _step_changed(values: Values) -> str:
+    parts = [_SIGNING_STEPS[values["step"]]]
+    if "next_s" in values:
+        parts.append(f"next step on {format_minute(int(values['next_s']))}")
+    if "missing_ds" in values:
+        parts.append(f"resolvers reject it until the parent zone has a DS for the key {values['missing_ds']}")
+    return _join(*parts)
+
+
+def _time_set_back(values: Values) -> str:
+    before, after = format_minute(int(values["before_s"])), format_minute(int(values["after_s"]))
+    return f"the clock went back from {before} to {after}; signatures from the future are replaced"
+
+
+# --- the cluster ------------------------------------------------------------------------------------
+
+
+def _failed_on_node(values: Values) -> str:
+    return f"{values.get('node', '')}: {values.get('detail', '')}"
+
+
+def _push_held(values: Values) -> str:
+    zone = from_text(values["held_zone"])
+    return describe_withdrawal(MassWithdrawal(zone, int(values["withdrawn"]), int(values["total"])))
+
+
+def _push_partially_failed(values: Values) -> str:
+    zone = from_text(values["failed_zone"])
+    name, type_ = (from_text(values["name"]), type_from_text(values["type"])) if "type" in values else (zone, 0)
+    failure = RecordFailure(zone, name, type_, values.get("code", ""), values.get("detail", ""))
+    return failures_text(failure, int(values["failed"]))
+
+
+def _target_changed(values: Values) -> str:
+    return "it has a new token" if values.get("changed") == "token" else values.get("server", "")
+
+
+def _restored(values: Values) -> str:
+    counts = (
+        _count(values, "zones", "zone"),
+        _count(values, "services", "service"),
+        _count(values, "targets", "push target"),
+    )
+    lost = _commas(values, "unknown_nodes")
+    return _join(
+        f"{values.get('source', '')}: {', '.join(counts)}",
+        lost and f"removed from probe_from (not in this cluster): {lost}",
+    )
+
+
+def _user_changed(values: Values) -> str:
+    factors = {"set": "new second factor", "removed": "second factor removed", "": ""}
+    password = "new password" if "password_changed" in values else ""
+    return _join(values.get("scopes", ""), password, factors[values.get("second_factor", "")])
+
+
+def _client_class(values: Values) -> str:
+    return _count(values, "networks", "own network") + (
+        f", sites {values['sites']}" if "sites" in values else ""
+    )
+
+
+def _join_token(values: Values) -> str:
+    return f"to replace {values['replaces']}" if "replaces" in values else f"for a new {values['role']}"
+
+
+def _quota(values: Values) -> str:
+    return ", ".join(f"{key[6:]} {limit}" for key, limit in values.items() if key.startswith("limit."))
+
+
+def _setting(values: Values) -> str:
+    if values.get("change") == "removed":
+        return "removed"
+    if values["subject"] == "settings":
+        return f"also notify {_commas(values, 'also_notify') or 'nobody'}"[:200]
+    return values.get("issuer", "for single sign-on")
+
+
+# An alarm has a ``code``. The event ``node.down`` of the log has none, but the text of that alarm.
+def _node_down(values: Values) -> str:
+    detail = values.get("detail", "")
+    return f"{values['subject']} is down: {detail}" if "code" in values else detail
+
+
+def _node_up(values: Values) -> str:
+    return f"{values['subject']} is back" if "code" in values else values.get("detail", "")
+
+
+def _missed(values: Values) -> str:
+    verb = "was" if values["dropped"] == "1" else "were"
+    return f"{_count(values, 'dropped', 'event')} {verb} dropped before they could be sent"
+
+
+def _plain_object(noun: str, template: Template) -> dict[str, Template]:
+    return {f"{noun}.{verb}": template for verb in ("created", "changed")}
+
+
+_REVOKED = "it can no longer be used"
+
+TEXTS: dict[str, Template] = {
+    "vote.cast": lambda values: _with_evidence(f"{values['node']} {values['vote']}", values),
+    "vote.withdrawn": _vote_withdrawn,
+    "verdict.changed": _verdict_changed,
+    "service.created": lambda values: _count(values, "endpoints", "endpoint"),
+    "service.changed": _service_changed,
+    "service.deleted": _service_deleted,
+    "service.records_changed": _records_changed,
+    "service.down": "every endpoint is down",
+    "service.up": "an endpoint is up again",
+    "service.fail_open_started": "too many endpoints are down: all stay published",
+    "service.fail_open_ended": "health checks decide again which endpoints are published",
+    "endpoint.drained": OVERRIDE_TEXTS["drain"],
+    "endpoint.forced_up": OVERRIDE_TEXTS["up"],
+    "endpoint.forced_down": OVERRIDE_TEXTS["down"],
+    "endpoint.override_cleared": _override_cleared,
+    "endpoint.hold_started": _hold_started,
+    "endpoint.hold_ended": _hold_ended,
+    "endpoint.unresolved": _unresolved,
+    "endpoint.resolved": _resolved,
+    "endpoint.addresses_changed": _host_addresses,
+    "maintenance.scheduled": "maintenance scheduled",
+    "maintenance.started": "maintenance started",
+    "maintenance.ended": _maintenance_ended,
+    # Zones
+    "zone.created": "serial {serial}",
+    "zone.changed": "serial {serial}",
+    "zone.deleted": "the zone and all its records",
+    "zone.imported": _zone_imported,
+    "zone.metadata_changed": _optional("keys"),
+    "zone.serial_policy_changed": "serial policy {policy}",
+    "zone.aliases_disabled": lambda values: (
+        f"{_listed(values, 'names')}: enable each ALIAS to see why it cannot work"
+    ),
+    "zone.primaries_changed": "{primaries}",
+    "zone.promoted": "serial {serial}",
+    "zone.refreshed": "serial {serial}",
+    "zone.refresh_failed": _transfer_problem,
+    "zone.expired": lambda values: f"no refresh for {values['expire_s']} s: {_transfer_problem(values)}",
+    "import.expired": "the import was not finished; parts received: {parts}",
+    "lease.granted": lambda values: f"{_leased(values)} for {values['ttl_s']} s",
+    "lease.expired": _leased,
+    "dnssec.step_changed": _step_changed,
+    "dnssec.ds_seen": lambda values: f"the parent zone has a DS for the key {_commas(values, 'tags')}",
+    "dnssec.ds_missing": "the parent zone has no DS for this zone",
+    "dnssec.time_set_back": _time_set_back,
+    "dnssec.unsigned": "the signatures have been removed",
+    **_plain_object("catalog", "zones {zones}"),
+    "catalog.deleted": "zones {zones}",
+    **_plain_object("class", _client_class),
+    "class.deleted": _client_class,
+    "class.map_loaded": _optional("source"),
+    "class.map_deleted": _optional("source"),
+    "class.records_changed": "{type} for {client_class}",
+    # Pushes and notifications
+    "target.created": _optional("server"),
+    "target.changed": _target_changed,
+    "target.deleted": "its records stay on the server",
+    "push.succeeded": lambda values: f"{values.get('node', '')} pushed all changes",
+    "push.failed": _failed_on_node,
+    "push.partially_failed": _push_partially_failed,
+    "push.held": _push_held,
+    "push.paused": "no pushes until it is resumed",
+    "push.resumed": "changes are pushed again",
+    "push.refreshed": "all records are compared and repaired",
+    "push.released": "the held push continues",
+    **_plain_object("receiver", _optional("about")),
+    "receiver.deleted": _optional("about"),
+    "notification.failed": _failed_on_node,
+    "notification.abandoned": _optional("detail"),
+    "notification.test": _optional("detail"),
+    "events.missed": _missed,
+    "problem.started": _optional("detail"),
+    "problem.ended": "resolved: {detail}",
+    "quorum.lost": _optional("detail"),
+    "quorum.restored": "the quorum is back; writes and failover work again",
+    # Nodes and settings
+    "cluster.seeded": lambda values: f"{_count(values, 'nodes_count', 'node')}: {values.get('nodes', '')}",
+    "cluster.format_raised": "the cluster has format {format}",
+    "cluster.defaults_changed": lambda values: _field_changes(values)[:CHANGES_CHARACTERS_MAX],
+    "restore.started": _optional("source"),
+    "restore.completed": _restored,
+    "node.added": "{node} joined as a {role}",
+    "node.role_changed": "{node} changed from {before} to {role}",
+    "node.address_changed": "{node} has the new address {address}",
+    "node.removed": "{node} left the cluster",
+    "node.votes_cleared": _votes_cleared,
+    "node.down": _node_down,
+    "node.up": _node_up,
+    "settings.changed": _setting,
+    **_plain_object("quota", _quota),
+    "quota.deleted": "the defaults apply",
+    # Access
+    **_plain_object("user", _user_changed),
+    "user.deleted": "all sessions and tokens of the user have ended",
+    "user.logged_in": "",
+    "user.logged_out": lambda values: "all sessions" if values.get("sessions") == "all" else "",
+    **_plain_object("token", _optional("scopes")),
+    "token.revoked": _REVOKED,
+    **_plain_object("join-token", _join_token),
+    "join-token.used": "by {node} at {address}",
+    "join-token.revoked": _REVOKED,
+    **_plain_object("tsig", _optional("about")),
+    "tsig.deleted": _optional("about"),
+}
+"""The text of each kind of event."""

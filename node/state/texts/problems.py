@@ -1,0 +1,73 @@
+"""The words for the problems of host names, secondary zones and push targets."""
+
+from node.health.hosts import LEVELS_MAX, NO_ADDRESS
+from node.state.apply.hosts import TOO_DEEP
+from node.state.apply.secondary_zones import OVERDUE
+from node.state.host_targets import CNAME_LOOP, CNAMES_MAX, NOT_SERVED
+from node.state.model.command_types import RecordFailure
+from node.state.state import Delivery, MassWithdrawal
+from node.state.terms import DeliveryWord
+from node.zone.name import to_text
+from node.zone.rrset import type_to_text
+
+ISOLATED = "no endpoint answers"
+"""The reason why a node clears its own votes. A leader that clears those of another node gives a reason."""
+_HOST_PROBLEMS = {
+    NO_ADDRESS: "it does not exist or has no address",
+    NOT_SERVED: "its zone is not served",
+    CNAME_LOOP: f"its CNAMEs form a loop or a chain of more than {CNAMES_MAX}",
+    TOO_DEEP: f"it leads into a loop, or through more than {LEVELS_MAX} levels of services and ALIAS records",
+}
+_RECORDS_FORGOTTEN = (
+    "too many records were deleted while the target was unreachable, and it may still have some; "
+    "create the zone there again, then: qdns push refresh"
+)
+
+
+def describe_host_problem(problem: str) -> str:
+    """Return the words for ``HostState.problem``, which is a code or what a voter reported."""
+    return _HOST_PROBLEMS.get(problem, problem)
+
+
+def describe_transfer_problem(problem: str) -> str:
+    """Return the words for ``SecondaryState.problem``, which is a code or what the leader reported."""
+    return "no transfer finished in time" if problem == OVERDUE else problem
+
+
+def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[DeliveryWord, str]:
+    """Return a target's state in one word, with details."""
+    latest = max((attempt for _, attempt in delivery.attempts), key=lambda attempt: attempt.at_ms, default=None)
+    detail = latest.detail if latest is not None else ""
+    if delivery.held:
+        return "held", describe_withdrawal(delivery.held)
+    if delivery.paused:
+        return "paused", ""
+    if not desired_index:
+        return "idle", ""
+    if delivery.applied_index < desired_index:
+        failing = latest is not None and not latest.ok and latest.index > delivery.applied_index
+        return "failing" if failing else "behind", detail
+    if delivery.failed:
+        return "partial", failures_text(delivery.failures[0], delivery.failed)
+    return ("partial", _RECORDS_FORGOTTEN) if delivery.forgotten else ("synced", detail)
+
+
+def describe_withdrawal(withdrawal: MassWithdrawal) -> str:
+    """Return why a push is held."""
+    records = f"{withdrawal.withdrawn} of {withdrawal.total} service records of {to_text(withdrawal.zone)}"
+    return f"{records} were withdrawn within a minute"
+
+
+def failures_text(first: RecordFailure, failed: int) -> str:
+    """Return a sentence about the records that a target refused."""
+    more = f"; {failed - 1} more" if failed > 1 else ""
+    return f"not delivered: {failure_text(first)}{more}"
+
+
+def failure_text(failure: RecordFailure) -> str:
+    """Return ``www.example.org A: the reason``."""
+    if failure.type:
+        what = f"{to_text(failure.name)} {type_to_text(failure.type)}"
+    else:
+        what = f"zone {to_text(failure.zone)}"
+    return f"{what}: {failure.detail or failure.code}"

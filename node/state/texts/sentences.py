@@ -1,0 +1,130 @@
+"""Events and the requests of audit entries as whole sentences, such as "admin added a TXT record to example.org"."""
+
+from contextlib import suppress
+
+from node.state.all_kinds import KINDS
+from node.state.changes.audit import RecordPair, read_changes
+from node.state.state import AuditEntry, Event, EventValues
+from node.state.texts.events import BAD_VALUES, Template, Values, event_text, fill
+from node.util.text import pluralize
+from node.zone.name import plain
+from node.zone.rrset import type_to_text
+
+CHANGES_BYTES_MAX = 16_384
+"""The records of a larger change, such as an import, are not described: reading them would make a page slow."""
+
+
+def _verdict(values: Values) -> str:
+    is_recovery = (values["before"], values["after"]) == ("down", "up")
+    return f"{values['owner']}: {values['address']} is {'up again' if is_recovery else values['after']}"
+
+
+def _import(values: Values) -> str:
+    count = int(values.get("zones", 1))
+    return f"{values['actor']} imported {values['name'] if count == 1 else pluralize(count, 'zone')}"
+
+
+def _setting(values: Values) -> str:
+    verb = "removed" if values.get("change") == "removed" else "changed"
+    return f"{values['actor']} {verb} the {KINDS[values['name']].noun}"
+
+
+_SENTENCES: dict[str, Template] = {
+    "verdict.changed": _verdict,
+    "cluster.seeded": "The cluster was created with {text}",
+    "cluster.defaults_changed": "{actor} changed the health check defaults",
+    "settings.changed": _setting,
+    "dnssec.step_changed": "DNSSEC of {name}: {text}",
+    "dnssec.ds_seen": "DNSSEC of {name}: {text}",
+    "dnssec.ds_missing": "DNSSEC of {name}: {text}",
+    "dnssec.unsigned": "{name} is no longer signed",
+    "node.added": "{text}",
+    "node.role_changed": "{text}",
+    "node.address_changed": "{text}",
+    "service.down": "{name} has no healthy endpoint",
+    "service.up": "{name} has a healthy endpoint again",
+    "service.fail_open_started": "{name} has too few healthy endpoints, so all stay in DNS",
+    "service.fail_open_ended": "{name} has enough healthy endpoints again",
+    "push.failed": "The push to {name} failed: {text}",
+    "notification.failed": "A notification to {name} failed: {text}",
+    "zone.imported": _import,
+    "zone.changed": "{actor} changed {name}",
+    "endpoint.drained": "{actor} drained {name}",
+    "endpoint.forced_up": "{actor} forced {name} up",
+    "endpoint.forced_down": "{actor} forced {name} down",
+    "endpoint.override_cleared": "{actor} cleared the override of {name}",
+    "maintenance.started": "{actor} started maintenance of {name}",
+    "maintenance.scheduled": "{actor} scheduled maintenance of {name}",
+    "maintenance.ended": "{actor} ended maintenance of {name}",
+    # Only requests have these kinds.
+    "change.undone": "{actor} undid the change at index {undone}",
+    "configuration.applied": "{actor} applied a configuration file",
+    "service.converted": "{actor} turned the records of {name} into a service",
+    "dnssec.signing_started": "{actor} signed the zone {name}",
+    "dnssec.roll_started": "{actor} started to replace the key of {name}",
+    "dnssec.unsigning_started": "{actor} started to remove the signatures of {name}",
+}
+_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "paused", "resumed", "promoted")
+_NOUNS = {
+    "target": "push target",
+    "tsig": "TSIG key",
+    "class": "client class",
+    "receiver": "notification receiver",
+}
+_TYPES_AFTER_AN = "AEFHILMNORSX"
+"""Letters whose names start with a vowel: "an MX record"."""
+
+
+def describe_event(event: Event) -> str:
+    """Return a sentence without a full stop."""
+    return _describe(event, event.actor)
+
+
+def describe_request(entry: AuditEntry) -> str:
+    """Return what the author of an audit entry asked for, as a sentence without a full stop."""
+    request = entry.request
+    if request.kind == "zone.changed" and len(entry.changes) <= CHANGES_BYTES_MAX:
+        changes = read_changes(entry)
+        # The changes may have zones and objects, too. Then the records alone would tell only a part.
+        if changes.records and ("more" not in request.data or not (changes.zones or changes.objects)):
+            return f"{entry.actor} {_describe_records(changes.records)}"
+    sentence, more = _describe(request, entry.actor), request.data.get("more")
+    if more is None:
+        return sentence
+    return f"{sentence}, and made {more} more {'change' if more == '1' else 'changes'}"
+
+
+def _describe(event: Event | EventValues, actor: str) -> str:
+    owner, _, address = event.subject.partition(" ")
+    owner = owner.removesuffix(".")
+    name = f"{address} of {owner}" if address else owner
+    text, author = event_text(event), actor or "The cluster"
+    if event.kind in _SENTENCES:
+        values = {**event.data, "actor": author, "name": name, "owner": owner, "address": address, "text": text}
+        with suppress(*BAD_VALUES):
+            return fill(_SENTENCES[event.kind], values)
+    noun, _, verb = event.kind.partition(".")
+    if verb in _PLAIN_VERBS:
+        return f"{author} {verb} the {_NOUNS.get(noun, noun)} {name}"
+    detail = text or event.kind.replace(".", " ").replace("_", " ")
+    return f"{name}: {detail}" + (f" (by {actor})" if actor else "")
+
+
+def _describe_records(pairs: tuple[RecordPair, ...]) -> str:
+    added, removed, changed, types = 0, 0, 0, set()
+    for _, before, after in pairs:
+        old, new = set(before.rdatas if before else ()), set(after.rdatas if after else ())
+        added, removed = added + len(new - old), removed + len(old - new)
+        changed += len(new) if old == new else 0
+        types |= {type_to_text(rrset.type) for rrset in (before, after) if rrset is not None}
+    zones = {zone for zone, _, _ in pairs}
+    place = plain(pairs[0][0]) if len(zones) == 1 else f"{len(zones)} zones"
+    count = max(1, max(added, removed) + changed)
+    noun = f"{min(types)} record" if len(types) == 1 else "record"
+    article = "an" if noun[0] in _TYPES_AFTER_AN else "a"
+    records = f"{article} {noun}" if count == 1 else pluralize(count, noun)
+    if added and not removed and not changed:
+        return f"added {records} to {place}"
+    if removed and not added and not changed:
+        return f"deleted {records} from {place}"
+    return f"changed {records} in {place}"

@@ -308,7 +308,7 @@ def _setting(values: Values) -> str:
     if values.get("change") == "removed":
         return "removed"
     if values["subject"] == "settings":
-        return f"also notify {_commas(values, 'also_notify') or 'nobody'}"[:200]
+        return f"also notify {values.get('also_notify', 'nobody')}"
     return values.get("issuer", "for single sign-on")
 
 

@@ -26,6 +26,7 @@ from node.state.state import (
     find_publisher,
     published_addresses,
 )
+from node.state.texts.events import event_text
 from node.zone.name import Name, from_text, iter_ancestors, plain
 from node.zone.rrset import AAAA, CNAME, A
 
@@ -107,7 +108,7 @@ def unresolved_warnings(state: State, identity: Identity, index: int) -> list[st
             break
         if event.index == index and event.kind == "endpoint.unresolved":
             service = event.data["service"].removesuffix(".")
-            warnings.append(f"{service} points to {event.data['endpoint']}: {event.text}")
+            warnings.append(f"{service} points to {event.data['endpoint']}: {event_text(event)}")
     return warnings[::-1]
 
 

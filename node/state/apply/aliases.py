@@ -14,7 +14,7 @@ import msgspec
 from node.health.service import TTL_MAX, Alias, canonical_endpoint, is_host_name
 from node.state.apply import hosts, quotas, services
 from node.state.apply.health_evaluation import (
-    format_some,
+    list_values,
     owned_values,
     remember_removed,
     with_retired,
@@ -148,10 +148,8 @@ def _disable(draft: Draft, apex: Name, aliases: list[RRset]) -> None:
         draft.with_serial(after, zone.serial, tuple(zone.history)), {alias.name for alias in aliases}
     )
     draft.changed_alias_records.clear()
-    text, names = to_text(apex), format_some([plain(alias.name) for alias in aliases])
-    draft.add_event(
-        "zone.aliases_disabled", text, f"{names}: enable each ALIAS to see why it cannot work", zone=text
-    )
+    text, names = to_text(apex), list_values("names", [plain(alias.name) for alias in aliases])
+    draft.add_event("zone.aliases_disabled", text, zone=text, **names)
 
 
 def _delete_alias(draft: Draft, apex: Name, name: Name) -> None:

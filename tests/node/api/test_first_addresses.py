@@ -53,7 +53,7 @@ def test_service_that_replaces_an_alias_has_addresses_at_once(
 ) -> None:
     resolver.put(LB, "192.0.2.1")
     assert api.put(
-        "/v1/zones/example.org/rrsets/app.example.org/ALIAS", json={"ttl": 60, "records": [f"{LB}."]}
+        "/v1/zones/example.org/rrsets/app.example.org/ALIAS", json={"ttl": 60, "rdatas": [LB]}
     ).is_success
     assert api.put(f"{APP_PATH}?replace_records=true", json=body()).is_success
     assert (True, False) == (APP in cluster.state.services, APP in cluster.state.aliases)

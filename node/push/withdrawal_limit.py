@@ -22,7 +22,7 @@ Record = tuple[Name, int, bytes]
 
 
 @dataclass(frozen=True, slots=True)
-class MassWithdrawal:
+class SuspectWithdrawal:
     """Most of a zone's service records are gone."""
 
     zone: Name
@@ -61,7 +61,9 @@ class Withdrawals:
             if service_state is not None:
                 self._update(service_state.service.zone, fqdn, _published_records(service_state), now_s)
 
-    def check_zone(self, zone: Name, percent_max: int, since_index: int, now_s: float) -> MassWithdrawal | None:
+    def check_zone(
+        self, zone: Name, percent_max: int, since_index: int, now_s: float
+    ) -> SuspectWithdrawal | None:
         """Return the zone's withdrawals after ``since_index`` if they exceed the share, else None."""
         records_of_zone = self._zones.get(zone)
         if records_of_zone is None or percent_max >= 100:
@@ -76,9 +78,9 @@ class Withdrawals:
         total = withdrawn + sum(len(records) for records in records_of_zone.published.values())
         if total < RECORDS_MIN or withdrawn * 100 <= total * percent_max:
             return None
-        return MassWithdrawal(zone, withdrawn, total, self._index)
+        return SuspectWithdrawal(zone, withdrawn, total, self._index)
 
-    def find(self, state: State, target: Target, now_s: float) -> MassWithdrawal | None:
+    def find(self, state: State, target: Target, now_s: float) -> SuspectWithdrawal | None:
         """Return the first mass withdrawal in the target's zones, or None."""
         since_index = state.deliveries.get(target.name, Delivery()).released_index
         for zone in filter(target.covers, sorted(self._zones)):

@@ -9,7 +9,7 @@ import pytest
 from node.certificates.files import CertificateFiles
 from node.certificates.issuing import create_ca, issue_server_certificate
 from node.certificates.server import Certificate
-from node.util import certificate_expiry
+from node.certificates import expiry
 from node.util.faults import Faults
 
 
@@ -23,10 +23,10 @@ def test_end_of_a_certificate_is_a_fault(
     files.cert.write_bytes(pair.certificate)
     files.key.write_bytes(pair.key)
     faults = Faults()
-    monkeypatch.setattr(certificate_expiry, "faults", faults)
+    monkeypatch.setattr(expiry, "faults", faults)
 
     async def look_once() -> None:
-        task = asyncio.create_task(certificate_expiry.watch_expiry(Certificate(files)))
+        task = asyncio.create_task(expiry.watch_expiry(Certificate(files)))
         await asyncio.sleep(0)
         task.cancel()
 

@@ -46,7 +46,13 @@ def _render_problem(problem: Problem, _state: State) -> Response:
 
 
 @Route(
-    "GET", "/nic/update", "records:write", render_problem=_render_problem, documented=False, is_get_write=True
+    "GET",
+    "/nic/update",
+    "records:write",
+    render_problem=_render_problem,
+    documented=False,
+    is_get_write=True,
+    accepts_zone_scopes=True,
 )
 def update_hosts(context: ApiContext, request: Request) -> Response | Proposal:
     """Set the addresses of host names, in one log entry."""

@@ -72,7 +72,7 @@ class WebhookChanges(Body, rename="camel"):
     delete: list[WebhookRRset] | None = None
 
 
-def _route(method: str, path: str) -> Route:
+def _route(method: str, path: str, *, accepts_zone_scopes: bool = False) -> Route:
     bytes_max = ENTRY_BYTES_MAX if method == "POST" else None
     return Route(
         method,
@@ -81,6 +81,7 @@ def _route(method: str, path: str) -> Route:
         documented=False,
         body_bytes_max=bytes_max,
         render_problem=_render_problem,
+        accepts_zone_scopes=accepts_zone_scopes,
     )
 
 
@@ -92,13 +93,13 @@ def _render_problem(problem: Problem, _state: State) -> Response:
     return problem_response(problem)
 
 
-@_route("GET", "")
+@_route("GET", "", accepts_zone_scopes=True)
 def negotiate(_context: ApiContext, _request: Request) -> Response:
     """Return an empty domain filter: external-dns asks only at its start, and would miss new zones."""
     return Response(b"{}", media_type=MEDIA_TYPE)
 
 
-@_route("GET", "/records")
+@_route("GET", "/records", accepts_zone_scopes=True)
 def list_rrsets(context: ApiContext, request: Request) -> Reply:
     """List the RRsets that the client may change."""
     state = context.state()
@@ -114,7 +115,7 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     return compute_if_large(rrset_count, lambda: _list_response(encoded_rows()))
 
 
-@_route("POST", "/adjustendpoints")
+@_route("POST", "/adjustendpoints", accepts_zone_scopes=True)
 def adjust_rrsets(context: ApiContext, request: Request) -> Response:
     """Return the desired RRsets as they will be listed. Wrong ones stay as they are, so that a typo deletes nothing."""
     state, rows, problems = context.state(), [], []
@@ -138,7 +139,7 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
     return _list_response(rows)
 
 
-@_route("POST", "/records")
+@_route("POST", "/records", accepts_zone_scopes=True)
 def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
     """Apply all changes or none. Names outside of writable zones are ignored: ownership records of an apex can be there."""
     state, body = context.state(), read_model(WebhookChanges, request)

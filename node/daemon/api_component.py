@@ -12,6 +12,7 @@ from node.certificates.api import ApiCertificate, choose_by_server_name, report_
 from node.certificates.expiry import watch_expiry
 from node.certificates.files import BadCertificate
 from node.config.model import Config
+from node.daemon import outer_routes  # noqa: F401 (registers their routes)
 from node.daemon.settings import Secrets
 from node.monitoring.replication_history import RECORD_INTERVAL_S
 from node.util.tasks import start_task

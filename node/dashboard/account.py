@@ -24,7 +24,7 @@ from node.zone.dnssec.keys import CannotDecrypt, Keyring
 PATH = "/account"
 
 
-@page(PATH)
+@page(PATH, accepts_zone_scopes=True)
 def get_account(context: ApiContext, request: Request) -> Response:
     """Show the client's role, second factor and sessions."""
     identity, state = request.identity, context.state()
@@ -77,7 +77,8 @@ def _pending_purpose(context: ApiContext, request: Request) -> bytes:
     return f"totp {form_token(context, request)}".encode()
 
 
-@form(PATH, "read")
+# A stolen session must not use up the quota that its user needs to end it.
+@form(PATH, "read", accepts_zone_scopes=True, counts_for_quota=False)
 def post_account(context: ApiContext, request: Request) -> Reply:
     """Change the client's password or second factor, or end all sessions.
 

@@ -45,7 +45,7 @@ _TOPICS_OF_NOUNS = {
 _HEALTH_ENDINGS = (".up", ".down", "failed", "resolved", ".expired", ".abandoned", "_started", "_ended")
 
 
-@page("/activity")
+@page("/activity", accepts_zone_scopes=True)
 def get_activity(context: ApiContext, request: Request) -> Compute:
     """Show one sentence for each change or failure, newest first; with ``at`` what a log entry changed."""
     index = read_count(request, "at", 0)
@@ -99,7 +99,7 @@ def _can_undo(state: State, index: int) -> bool:
     return entry is not None and bool(entry.changes)
 
 
-@page("/activity/events")
+@page("/activity/events", accepts_zone_scopes=True)
 def get_events(context: ApiContext, request: Request) -> Compute:
     """Show all events, also votes and other routine, newest first."""
     return Compute(lambda: _events_page(context, request))

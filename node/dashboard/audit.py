@@ -42,7 +42,7 @@ _TIMES = {"since": "T00:00:00Z", "until": "T23:59:59.999Z"}
 """The form has only dates. These times make both days count in full."""
 
 
-@page("/audit")
+@page("/audit", accepts_zone_scopes=True)
 def get_audit(context: ApiContext, request: Request) -> Compute:
     """Show who changed what, when and why."""
     return Compute(lambda: _audit_page(context, request))
@@ -106,7 +106,7 @@ def get_verification(context: ApiContext, request: Request) -> Compute:
     return Compute(lambda: _audit_page(context, request, verify_hashes(context.state().audit, "")))
 
 
-@page("/audit/export")
+@page("/audit/export", accepts_zone_scopes=True)
 def get_export(context: ApiContext, request: Request) -> Download:
     """Download all entries that the filters select, one JSON object on each line."""
     state, query = context.state(), _read_filters(request)[1]
@@ -123,7 +123,7 @@ def get_export(context: ApiContext, request: Request) -> Download:
     return Download(lines, "application/jsonl", "audit.jsonl", state.index, request.identity.name)
 
 
-@page("/undo/{index}")
+@page("/undo/{index}", accepts_zone_scopes=True)
 def get_undo(context: ApiContext, request: Request) -> Compute:
     """Show what an undo would change."""
     return Compute(lambda: _undo_page(context, request), kind="past")
@@ -143,7 +143,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@form("/undo/{index}", "read", is_heavy=True)
+@form("/undo/{index}", "read", is_heavy=True, accepts_zone_scopes=True)
 def post_undo(context: ApiContext, request: Request) -> Reply:
     """Undo a log entry as it was shown, or at once if nothing of it has changed since. Then go to ``next``."""
     plan, state = plan_entry_undo(context, request)

@@ -19,7 +19,7 @@ from node.state.model.class_types import ClientClass
 from node.util.fields import options
 
 
-@page("/settings/classes")
+@page("/settings/classes", accepts_zone_scopes=True)
 def list_classes(context: ApiContext, request: Request) -> Response:
     """Show classes and maps, and find the class of an address."""
     state, address = context.state(), request.query.get("address", "")
@@ -34,7 +34,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@page("/settings/classes/{class}")
+@page("/settings/classes/{class}", accepts_zone_scopes=True)
 def get_class(context: ApiContext, request: Request) -> Reply:
     """Show a class with its records."""
     state, name = context.state(), request.values["class"]
@@ -57,7 +57,7 @@ def get_class(context: ApiContext, request: Request) -> Reply:
     return compute_if_large(client_class["rrsets"], show)
 
 
-@form("/settings/classes", "cluster:admin", is_heavy=True)
+@form("/settings/classes", "cluster:admin", is_heavy=True, accepts_zone_scopes=True)
 def change_class(context: ApiContext, request: Request) -> Reply:
     """Create, change or delete a class, or delete a map."""
     if not request.identity.has_scope("cluster:admin"):
@@ -81,7 +81,7 @@ def change_class(context: ApiContext, request: Request) -> Reply:
     return redirect_after(proposal, f"/settings/classes/{name}", f"Class {name} saved.")
 
 
-@form("/settings/classes/{class}", "records:write", is_heavy=True)
+@form("/settings/classes/{class}", "records:write", is_heavy=True, accepts_zone_scopes=True)
 def change_records(context: ApiContext, request: Request) -> Reply:
     """Replace or delete an RRset of a class, or change the class."""
     sent, name = request.form, CLASSES.find_key(context, context.state(), request.values["class"])

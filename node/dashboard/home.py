@@ -58,7 +58,7 @@ class ProblemBanner:
     path: str
 
 
-@page("/")
+@page("/", accepts_zone_scopes=True)
 async def get_home(context: ApiContext, request: Request) -> Reply:
     """Show the state of the cluster. A client that may read only some zones is sent to their list."""
     if isinstance(context.state(), ZoneView):

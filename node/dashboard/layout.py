@@ -19,10 +19,9 @@ from urllib.parse import parse_qs, quote, urlencode
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from node.api.auth.authentication import BadToken, cookie_secret
-from node.api.auth.zone_access import ZONE_PATHS
 from node.api.context import ApiContext
-from node.api.http.http_types import LOCAL, Proposal, Request, index_headers
-from node.api.http.problem_details import Problem
+from node.api.http.http_types import LOCAL, FormHandling, Proposal, Request, index_headers
+from node.api.http.problem_details import Problem, Unconfirmed
 from node.api.http.routes import ROUTES, Route
 from node.dashboard.badges import count_failing_services, service_badges, zone_badges
 from node.dashboard.line_chart import bar_paths, line_chart
@@ -64,12 +63,27 @@ _SETTINGS_TABS = {
 _BUTTON_FIELDS = ("action", "step")
 
 
-def page(pattern: str) -> Route:
+def page(pattern: str, *, accepts_zone_scopes: bool = False) -> Route:
     """Return the route of a page."""
-    return Route("GET", pattern, "read", render_problem=render_problem_page, documented=False)
+    return Route(
+        "GET",
+        pattern,
+        "read",
+        render_problem=render_problem_page,
+        documented=False,
+        accepts_zone_scopes=accepts_zone_scopes,
+    )
 
 
-def form(pattern: str, scope: str, *, is_heavy: bool = False, body_bytes_max: int | None = None) -> Route:
+def form(
+    pattern: str,
+    scope: str,
+    *,
+    is_heavy: bool = False,
+    body_bytes_max: int | None = None,
+    accepts_zone_scopes: bool = False,
+    counts_for_quota: bool = True,
+) -> Route:
     """Return the route of a page's form."""
     return Route(
         "POST",
@@ -77,7 +91,9 @@ def form(pattern: str, scope: str, *, is_heavy: bool = False, body_bytes_max: in
         scope,
         render_problem=render_problem_page,
         documented=False,
-        is_form=True,
+        form=FormHandling(read_form, ask_for_confirmation, attach_warnings),
+        accepts_zone_scopes=accepts_zone_scopes,
+        counts_for_quota=counts_for_quota,
         is_heavy=is_heavy,
         body_bytes_max=body_bytes_max,
         makes_entry=not is_heavy,  # else each preview is made twice
@@ -415,14 +431,12 @@ def render_page(
 
 def settings_tabs(context: ApiContext, request: Request) -> list[tuple[str, str, str]]:
     """Return the key, title and path of the settings pages that a client may open."""
-    patterns = {route.pattern for route in ROUTES}
+    pages = {route.pattern: route for route in ROUTES if route.method == "GET"}
     tabs = [
-        (key, title, f"/settings/{key}")
-        for key, title in _SETTINGS_TABS.items()
-        if f"/settings/{key}" in patterns
+        (key, title, f"/settings/{key}") for key, title in _SETTINGS_TABS.items() if f"/settings/{key}" in pages
     ]
     if isinstance(context.state(), ZoneView):
-        return [(key, title, path) for key, title, path in tabs if path in ZONE_PATHS]
+        return [(key, title, path) for key, title, path in tabs if pages[path].accepts_zone_scopes]
     is_admin = request.identity.has_scope("cluster:admin")
     return [(key, title, path) for key, title, path in tabs if is_admin or key != "users"]
 
@@ -458,3 +472,14 @@ def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | No
     # Anybody can write such a link, and the message does not say whose change one click would undo.
     can_undo = entry is not None and entry.actor == request.identity.name and is_undoable(entry)
     return {"index": int(text), "text": message, "can_undo": can_undo}
+
+
+def ask_for_confirmation(context: ApiContext, request: Request, problem: Unconfirmed) -> Response:
+    """Show a form that sends the refused one again, with a confirmation."""
+    response = render_page(
+        "confirm.html.j2", context, request, part="account", command="qdns token list", path=request.path,
+        method=problem.method, error=problem.detail if problem.is_wrong else "", reason=request.reason,
+        step=request.form.get("step"), sent=fields_to_repeat(context, request),
+    )  # fmt: skip
+    response.status_code = problem.status
+    return response

@@ -25,7 +25,7 @@ TEMPLATES_SHOWN = 100
 _FIELDS = ("template", "check", "nameservers", "endpoints")
 
 
-@page("/new-zone")
+@page("/new-zone", accepts_zone_scopes=True)
 def get_new_zone(context: ApiContext, request: Request) -> Response:
     """Show the form for a new zone."""
     names = sorted(context.state().zones, key=lambda name: (len(sort_key(name)), sort_key(name)))
@@ -35,7 +35,7 @@ def get_new_zone(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@form("/new-zone", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX)
+@form("/new-zone", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX, accepts_zone_scopes=True)
 def post_new_zone(context: ApiContext, request: Request) -> Reply:
     """Create a zone. One from a zone file gets a preview first."""
     sent = request.form

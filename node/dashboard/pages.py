@@ -17,14 +17,14 @@ from node.responses.records import SearchMatch
 TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")
 
 
-@page("/settings")
+@page("/settings", accepts_zone_scopes=True)
 def get_settings(context: ApiContext, request: Request) -> Response:
     """Go to the first settings page that the client may open."""
     _, _, path = settings_tabs(context, request)[0]
     return RedirectResponse(path, 303)
 
 
-@page("/query")
+@page("/query", accepts_zone_scopes=True)
 def get_query(context: ApiContext, request: Request) -> Response | Compute:
     """Explain a DNS answer."""
     return compute_explanation(request, lambda: _query_page(context, request))
@@ -50,7 +50,7 @@ def _query_page(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@page("/search")
+@page("/search", accepts_zone_scopes=True)
 def get_search(context: ApiContext, request: Request) -> Compute:
     """Find zones, records and endpoints."""
     return Compute(lambda: _search_page(context, request))

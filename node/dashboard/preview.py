@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks
-from node.api.auth.confirmation import Unconfirmed, gives_access, missing_confirmation
+from node.api.auth.confirmation import gives_access, missing_confirmation
 from node.api.context import ApiContext
 from node.api.http.http_types import Handler, Proposal, Request
 from node.api.http.problem_details import invalid_body
@@ -145,14 +145,3 @@ def propose_or_preview(
         can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request), confirmation=confirmation,
         submit_label=submit_label, is_destructive=is_destructive,
     )  # fmt: skip
-
-
-def ask_for_confirmation(context: ApiContext, request: Request, problem: Unconfirmed) -> Response:
-    """Show a form that sends the refused one again, with a confirmation."""
-    response = render_page(
-        "confirm.html.j2", context, request, part="account", command="qdns token list", path=request.path,
-        method=problem.method, error=problem.detail if problem.is_wrong else "", reason=request.reason,
-        step=request.form.get("step"), sent=fields_to_repeat(context, request),
-    )  # fmt: skip
-    response.status_code = problem.status
-    return response

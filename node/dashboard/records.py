@@ -21,14 +21,14 @@ _TEXTS = ("data", "type", "zone", "name", "new_data", "plan")
 _COMMAND = "qdns record replace TYPE OLD NEW"
 
 
-@page("/records")
+@page("/records", accepts_zone_scopes=True)
 def get_records(context: ApiContext, request: Request) -> Response:
     """Show the form to change records in all zones."""
     values = request.form if request.form_problem else request.query
     return render_page("records.html.j2", context, request, part="zones", command=_COMMAND, values=values)
 
 
-@form("/records", "records:write", is_heavy=True)
+@form("/records", "records:write", is_heavy=True, accepts_zone_scopes=True)
 def post_records(context: ApiContext, request: Request) -> Reply:
     """Preview the changes, or make them: ``step`` is preview or commit."""
     sent, state = request.form, context.state()

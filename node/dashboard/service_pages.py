@@ -59,7 +59,7 @@ def service_path(fqdn: str) -> str:
 # --- the list -------------------------------------------------------------------------------------
 
 
-@page("/services")
+@page("/services", accepts_zone_scopes=True)
 def list_services(context: ApiContext, request: Request) -> Reply:
     """Show the services that match a filter, failed ones first."""
     rows = ROWS_PER_OBJECT * len(context.state().services)
@@ -143,7 +143,7 @@ def _uptime(bars: Sequence[Bar]) -> Row:
     }
 
 
-@form("/services", "endpoints:operate", is_heavy=True)
+@form("/services", "endpoints:operate", is_heavy=True, accepts_zone_scopes=True)
 def post_overrides(context: ApiContext, request: Request) -> Reply:
     """Preview or make one action on endpoints of any services."""
     sent = request.form
@@ -170,7 +170,7 @@ def render_service_page(
     )  # fmt: skip
 
 
-@page("/services/{fqdn}")
+@page("/services/{fqdn}", accepts_zone_scopes=True)
 async def get_service(context: ApiContext, request: Request) -> Reply:
     """Show the answer, the endpoints, their latency, and the push targets."""
     return await _overview(context, request, None)
@@ -283,7 +283,7 @@ def endpoint_fields(service: Service) -> list[Field]:
     return [field for field in options(Endpoint) if field.name not in unused]
 
 
-@page("/services/{fqdn}/endpoints/{address}")
+@page("/services/{fqdn}/endpoints/{address}", accepts_zone_scopes=True)
 async def get_endpoint(context: ApiContext, request: Request) -> Reply:
     """Show what each node sees of an endpoint, with its overrides and settings."""
     stored, histories = await _find_with_histories(context, request, "1h")
@@ -300,7 +300,7 @@ async def get_endpoint(context: ApiContext, request: Request) -> Reply:
     )  # fmt: skip
 
 
-@page("/services/{fqdn}/history")
+@page("/services/{fqdn}/history", accepts_zone_scopes=True)
 def get_history(context: ApiContext, request: Request) -> Compute:
     """Show 90 days of uptime, and what happened."""
     state = context.state()

@@ -36,7 +36,7 @@ DAY_S = 86_400
 DAYS_MAX = EXPIRES_S_MAX // DAY_S
 
 
-@page(PATH)
+@page(PATH, accepts_zone_scopes=True)
 def get_tokens(context: ApiContext, request: Request) -> Response:
     """Show the tokens without their secrets, or the form for one: ``?add`` or ``?edit=NAME``."""
     sent = request.form  # of a form that was refused, or came back from its preview
@@ -88,7 +88,7 @@ def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") ->
     )  # fmt: skip
 
 
-@form(PATH, "read")
+@form(PATH, "read", accepts_zone_scopes=True)
 def post_token(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change: ``action`` is revoke, change or none. The secret of a new token is shown once."""
     sent, user = request.form, request.identity.user

@@ -98,20 +98,20 @@ async def _show(
     )  # fmt: skip
 
 
-@page("/traffic")
+@page("/traffic", accepts_zone_scopes=True)
 async def get_traffic(context: ApiContext, request: Request) -> Response:
     """Show the traffic of all zones that the client may see."""
     return await _show(context, request, None, part="traffic")
 
 
-@page("/zones/{zone}/traffic")
+@page("/zones/{zone}/traffic", accepts_zone_scopes=True)
 async def get_zone_traffic(context: ApiContext, request: Request) -> Response:
     """Show the traffic of a zone."""
     zone = named_zone(context.state(), request.values["zone"]).name
     return await _show(context, request, zone, part="zones", tab="traffic", zone_name=plain(zone))
 
 
-@page("/services/{fqdn}/traffic")
+@page("/services/{fqdn}/traffic", accepts_zone_scopes=True)
 async def get_service_traffic(context: ApiContext, request: Request) -> Response:
     """Show the traffic of a service."""
     service = find_service(context.state(), request.values["fqdn"]).service

@@ -37,7 +37,7 @@ class _Action(NamedTuple):
     message: str
 
 
-@page("/zones/{zone}/dnssec")
+@page("/zones/{zone}/dnssec", accepts_zone_scopes=True)
 def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
     """Show how a zone is signed."""
     state = context.state()
@@ -76,7 +76,7 @@ def _registrar_fields(ds: str, zone: SignedZone) -> list[tuple[str, str, str]]:
     return fields
 
 
-@form("/zones/{zone}/dnssec", "records:write", is_heavy=True)
+@form("/zones/{zone}/dnssec", "records:write", is_heavy=True, accepts_zone_scopes=True)
 def post_zone_dnssec(context: ApiContext, request: Request) -> Reply:
     """Preview or make the change of the signing that the field ``dnssec`` names."""
     zone = named_zone(context.state(), request.values["zone"])

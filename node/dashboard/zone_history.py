@@ -29,7 +29,7 @@ CHANGES_BYTES_MAX = 16_384
 """A larger change, such as an import, is shown by its summary: reading it would make the page slow."""
 
 
-@page("/zones/{zone}/history")
+@page("/zones/{zone}/history", accepts_zone_scopes=True)
 def get_zone_history(context: ApiContext, request: Request) -> Compute:
     """Show the entries of the audit log about a zone, from the number ``before`` back."""
     return Compute(lambda: _history_page(context, request))

@@ -58,7 +58,7 @@ STATISTICS_WAIT_S = 0.04
 _VIEW_PARAMETERS = ("q", "type", "page")
 
 
-@page("/zones/{zone}")
+@page("/zones/{zone}", accepts_zone_scopes=True)
 async def get_zone(context: ApiContext, request: Request) -> Compute:
     """Show the records of a zone. ``add`` (a type) or ``edit`` (the key of a record) opens a form."""
     loop = asyncio.get_running_loop()
@@ -182,7 +182,7 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
     }
 
 
-@form("/zones/{zone}", "records:write", is_heavy=True)
+@form("/zones/{zone}", "records:write", is_heavy=True, accepts_zone_scopes=True)
 def post_record(context: ApiContext, request: Request) -> Reply:
     """Save or delete a record at once, or preview and make a change of the selected ones."""
     state, action = context.state(), request.form.get("action")

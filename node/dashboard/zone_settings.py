@@ -49,7 +49,7 @@ _TIMES = {
 }
 
 
-@page("/zones/{zone}/settings")
+@page("/zones/{zone}/settings", accepts_zone_scopes=True)
 def get_zone_settings(context: ApiContext, request: Request) -> Response:
     """Show the forms for a whole zone."""
     state = context.state()
@@ -63,7 +63,7 @@ def get_zone_settings(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@page("/zones/{zone}/check")
+@page("/zones/{zone}/check", accepts_zone_scopes=True)
 def get_zone_check(context: ApiContext, request: Request) -> Compute:
     """Show what is wrong with the records of a zone."""
     state = context.state()
@@ -79,13 +79,19 @@ def get_zone_check(context: ApiContext, request: Request) -> Compute:
     return Compute(show)
 
 
-@page("/zones/{zone}/file")
+@page("/zones/{zone}/file", accepts_zone_scopes=True)
 def get_zone_file(context: ApiContext, request: Request) -> Download:
     """Download a zone file."""
     return zone_files.get_file(context, request)
 
 
-@form("/zones/{zone}/settings", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX)
+@form(
+    "/zones/{zone}/settings",
+    "records:write",
+    is_heavy=True,
+    body_bytes_max=FILE_BYTES_MAX,
+    accepts_zone_scopes=True,
+)
 def post_zone_settings(context: ApiContext, request: Request) -> Reply:
     """Save the settings, or preview and make an import or the deletion: ``action`` says which."""
     zone, action = named_zone(context.state(), request.values["zone"]), request.form.get("action")

@@ -29,7 +29,7 @@ AUDIT_ENTRIES_READ = 20_000
 T = TypeVar("T")
 
 
-@page("/zones")
+@page("/zones", accepts_zone_scopes=True)
 def list_zones(context: ApiContext, request: Request) -> Compute:
     """Show the zones whose names contain ``q``."""
     context.record_indexes.prepare(context.state)

@@ -19,9 +19,10 @@ import dns.rdatatype
 import dns.tsig
 
 from node.cli.api_address import segment
-from node.cli.commands.node import dns_server, find_node
 from node.cli.errors import ExitCode, Failure, usage
+from node.cli.key_files import read_key
 from node.cli.main import Command
+from node.cli.node_lookup import dns_server, find_node
 from node.cli.options import client_options
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
@@ -29,7 +30,7 @@ from node.cli.terminal import Terminal, columns_of
 from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
-from node.migrate.sources.transfer import Address, iter_transfer, read_address, read_key, transfer_error
+from node.migrate.sources.transfer import Address, iter_transfer, read_address, transfer_error
 from node.util.progress import show_progress
 from node.util.text import pluralize
 from node.zone.files.zone_file import open_text, parse

@@ -13,8 +13,8 @@ from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
-from node.compat.etcd.keys import EtcdProblem, Key, key_text, read_key, read_value, srv_order_problem
 from node.util.http_client import HttpError, Limits, fetch
+from node.zone.files.helix import BadKeyOrValue, Key, key_text, parse_key, parse_value, srv_order_problem
 from node.zone.files.zone_file import format_zone_file, parse
 from node.zone.name import Name, from_text, iter_ancestors, to_text
 from node.zone.rrset import CNAME, NS, SOA, RRset, make_rrset, rrset_problem, type_to_text
@@ -89,9 +89,9 @@ def _add_leaf(leaf: dict[str, Any], tree: Tree, rdatas_by_key: dict[tuple[Name, 
         if problem:
             tree.skipped.append(problem)
             return
-        rdatas = read_value(key.type, str(leaf.get("value", "")))
-    except EtcdProblem as refusal:
-        tree.skipped.append(refusal.detail if refusal.detail.startswith("/") else f"{text}: {refusal.detail}")
+        rdatas = parse_value(key.type, str(leaf.get("value", "")))
+    except BadKeyOrValue as error:
+        tree.skipped.append(str(error) if str(error).startswith("/") else f"{text}: {error}")
         return
     place = (key.name, key.type)
     rdatas_by_key.setdefault(place, []).extend(rdatas)
@@ -103,12 +103,12 @@ def _note_lease(node: dict[str, Any], tree: Tree) -> None:
     try:
         key = _key(str(node["key"]))
         tree.leases[(key.name, key.type or 0)] = int(node["ttl"])
-    except (EtcdProblem, ValueError, TypeError) as error:
-        tree.skipped.append(f"{node['key']}: {getattr(error, 'detail', error)}")
+    except (ValueError, TypeError) as error:
+        tree.skipped.append(f"{node['key']}: {error}")
 
 
 def _key(text: str) -> Key:
-    return read_key("/".join(quote(step, safe="") for step in text.strip("/").split("/")))
+    return parse_key("/".join(quote(step, safe="") for step in text.strip("/").split("/")))
 
 
 def _drop_conflicting_cnames(tree: Tree) -> None:

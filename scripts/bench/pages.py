@@ -16,7 +16,8 @@ from pathlib import Path
 
 import httpx
 
-import node.api.handlers  # noqa: F401 - registers the routes
+import node.api.handlers
+import node.daemon.outer_routes  # noqa: F401 - both register routes
 from node.api.http.routes import ROUTES
 from node.dashboard.layout import render_problem_page
 from node.stats.samples import DAY_S, Sample

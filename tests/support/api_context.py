@@ -10,6 +10,7 @@ from typing import Any
 from node.api.context import ApiContext, FileSettings, Token
 from node.api.http.watchers import Watchers
 from node.api.peers import PeerDirectory, Peers
+from node.daemon import outer_routes  # noqa: F401 (registers their routes)
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.probe.history import History
 from node.probe.hosts.host_lookups import HostLookups

@@ -15,7 +15,6 @@ import hmac
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Literal
 
 import structlog
 
@@ -26,7 +25,7 @@ from node.api.auth.token_sessions import find_token_session, hash_secret
 from node.api.auth.totp import WrongCode, use_code
 from node.api.context import ApiContext
 from node.api.http.http_types import Identity, Request
-from node.api.http.problem_details import Problem
+from node.api.http.problem_details import ConfirmationMethod, Unconfirmed
 from node.state.all_kinds import KINDS
 from node.state.apply.tokens import TOKEN
 from node.state.apply.users import USER
@@ -39,25 +38,6 @@ CODE_HEADER = "qdns-confirmation-code"
 COOKIE = "qdns_confirmed"
 COOKIE_S = 300
 logger = structlog.get_logger()
-
-Method = Literal["password", "password and code", "token", "oidc"]
-
-
-class Unconfirmed(Problem):
-    """The request of a session needs a confirmation, and has none or a wrong one."""
-
-    def __init__(self, method: Method, *, error: str = "") -> None:
-        hint = f"send the {method} in the header Qdns-Confirmation, or use a token in place of the session"
-        if method == "password and code":
-            hint = "send the headers Qdns-Confirmation and Qdns-Confirmation-Code, or use a token in place of the session"
-        if method == "oidc":
-            detail = "this action needs confirmation; log in at the identity provider again"
-            hint = "open /login/oidc?confirm, or use a token in place of the session"
-        else:
-            detail = f"this action needs confirmation; enter your {method} again"
-        super().__init__("forbidden", error or detail, hint)
-        self.method = method
-        self.is_wrong = bool(error)
 
 
 def gives_access(context: ApiContext, identity: Identity, command: Command) -> bool:
@@ -83,7 +63,7 @@ def _step_gives_access(command: Command, state: State) -> bool:
     return any(need.word == "cluster:admin" for need in needed_scopes(command, state))
 
 
-def missing_confirmation(context: ApiContext, request: Request) -> Method | None:
+def missing_confirmation(context: ApiContext, request: Request) -> ConfirmationMethod | None:
     """Return how the client would have to confirm the request; None if it has, or has no session."""
     if not request.identity.is_session or request.is_confirmed:
         return None
@@ -129,7 +109,9 @@ async def confirm(
     request.is_confirmed = True
 
 
-def _check_secret(context: ApiContext, request: Request, method: Method, secret: str) -> UserState | None:
+def _check_secret(
+    context: ApiContext, request: Request, method: ConfirmationMethod, secret: str
+) -> UserState | None:
     """Return the user of a right password, or None for a right token. Raises ``Problem``."""
     attempts, now_s = context.login_attempts, time.monotonic()
     wait_s = attempts.wait_s(request.network, now_s)

@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.json_encoding import JSON, encode
-from node.api.http.problem_details import Problem, render_problem
+from node.api.http.problem_details import Problem, Unconfirmed, render_problem
 from node.api.http.worker_pool import wait_forever
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.health.service import Service
@@ -85,6 +85,18 @@ class Parameter:
     text: str
 
 
+@dataclass(frozen=True, slots=True)
+class FormHandling:
+    """The steps that the dispatcher leaves to the dashboard when it serves a form."""
+
+    read: "Callable[[ApiContext, Request], None]"
+    """Checks the CSRF token, and fills ``Request.form``. Raises ``Problem``."""
+    ask_for_confirmation: "Callable[[ApiContext, Request, Unconfirmed], Response]"
+    """Returns a page that sends the form again, with a confirmation."""
+    attach_warnings: "Callable[[ApiContext, Request, Response, list[str]], None]"
+    """Makes the page after the form show warnings: a browser follows the redirect, and shows no header."""
+
+
 @dataclass(slots=True)
 class Operation:
     """One method on one path, with its rules. ``node.api.http.routes.Route`` declares one."""
@@ -103,14 +115,21 @@ class Operation:
     documented: bool = True
     before_body: "Callable[[Request], None] | None" = None
     """Check of the path before the body is read. Raises ``Problem``."""
+    accepts_zone_scopes: bool = False
+    """Whether clients that are limited to zones may use it; see ``node.api.auth.zone_access``.
+
+    Set it only if the handler takes all that it shows from ``context.state()``, and changes things only by commands.
+    """
+    counts_for_quota: bool = True
+    """Whether a write counts for the client's writes per second."""
     body_bytes_max: int | None = None
     """The maximum length of the body; None for the usual limit."""
     is_heavy: bool = False
     """Whether the handler may look at many rows although the body is short; it runs in a thread then."""
     has_secrets: bool = False
     """Whether the body has secrets: the log then gets no digest of it, which could be guessed."""
-    is_form: bool = False
-    """Whether the body is a dashboard form, authenticated by the cookie."""
+    form: FormHandling | None = None
+    """Set if the body is the form of a page, authenticated by the cookie."""
     is_get_write: bool = False
     """Whether a GET writes. Any page can make a browser send one, so only a token in a header authenticates it."""
     makes_entry: bool = True
@@ -120,6 +139,11 @@ class Operation:
     handler: "Handler" = field(init=False)
     parameters: tuple[Parameter, ...] = field(init=False)
     """All query parameters."""
+
+    @property
+    def is_form(self) -> bool:
+        """Whether the body is the form of a page."""
+        return self.form is not None
 
     @property
     def accepts_key(self) -> bool:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Literal
 
 from starlette.responses import Response
 
@@ -130,3 +130,23 @@ def translate_import_refusal() -> Iterator[None]:
 
 def _error_members(errors: list[tuple[str, str]]) -> tuple[Mapping[str, str], ...]:
     return tuple({"pointer": where, "message": message} for where, message in errors)
+
+
+ConfirmationMethod = Literal["password", "password and code", "token", "oidc"]
+
+
+class Unconfirmed(Problem):
+    """The request of a session needs a confirmation, and has none or a wrong one."""
+
+    def __init__(self, method: ConfirmationMethod, *, error: str = "") -> None:
+        hint = f"send the {method} in the header Qdns-Confirmation, or use a token in place of the session"
+        if method == "password and code":
+            hint = "send the headers Qdns-Confirmation and Qdns-Confirmation-Code, or use a token in place of the session"
+        if method == "oidc":
+            detail = "this action needs confirmation; log in at the identity provider again"
+            hint = "open /login/oidc?confirm, or use a token in place of the session"
+        else:
+            detail = f"this action needs confirmation; enter your {method} again"
+        super().__init__("forbidden", error or detail, hint)
+        self.method = method
+        self.is_wrong = bool(error)

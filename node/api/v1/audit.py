@@ -68,6 +68,7 @@ class AuditEntryRow(Struct):
         Parameter("since", _TIME, "time of the oldest change"),
         Parameter("until", _TIME, "time of the newest change"),
     ),
+    accepts_zone_scopes=True,
 )
 def list_audit(context: ApiContext, request: Request) -> Compute:
     """List who changed what, when and why, newest first."""
@@ -222,7 +223,7 @@ def _compare_noted(log: AuditLog, number: int, digest: str) -> str:
 # --- undo -------------------------------------------------------------------------------------------
 
 
-@Route("GET", "/v1/audit/{index}/undo", "read", returns=PlanRow)
+@Route("GET", "/v1/audit/{index}/undo", "read", returns=PlanRow, accepts_zone_scopes=True)
 def get_undo(context: ApiContext, request: Request) -> Compute:
     """Show what it would change to undo a log entry."""
 
@@ -233,7 +234,15 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
     return Compute(show, kind="past")
 
 
-@Route("POST", "/v1/audit/{index}/undo", "read", UndoBody, returns=AppliedPlan, is_heavy=True)
+@Route(
+    "POST",
+    "/v1/audit/{index}/undo",
+    "read",
+    UndoBody,
+    returns=AppliedPlan,
+    is_heavy=True,
+    accepts_zone_scopes=True,
+)
 def post_undo(context: ApiContext, request: Request) -> Reply:
     """Undo a log entry; needs the scopes of all changes.
 

@@ -86,7 +86,15 @@ def _fits_in_batch(command: Command) -> bool:
     return command.is_step
 
 
-@Route("POST", "/v1/batch", "read", BatchBody, body_bytes_max=ENTRY_BYTES_MAX, is_heavy=True)
+@Route(
+    "POST",
+    "/v1/batch",
+    "read",
+    BatchBody,
+    body_bytes_max=ENTRY_BYTES_MAX,
+    is_heavy=True,
+    accepts_zone_scopes=True,
+)
 def post_batch(context: ApiContext, request: Request) -> Proposal:
     """Make several writes at once, or none of them."""
     body = read_model(BatchBody, request)
@@ -275,6 +283,7 @@ def _record_row(rrset: RRset) -> Row:
     body_bytes_max=DESIRED_BYTES_MAX,
     is_heavy=True,
     makes_entry=False,
+    accepts_zone_scopes=True,
 )
 def post_plan(context: ApiContext, request: Request) -> Response:
     """Compare the cluster with a configuration file, as qdns plan sends it."""
@@ -285,7 +294,15 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     return json_response(plan_row(plan, state.index), state.index)
 
 
-@Route("POST", "/v1/apply", "read", returns=AppliedPlan, body_bytes_max=DESIRED_BYTES_MAX, is_heavy=True)
+@Route(
+    "POST",
+    "/v1/apply",
+    "read",
+    returns=AppliedPlan,
+    body_bytes_max=DESIRED_BYTES_MAX,
+    is_heavy=True,
+    accepts_zone_scopes=True,
+)
 def post_apply(context: ApiContext, request: Request) -> Reply:
     """Apply a configuration file, as qdns apply sends it; needs the scopes of all changes."""
     plan_request, state = _read(request), context.state()

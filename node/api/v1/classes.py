@@ -69,7 +69,7 @@ def _iter_statuses(_context: ApiContext, state: State, keys: Sequence[str]) -> I
         yield ClassStatus(maps, counts[name])
 
 
-CLASSES = add_routes(CLASS, status=Status(ClassStatus, _iter_statuses))
+CLASSES = add_routes(CLASS, status=Status(ClassStatus, _iter_statuses), list_accepts_zone_scopes=True)
 
 
 def _map_row(name: str, state: State) -> ClassMapRow | None:
@@ -186,6 +186,7 @@ def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[ClassRRsetRow
             for key in ("zone", "type", "class_name")
         ),
     ),
+    accepts_zone_scopes=True,
 )
 def list_rrsets(context: ApiContext, request: Request) -> Reply:
     """List the RRsets of client classes."""
@@ -220,7 +221,7 @@ def _rrset_row(key: ClassRRsetKey, state: State) -> ClassRRsetRow | None:
     return None if stored is None else rrset_rows(state, [stored])[0]
 
 
-@Route("GET", RRSET_PATH, "read", returns=ClassRRsetRow)
+@Route("GET", RRSET_PATH, "read", returns=ClassRRsetRow, accepts_zone_scopes=True)
 def get_rrset(context: ApiContext, request: Request) -> Response:
     """Show an RRset of a client class."""
     state = context.state()
@@ -231,7 +232,7 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
     return live_object_response(row, row.index, state.index)
 
 
-@Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=RRsetWritten)
+@Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=RRsetWritten, accepts_zone_scopes=True)
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetBody, request)
@@ -242,7 +243,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     return _propose(context, request, key, PutRRset(rrset))
 
 
-@Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=RRsetWritten)
+@Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=RRsetWritten, accepts_zone_scopes=True)
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetPatch, request)
@@ -251,7 +252,7 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     return _propose(context, request, key, *changes)
 
 
-@Route("DELETE", RRSET_PATH, "records:write")
+@Route("DELETE", RRSET_PATH, "records:write", accepts_zone_scopes=True)
 def delete_rrset(context: ApiContext, request: Request) -> Proposal:
     """Delete an RRset of a client class."""
     key = _read_key(context.state(), request)

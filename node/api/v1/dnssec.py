@@ -70,7 +70,7 @@ class DsSeenBody(Body):
     tag: Annotated[int, Meta(ge=0, le=65_535, description="key tag, the first number of the DS")]
 
 
-@Route("GET", "/v1/dnssec", "read", returns=list[SignedZone])
+@Route("GET", "/v1/dnssec", "read", returns=list[SignedZone], accepts_zone_scopes=True)
 def list_signed(context: ApiContext, request: Request) -> Response:
     """List the signed zones."""
     state = context.state()
@@ -79,7 +79,7 @@ def list_signed(context: ApiContext, request: Request) -> Response:
     return json_response(list_page(request, rows, "zone"), state.index)
 
 
-@Route("GET", _DNSSEC, "read", returns=SignedZone)
+@Route("GET", _DNSSEC, "read", returns=SignedZone, accepts_zone_scopes=True)
 def get_dnssec(context: ApiContext, request: Request) -> Response:
     """Show keys, DS records and the present step of a zone."""
     state = context.state()
@@ -88,7 +88,7 @@ def get_dnssec(context: ApiContext, request: Request) -> Response:
     return json_response(row, state.index)
 
 
-@Route("PUT", _DNSSEC, "records:write", SignBody, returns=ZoneSigned)
+@Route("PUT", _DNSSEC, "records:write", SignBody, returns=ZoneSigned, accepts_zone_scopes=True)
 def put_dnssec(context: ApiContext, request: Request) -> Proposal | Compute:
     """Sign a zone with a new key or imported ones."""
     zone = named_zone(context.state(), request.values["zone"]).name
@@ -138,7 +138,7 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     return SignZone(zone, ksk, _now_s(context), nsec3, zsk, has_opt_out=True in flags), warnings
 
 
-@Route("DELETE", _DNSSEC, "records:write", query=(_FORCE,))
+@Route("DELETE", _DNSSEC, "records:write", query=(_FORCE,), accepts_zone_scopes=True)
 def delete_dnssec(context: ApiContext, request: Request) -> Proposal:
     """Stop signing a zone, when its DS is gone or at once."""
     zone, _ = _signed_zone(context.state(), request)
@@ -156,7 +156,7 @@ def unsign(context: ApiContext, zone: Name, *, force: bool = False) -> UnsignZon
     return UnsignZone(zone, _now_s(context), force)
 
 
-@Route("POST", f"{_DNSSEC}/roll", "records:write", RollBody)
+@Route("POST", f"{_DNSSEC}/roll", "records:write", RollBody, accepts_zone_scopes=True)
 def post_roll(context: ApiContext, request: Request) -> Proposal | Compute:
     """Replace the key of a zone in steps, or at once."""
     _, signing = _signed_zone(context.state(), request)
@@ -192,7 +192,7 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
     return Proposal(RollKey(zone, key, _now_s(context), body.emergency), write_response)
 
 
-@Route("POST", f"{_DNSSEC}/ds-seen", "records:write", DsSeenBody)
+@Route("POST", f"{_DNSSEC}/ds-seen", "records:write", DsSeenBody, accepts_zone_scopes=True)
 def post_ds_seen(context: ApiContext, request: Request) -> Proposal:
     """Confirm that the parent zone has a DS, if the leader cannot query it."""
     zone, _ = _signed_zone(context.state(), request)

@@ -61,6 +61,7 @@ class ExplanationRow(Explanation, frozen=True, kw_only=True):
         Parameter("at", {"type": "integer", "minimum": 0}, "explain the answer at this earlier log index"),
         Parameter("from", {"type": "string"}, "IP address of the client; not with at"),
     ),
+    accepts_zone_scopes=True,
 )
 def get_explain(context: ApiContext, request: Request) -> Response | Compute:
     """Explain a DNS answer.
@@ -161,6 +162,7 @@ class EventPage(Struct):
             "an index, or next of the previous page",
         ),
     ),
+    accepts_zone_scopes=True,
 )
 def list_events(context: ApiContext, request: Request) -> Reply:
     """List events, or stream them as server-sent events."""
@@ -210,7 +212,7 @@ class LogEntry(Struct):
     notes: Annotated[Sequence[str], doc("missing information")]
 
 
-@Route("GET", "/v1/events/{index}", "read", returns=LogEntry)
+@Route("GET", "/v1/events/{index}", "read", returns=LogEntry, accepts_zone_scopes=True)
 def get_entry(context: ApiContext, request: Request) -> Compute:
     """Show what a log entry changed."""
     index, _ = _read_cursor(request.values["index"])

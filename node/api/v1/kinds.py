@@ -154,17 +154,26 @@ def add_routes(
     status: Status = _NO_STATUS,
     verbs: Sequence[Verb] = ("list", "get", "put", "delete"),
     indexes: Indexes | None = None,
+    list_accepts_zone_scopes: bool = False,
 ) -> KindRoutes:
     """Add the routes in ``verbs``. ``put`` needs a ``Spec`` with the key ``name``.
 
     ``indexes`` is for a kind that also has objects outside its table, such as those in the file of a node. It returns all
     keys in the order of the list, each with the log index of its last change, or 0 if it is not in the log.
+
+    Only the list can be open to clients that are limited to zones; see ``Operation.accepts_zone_scopes``.
     """
     routes = KindRoutes(kind, status, indexes or partial(_indexes_in_table, kind))
     response: Any = _define_response(kind, status)
     object_path = f"{kind.path}/{{name}}"
     if "list" in verbs:
-        route = Route("GET", kind.path, kind.read_scope, returns=list[response])
+        route = Route(
+            "GET",
+            kind.path,
+            kind.read_scope,
+            returns=list[response],
+            accepts_zone_scopes=list_accepts_zone_scopes,
+        )
         _add(route, routes.get_all, f"List the {kind.plural}.")
     if "get" in verbs:
         route = Route("GET", object_path, kind.read_scope, returns=response)

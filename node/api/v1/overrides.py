@@ -186,6 +186,7 @@ Model = TypeVar("Model", bound=Body)
     "endpoints:operate",
     DrainBody,
     returns=OverridesChanged,
+    accepts_zone_scopes=True,
 )
 def put_drain(context: ApiContext, request: Request) -> Proposal:
     """Drain an endpoint."""
@@ -199,6 +200,7 @@ def put_drain(context: ApiContext, request: Request) -> Proposal:
     "endpoints:operate",
     ForceBody,
     returns=OverridesChanged,
+    accepts_zone_scopes=True,
 )
 def put_force(context: ApiContext, request: Request) -> Proposal:
     """Force an endpoint up or down."""
@@ -211,6 +213,7 @@ def put_force(context: ApiContext, request: Request) -> Proposal:
     "/v1/services/{fqdn}/endpoints/{address}/drain",
     "endpoints:operate",
     returns=OverridesChanged,
+    accepts_zone_scopes=True,
 )
 def delete_drain(context: ApiContext, request: Request) -> Proposal:
     """Undrain an endpoint."""
@@ -222,13 +225,22 @@ def delete_drain(context: ApiContext, request: Request) -> Proposal:
     "/v1/services/{fqdn}/endpoints/{address}/force",
     "endpoints:operate",
     returns=OverridesChanged,
+    accepts_zone_scopes=True,
 )
 def delete_force(context: ApiContext, request: Request) -> Proposal:
     """Remove the forced verdict of an endpoint."""
     return _clear_overrides(context, request, "up", "down")
 
 
-@Route("POST", "/v1/overrides", "endpoints:operate", OverridesBody, returns=OverridesChanged, is_heavy=True)
+@Route(
+    "POST",
+    "/v1/overrides",
+    "endpoints:operate",
+    OverridesBody,
+    returns=OverridesChanged,
+    is_heavy=True,
+    accepts_zone_scopes=True,
+)
 def post_overrides(context: ApiContext, request: Request) -> Proposal:
     """Drain, force or release many endpoints, all or nothing."""
     body = read_model(OverridesBody, request)
@@ -245,7 +257,14 @@ def post_overrides(context: ApiContext, request: Request) -> Proposal:
     return _set_overrides(context, keys, _KINDS[body.action], body)
 
 
-@Route("PUT", "/v1/services/{fqdn}/failover", "endpoints:operate", FailoverBody, returns=OverridesChanged)
+@Route(
+    "PUT",
+    "/v1/services/{fqdn}/failover",
+    "endpoints:operate",
+    FailoverBody,
+    returns=OverridesChanged,
+    accepts_zone_scopes=True,
+)
 def put_failover(context: ApiContext, request: Request) -> Proposal:
     """Publish only some endpoints of a service."""
     body = read_model(FailoverBody, request)
@@ -267,7 +286,13 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     return _overrides_proposal(command, (*chosen_keys, *others))
 
 
-@Route("DELETE", "/v1/services/{fqdn}/failover", "endpoints:operate", returns=OverridesChanged)
+@Route(
+    "DELETE",
+    "/v1/services/{fqdn}/failover",
+    "endpoints:operate",
+    returns=OverridesChanged,
+    accepts_zone_scopes=True,
+)
 def delete_failover(context: ApiContext, request: Request) -> Reply:
     """End a failover."""
     stored = find_service(context.state(), request.values["fqdn"])
@@ -288,6 +313,7 @@ def delete_failover(context: ApiContext, request: Request) -> Reply:
     "endpoints:operate",
     MaintenanceBody,
     returns=MaintenanceChanged,
+    accepts_zone_scopes=True,
 )
 def put_maintenance(context: ApiContext, request: Request) -> Proposal:
     """Freeze the DNS records of a service, now or later."""
@@ -298,7 +324,13 @@ def put_maintenance(context: ApiContext, request: Request) -> Proposal:
     return _maintenance_proposal(SetMaintenance(fqdn, True, from_ms, until_ms))
 
 
-@Route("DELETE", "/v1/services/{fqdn}/maintenance", "endpoints:operate", returns=MaintenanceChanged)
+@Route(
+    "DELETE",
+    "/v1/services/{fqdn}/maintenance",
+    "endpoints:operate",
+    returns=MaintenanceChanged,
+    accepts_zone_scopes=True,
+)
 def delete_maintenance(context: ApiContext, request: Request) -> Proposal:
     """End a maintenance."""
     return _maintenance_proposal(

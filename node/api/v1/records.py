@@ -27,6 +27,7 @@ from node.zone.rrset import AAAA, A
     returns=PlanRow,
     is_heavy=True,
     makes_entry=False,
+    accepts_zone_scopes=True,
 )
 def post_records_plan(context: ApiContext, request: Request) -> Response:
     """Show what a change of many records would do."""
@@ -36,7 +37,15 @@ def post_records_plan(context: ApiContext, request: Request) -> Response:
     return json_response(plan_row(plan, state.index), state.index)
 
 
-@Route("POST", "/v1/records/apply", "records:write", RecordsBody, returns=AppliedPlan, is_heavy=True)
+@Route(
+    "POST",
+    "/v1/records/apply",
+    "records:write",
+    RecordsBody,
+    returns=AppliedPlan,
+    is_heavy=True,
+    accepts_zone_scopes=True,
+)
 def post_records_apply(context: ApiContext, request: Request) -> Reply:
     """Change up to 10,000 RRsets at once."""
     body, state = read_model(RecordsBody, request), context.state()

@@ -51,14 +51,14 @@ class ChallengeBody(Body):
     value: Annotated[str, Meta(min_length=1, max_length=255)]
 
 
-@Route("POST", "/v1/acme/present", "records:write", ChallengeBody)
+@Route("POST", "/v1/acme/present", "records:write", ChallengeBody, accepts_zone_scopes=True)
 def present(context: ApiContext, request: Request) -> Proposal:
     """Add a challenge's record."""
     zone, rrset = _challenge_record(context, request)
     return propose_write(context, request, ChangeZone(zone, (AddRdatas(rrset),)), lambda _state: None)
 
 
-@Route("POST", "/v1/acme/cleanup", "records:write", ChallengeBody)
+@Route("POST", "/v1/acme/cleanup", "records:write", ChallengeBody, accepts_zone_scopes=True)
 def cleanup(context: ApiContext, request: Request) -> Proposal:
     """Remove a challenge's record."""
     zone, rrset = _challenge_record(context, request)
@@ -114,6 +114,7 @@ def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
         Parameter("type", {"type": "string", "examples": ["AAAA"]}, "only records of this type"),
         Parameter("published", FLAG, "false: only disabled records; true: only others"),
     ),
+    accepts_zone_scopes=True,
 )
 def list_rrsets(context: ApiContext, request: Request) -> Reply:
     """List the RRsets of a zone."""
@@ -187,7 +188,7 @@ def _read_after(text: str | None) -> tuple[Name | None, int]:
         raise Problem("bad_request", f"after={text} is not a value of next from a previous page") from None
 
 
-@Route("GET", "/v1/zones/{zone}/rrsets/{name}/{type}", "read", returns=RRsetRow)
+@Route("GET", "/v1/zones/{zone}/rrsets/{name}/{type}", "read", returns=RRsetRow, accepts_zone_scopes=True)
 def get_rrset(context: ApiContext, request: Request) -> Response:
     """Show an RRset."""
     state = context.state()
@@ -210,6 +211,7 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
             "replace", FLAG, "true: also delete the A, AAAA, CNAME or ALIAS records that exclude this type"
         ),
     ),
+    accepts_zone_scopes=True,
 )
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset. Its ``disabled_rdatas`` stay, unless they are among the new records."""
@@ -244,14 +246,21 @@ def _delete_rivals(state: State, zone: Name, rrset: RRset) -> list[DeleteRRset]:
     return [DeleteRRset(rrset.name, type_) for type_ in present]
 
 
-@Route("DELETE", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write")
+@Route("DELETE", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", accepts_zone_scopes=True)
 def delete_rrset(context: ApiContext, request: Request) -> Proposal:
     """Delete an RRset."""
     zone, name, type_ = read_path(context.state(), request)
     return _propose(context, request, ChangeZone(zone.name, (DeleteRRset(name, type_),)), name, type_)
 
 
-@Route("PATCH", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", RRsetPatch, returns=RRsetWritten)
+@Route(
+    "PATCH",
+    "/v1/zones/{zone}/rrsets/{name}/{type}",
+    "records:write",
+    RRsetPatch,
+    returns=RRsetWritten,
+    accepts_zone_scopes=True,
+)
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records."""
     zone, name, type_ = _write_target(context, request)

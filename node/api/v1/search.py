@@ -291,6 +291,7 @@ def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMa
         ),
         LIMIT,
     ),
+    accepts_zone_scopes=True,
 )
 def get_search(context: ApiContext, request: Request) -> Compute:
     """Find zones, records and endpoints of services by any part of them."""

@@ -48,6 +48,7 @@ logger = structlog.get_logger()
     returns=ServiceTestRow,
     is_heavy=True,
     makes_entry=False,
+    accepts_zone_scopes=True,
 )
 def post_test(context: ApiContext, request: Request) -> Awaitable[Response]:
     """Probe the endpoints once from all nodes: those of the service, or of a definition in the body."""

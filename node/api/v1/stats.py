@@ -66,6 +66,7 @@ def top_rows(traffic: Traffic, position: int, limit: int) -> list[TopRow]:
         Parameter("since_s", {"type": "integer", "minimum": 1, "maximum": 30 * DAY_S}, "period; default: 3600"),
         *_FILTERS,
     ),
+    accepts_zone_scopes=True,
 )
 async def get_stats(context: ApiContext, request: Request) -> Response:
     """Show the query rate and the most frequent names, zones or clients."""
@@ -125,6 +126,7 @@ def query_rows(traffic: Traffic) -> list[QueryRow]:
     "read",
     returns=RecentQueries,
     query=(*_FILTERS, Parameter("after", {"type": "string"}, "next of the previous response")),
+    accepts_zone_scopes=True,
 )
 async def get_recent_queries(context: ApiContext, request: Request) -> Response:
     """Show the latest sampled queries."""
@@ -156,6 +158,7 @@ async def get_recent_queries(context: ApiContext, request: Request) -> Response:
         Parameter("names", {"type": "string"}, "up to 1,000 names of one zone, separated by spaces"),
         Parameter("zone", {"type": "string"}, "their zone; default: the closest one of the first name"),
     ),
+    accepts_zone_scopes=True,
 )
 async def get_last_queried(context: ApiContext, request: Request) -> Response:
     """Show when names were last queried."""

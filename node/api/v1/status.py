@@ -40,6 +40,7 @@ def get_metrics(context: ApiContext, _request: Request) -> Compute:
         ),
     ),
     answers_early=True,
+    accepts_zone_scopes=True,
 )
 async def get_status(context: ApiContext, request: Request) -> Reply:
     """Show nodes, services and problems."""

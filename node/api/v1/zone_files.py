@@ -80,6 +80,7 @@ _SERVICES_COMMENT = (
             "true: write the current addresses of an ALIAS and of automatic hints, and the ALIAS as a comment",
         ),
     ),
+    accepts_zone_scopes=True,
 )
 def get_file(context: ApiContext, request: Request) -> Download:
     """Show a zone as a zone file."""
@@ -119,7 +120,7 @@ def _flatten(state: State, zone: Zone, rrsets: Iterator[RRset]) -> Iterator[RRse
             yield from filter(None, (zone.get(rrset.name, type_) for type_ in (A, AAAA)))
 
 
-@Route("GET", "/v1/zones/{zone}/check", "read", returns=ZoneCheck)
+@Route("GET", "/v1/zones/{zone}/check", "read", returns=ZoneCheck, accepts_zone_scopes=True)
 def get_check(context: ApiContext, request: Request) -> Response | Compute:
     """Check a zone."""
     state = context.state()
@@ -182,6 +183,7 @@ def require_any_scope(identity: Identity, apex: Name) -> None:
     ),
     before_body=require_zone_scope,
     body_bytes_max=FILE_BYTES_MAX,
+    accepts_zone_scopes=True,
 )
 async def put_file(context: ApiContext, request: Request) -> Response:
     """Replace a zone with a zone file.

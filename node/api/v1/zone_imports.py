@@ -55,6 +55,7 @@ _POLL_S = 0.1
     returns=ImportReports,
     query=(Parameter("dry_run", FLAG, "true: only return what would change"),),
     body_bytes_max=zone_files.FILE_BYTES_MAX,
+    accepts_zone_scopes=True,
 )
 async def put_files(context: ApiContext, request: Request) -> Response:
     """Replace many zones with zone files at once.

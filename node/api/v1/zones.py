@@ -46,7 +46,14 @@ TEMPLATE_RECORDS_MAX = 300
 _TIMES = ("default_ttl", "negative_ttl", "refresh_s", "retry_s", "expire_s")
 
 
-@Route("GET", "/v1/zones", "read", returns=list[ZoneRow], query=(name_parameter("zones"),))
+@Route(
+    "GET",
+    "/v1/zones",
+    "read",
+    returns=list[ZoneRow],
+    query=(name_parameter("zones"),),
+    accepts_zone_scopes=True,
+)
 def list_zones(context: ApiContext, request: Request) -> Reply:
     """List the zones."""
     state = context.state()
@@ -61,7 +68,7 @@ def _page(state: State, request: Request) -> Response:
     return json_response(list_response(request, items, after), state.index)
 
 
-@Route("GET", "/v1/zones/{zone}", "read", returns=ZoneDetails)
+@Route("GET", "/v1/zones/{zone}", "read", returns=ZoneDetails, accepts_zone_scopes=True)
 def get_zone(context: ApiContext, request: Request) -> Response:
     """Show a zone."""
     state = context.state()
@@ -74,7 +81,7 @@ def get_zone(context: ApiContext, request: Request) -> Response:
     return live_object_response(row, settings_index(zone), state.index)
 
 
-@Route("PUT", "/v1/zones/{zone}", "records:write", ZoneBody, returns=ZoneWritten)
+@Route("PUT", "/v1/zones/{zone}", "records:write", ZoneBody, returns=ZoneWritten, accepts_zone_scopes=True)
 def put_zone(context: ApiContext, request: Request) -> Proposal:
     """Create a zone or change its settings."""
     apex = read_name(request.values["zone"])
@@ -161,7 +168,7 @@ def _iter_copied(state: State, template: Zone) -> Iterator[RRset]:
             yield kept
 
 
-@Route("DELETE", "/v1/zones/{zone}", "records:write")
+@Route("DELETE", "/v1/zones/{zone}", "records:write", accepts_zone_scopes=True)
 def delete_zone(context: ApiContext, request: Request) -> Proposal:
     """Delete a zone with all its records."""
     apex = read_name(request.values["zone"])

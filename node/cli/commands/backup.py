@@ -178,7 +178,7 @@ def backup_fetch(session: Session, node: str | None, *, stale: bool) -> Fetch:
 
 
 def _api_url(session: Session, node: str) -> str:
-    from node.cli.commands.node import find_node
+    from node.cli.node_lookup import find_node
 
     row = find_node(session.client.get("/v1/status"), node)
     if row["member_role"] == "replica":  # it announces any URL that it likes, and would get the token there

@@ -168,7 +168,7 @@ def _plain_name(name: str) -> str:
 
 
 def _read_key(path: Path | None) -> Json | None:
-    from node.migrate.sources.transfer import read_key
+    from node.cli.key_files import read_key
 
     key = read_key(path)
     if key is None:

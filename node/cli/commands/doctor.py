@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Literal
 import click
 
 from node.cli.api_address import segment
-from node.cli.commands.node import dns_server
 from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.main import Command
+from node.cli.node_lookup import dns_server
 from node.cli.options import client_options
 from node.cli.output import Column
 from node.cli.session import Session

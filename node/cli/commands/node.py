@@ -1,9 +1,7 @@
 """The commands ``qdns node`` and ``qdns log``."""
 
 import os
-import socket
 import time
-from urllib.parse import urlsplit
 
 import click
 
@@ -11,6 +9,7 @@ from node.cli.api_address import load_config, segment
 from node.cli.commands.node_move import move_node
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
+from node.cli.node_lookup import find_node
 from node.cli.options import CONFIG, Duration, client_options, combine_options, complete_nodes
 from node.cli.output import Column, Json, age_column, report, write_stderr
 from node.cli.session import Session
@@ -285,35 +284,12 @@ def _api_url(text: str | None) -> str | None:
         raise usage(f"--url: {error}") from None
 
 
-def find_node(status: Json, name: str) -> Json:
-    """Return the row of a node. Raises ``Failure``."""
-    for row in status["nodes"]:
-        if row["name"] == name:
-            return dict(row)
-    names = ", ".join(row["name"] for row in status["nodes"])
-    raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
-
-
 def ask_node(session: Session, status: Json, name: str) -> Json:
     """Return the row of a node with all details, which the status lacks for a replica. Raises ``Failure``."""
     row = find_node(status, name)
     if row.get("member_role") != "replica" or name == status["node"]:
         return row
     return dict(session.client.get(_path(name)))
-
-
-def dns_server(node: Json) -> str:
-    """Return where a node answers DNS. One that listens on all addresses does so on that of its API, too."""
-    server = str(node["dns"][0])
-    host, _, port = server.rpartition(":")
-    if host not in ("0.0.0.0", "[::]"):  # noqa: S104
-        return server
-    api_host = urlsplit(node.get("api") or "").hostname or "127.0.0.1"
-    try:
-        address = socket.getaddrinfo(api_host, None, type=socket.SOCK_DGRAM)[0][4][0]
-    except OSError:
-        raise Failure(f"{node['name']}: cannot resolve {api_host}", ExitCode.UNREACHABLE) from None
-    return f"[{address}]:{port}" if ":" in str(address) else f"{address}:{port}"
 
 
 def _probes(probes: Json) -> str:

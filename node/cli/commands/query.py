@@ -8,9 +8,10 @@ from functools import partial
 import click
 import dns.flags
 
-from node.cli.commands.node import ask_node, dns_server
+from node.cli.commands.node import ask_node
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
+from node.cli.node_lookup import dns_server
 from node.cli.options import LogIndex, client_options, complete_services
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session

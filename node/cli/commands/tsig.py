@@ -127,7 +127,7 @@ def _read_key(path: Path, name: str, given_algorithm: str | None) -> Json:
 
 def _read_clause(text: str, path: Path, name: str) -> tuple[str, str]:
     """Return the algorithm and the secret of a key clause. Raises ``Failure``."""
-    from node.migrate.sources.transfer import parse_key
+    from node.cli.key_files import parse_key
 
     key = parse_key(text, path)
     name_in_file = str(key.name).rstrip(".")

@@ -1,6 +1,7 @@
 """The command ``qdns zone``."""
 
 import ipaddress
+import pkgutil
 import re
 import sys
 import time
@@ -25,6 +26,7 @@ from node.cli.last_queried import remark_zone_traffic
 from node.cli.machine.atomic_files import is_standard_output, replacing, unwritable
 from node.cli.main import Command, Group
 from node.cli.options import Seconds, client_options, combine_options, complete_zones
+from node.cli.outer_commands import ETCD_IMPORT
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.spec_options import require_changes
@@ -74,9 +76,7 @@ def import_zone(
     if etcd is not None:
         if what:
             raise usage("--etcd cannot be combined with FILE", _IMPORT.splitlines()[-1])
-        from node.migrate.etcd_import import import_tree
-
-        import_tree(session, etcd, zone)
+        pkgutil.resolve_name(ETCD_IMPORT)(session, etcd, zone)
         return
     if any(Path(name).is_dir() for name in what) or len(_files(what, zone)) > 1:
         raise usage("specify one zone file", "qdns import FOLDER")

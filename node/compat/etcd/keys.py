@@ -1,25 +1,14 @@
-r"""Maps DNS names and records to the keys and values of etcd, and reads its parameters and writes its errors.
+"""Reads the keys, values and parameters of etcd requests, and writes etcd's errors.
 
-A key contains the labels of a name in reversed order, then the type in upper case::
-
-    /helix/org/example/www        the name www.example.org: a directory of its RRsets and the names below it
-    /helix/org/example/www/A      its A RRset: a value if it has one record, else a directory of records
-    /helix/org/example/www/A/web1 one record in that directory, called a member
-
-An SRV RRset is one value, a JSON list, however many records it has. An RRset whose records were written as members stays
-a directory even with one record. Zones do not appear in the tree. Special characters in labels are escaped as in zone
-files (``a\.b``).
+``node.zone.files.helix`` explains which key a record has.
 
 The records of an RRset have neither an order nor names. So their keys are stored in the comment of the RRset, each with a
 hash of its record: ``[keys web1=1a2b3c4d web2=5e6f7a8b]``. Records without such a key are numbered from 1.
 """
 
 import hashlib
-import json
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 from urllib.parse import parse_qsl
 
 import msgspec
@@ -27,20 +16,13 @@ from starlette.responses import Response
 
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem
-from node.api.http.routes import Route, decode_segment
+from node.api.http.routes import Route
 from node.state.apply.leases import LEASE_S_MAX
 from node.state.state import State
-from node.zone.name import ROOT, BadName, Name, from_labels, from_text, iter_labels, to_text
+from node.zone.files.helix import BadKeyOrValue, ForeignKey, Key, parse_key, parse_value, write_records
 from node.zone.rrset import (
-    ALIAS,
-    SOA,
     SRV,
-    BadRdata,
     RRset,
-    rdata_from_input,
-    rdata_to_text,
-    type_from_text,
-    type_to_text,
     with_rdatas,
 )
 
@@ -115,9 +97,18 @@ def render_etcd_problem(problem: Problem, state: State) -> Response:
     return json_response(body, status=status, headers=headers)
 
 
-def etcd_route(method: str, pattern: str, scope: str | None, *, is_heavy: bool = False) -> Route:
+def etcd_route(
+    method: str, pattern: str, scope: str | None, *, is_heavy: bool = False, accepts_zone_scopes: bool = False
+) -> Route:
     """Return a route whose problems are rendered as etcd does."""
-    return Route(method, pattern, scope, render_problem=render_etcd_problem, is_heavy=is_heavy)
+    return Route(
+        method,
+        pattern,
+        scope,
+        render_problem=render_etcd_problem,
+        is_heavy=is_heavy,
+        accepts_zone_scopes=accepts_zone_scopes,
+    )
 
 
 _FIELDS_MAX = 100
@@ -198,102 +189,20 @@ def _number(fields: dict[str, str], key: str) -> int | None:
     return int(text)
 
 
-ROOT_STEP = "helix"
-_TYPE = re.compile(r"[A-Z][A-Z0-9-]*")
-_PROTOCOLS = (b"_tcp", b"_udp", b"_sctp", b"_dccp", b"_tls")
-
-
-@dataclass(frozen=True, slots=True)
-class Key:
-    """A key: a name, perhaps with a type, and perhaps with the key of one of several records."""
-
-    name: Name
-    type: int | None = None
-    member: str | None = None
-
-    def __str__(self) -> str:
-        """Write the key as etcd does."""
-        return key_text(self.name, self.type, self.member)
-
-
 def read_key(raw: str) -> Key:
     """Read a key from the raw path behind ``/v2/keys/``. Raises ``EtcdProblem``."""
-    steps = [_step(raw, step) for step in raw.split("/") if step]
-    if steps[:1] != [ROOT_STEP]:
-        raise EtcdProblem(NOT_FOUND, f"/{raw}: only keys below /{ROOT_STEP} are supported")
-    labels: list[bytes] = []
-    for position, step in enumerate(steps[1:], 1):
-        type_ = _read_type(step)
-        if type_ is None:
-            labels.append(_read_label(raw, step))
-            continue
-        if type_ == ALIAS:
-            raise EtcdProblem(INVALID_FIELD, f"/{raw}: this API has no ALIAS records; use /v1 or qdns record")
-        behind = steps[position + 1 :]
-        if len(behind) > 1:
-            raise EtcdProblem(INVALID_FIELD, f"/{raw}: at most one path segment can follow the type {step}")
-        return Key(_name(raw, labels), type_, behind[0] if behind else None)
-    return Key(_name(raw, labels))
-
-
-def key_text(name: Name, type_: int | None = None, member: str | None = None) -> str:
-    """Write the key of a name, of an RRset, or of one of its records."""
-    steps = [_label_text(label) for label in reversed(list(iter_labels(name)))]
-    if type_ is not None:
-        steps.append(type_to_text(type_))
-    if member is not None:
-        steps.append(member)
-    return "/".join(["", ROOT_STEP, *steps])
-
-
-def srv_order_problem(key: Key) -> str | None:
-    """Return a sentence when the steps of an SRV key are in the order of the name instead of reversed."""
-    first = next(iter_labels(key.name), b"")
-    if key.type != SRV or first not in _PROTOCOLS:
-        return None
-    return f"{key}: the protocol comes before the service, as in /helix/com/example/_tcp/_sip/SRV"
-
-
-def _step(raw: str, step: str) -> str:
     try:
-        return decode_segment(step)
-    except Problem as problem:
-        raise EtcdProblem(INVALID_FIELD, f"/{raw}: {problem.detail}") from None
+        return parse_key(raw)
+    except BadKeyOrValue as error:
+        raise EtcdProblem(NOT_FOUND if isinstance(error, ForeignKey) else INVALID_FIELD, str(error)) from None
 
 
-def _read_type(step: str) -> int | None:
-    """Return the type that a step names, or None for a label: ``MX`` is the type, and ``mx`` a label."""
-    if not _TYPE.fullmatch(step):
-        return None
+def read_value(type_: int, text: str) -> list[bytes]:
+    """Return the records in a value. Raises ``EtcdProblem``."""
     try:
-        return type_from_text(step)
-    except BadRdata:
-        return None
-
-
-def _read_label(raw: str, step: str) -> bytes:
-    """Read one label; a dot in it must be escaped, so that a name is never taken for a label."""
-    try:
-        labels = list(iter_labels(from_text(step)))
-    except BadName as error:
-        raise EtcdProblem(INVALID_FIELD, f"/{raw}: {error}") from None
-    if len(labels) != 1 or (step.endswith(".") and not step.endswith("\\.")):
-        raise EtcdProblem(
-            INVALID_FIELD, f"/{raw}: {step} is not one label; write each label as a separate path segment"
-        )
-    return labels[0]
-
-
-def _name(raw: str, labels: list[bytes]) -> Name:
-    try:
-        return from_labels(labels[::-1])
-    except BadName as error:
-        raise EtcdProblem(INVALID_FIELD, f"/{raw}: {error}") from None
-
-
-def _label_text(label: bytes) -> str:
-    # A slash in a label would begin a new step, so it gets the decimal escape of zone files.
-    return to_text(from_labels([label]))[:-1].replace("/", "\\047")
+        return parse_value(type_, text)
+    except BadKeyOrValue as error:
+        raise EtcdProblem(INVALID_FIELD, str(error)) from None
 
 
 _KEYS_COMMENT = re.compile(r"(?P<text>.*?) ?\[keys(?P<keys>(?: [^ =\]]+=[0-9a-f]{8})+)\]", re.DOTALL)
@@ -348,20 +257,6 @@ def _hash(rdata: bytes) -> str:
     return hashlib.blake2b(rdata, digest_size=4).hexdigest()
 
 
-_SRV_FIELDS = ("Priority", "Weight", "Port", "Target")
-_SOA_FIELDS = ("Ns", "Mbox", "Serial", "Refresh", "Retry", "Expire", "Minttl")
-
-
-def read_value(type_: int, text: str) -> list[bytes]:
-    """Return the records in a value; only a JSON list of SRV records has several. Raises ``EtcdProblem``."""
-    if not text:
-        raise EtcdProblem(INVALID_FIELD, "value is empty")
-    try:
-        return [rdata_from_input(type_, record_text, ROOT) for record_text in _texts(type_, text)]
-    except BadRdata as error:
-        raise EtcdProblem(INVALID_FIELD, str(error)) from None
-
-
 def is_one_value(rrset: RRset) -> bool:
     """Return whether the RRset is one value."""
     return len(rrset.rdatas) == 1 or rrset.type == SRV
@@ -370,45 +265,3 @@ def is_one_value(rrset: RRset) -> bool:
 def write_value(rrset: RRset) -> str:
     """Write an RRset that is one value."""
     return write_records(rrset.type, rrset.rdatas)
-
-
-def write_records(type_: int, rdatas: tuple[bytes, ...]) -> str:
-    """Write records that are one value: any number of SRV, one of every other type."""
-    texts = [rdata_to_text(type_, rdata) for rdata in rdatas]
-    if type_ == SRV:
-        return json.dumps([_object(_SRV_FIELDS, text) for text in texts])
-    return json.dumps(_object(_SOA_FIELDS, texts[0])) if type_ == SOA else texts[0]
-
-
-def _texts(type_: int, text: str) -> list[str]:
-    """Return the text of every record in a value. Raises ``EtcdProblem``."""
-    if type_ == SRV and text.lstrip()[:1] in ("[", "{"):
-        rows = _json(text)
-        rows = rows if isinstance(rows, list) else [rows]
-        if not rows:
-            raise EtcdProblem(INVALID_FIELD, "value is an empty list")
-        return [_text(_SRV_FIELDS, row) for row in rows]
-    if type_ == SOA and text.lstrip()[:1] == "{":
-        return [_text(_SOA_FIELDS, _json(text))]
-    return [text]
-
-
-def _json(text: str) -> Any:
-    try:
-        return json.loads(text)
-    except (ValueError, RecursionError) as error:
-        raise EtcdProblem(INVALID_FIELD, f"value is not JSON: {error}") from None
-
-
-def _text(fields: tuple[str, ...], row: object) -> str:
-    """Write a JSON object's fields in the order of the record; the case of keys does not matter."""
-    given = {str(key).lower(): value for key, value in row.items()} if isinstance(row, Mapping) else {}
-    missing = [field for field in fields if not isinstance(given.get(field.lower()), int | str)]
-    if missing:
-        raise EtcdProblem(INVALID_FIELD, f"value lacks {', '.join(missing)}")
-    return " ".join(str(given[field.lower()]) for field in fields)
-
-
-def _object(fields: tuple[str, ...], text: str) -> dict[str, Any]:
-    parts = text.split()
-    return {field: int(part) if part.isdigit() else part for field, part in zip(fields, parts, strict=False)}

@@ -1,4 +1,4 @@
-"""Reads and watches of the etcd API: shows a State as a tree of keys (see ``node.compat.etcd.keys``).
+"""Reads and watches of the etcd API: shows a State as a tree of keys (see ``node.zone.files.helix``).
 
 etcd's indexes are our log indexes. The State keeps one index for each name, not for each RRset, so all keys of a name share
 their ``modifiedIndex``. A watch finds its changes in the histories of the zones.
@@ -24,10 +24,11 @@ from node.api.http.json_encoding import JSON
 from node.api.http.names import closest_zone
 from node.api.v1.rrsets import lease_left_s
 from node.compat.etcd import keys
-from node.compat.etcd.keys import EtcdProblem, Form, Key
+from node.compat.etcd.keys import EtcdProblem, Form
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.state import State
 from node.util.cancellation import until_cancelled
+from node.zone.files.helix import Key, key_text, write_records
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, parent, sort_key
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset
@@ -63,11 +64,11 @@ class KeyTree:
         if key.member is None:
             return self._rrset_node(zone.name, rrset, index)
         if not is_directory(rrset):
-            raise EtcdProblem(keys.NOT_DIR, keys.key_text(key.name, key.type))
+            raise EtcdProblem(keys.NOT_DIR, key_text(key.name, key.type))
         by_key = keys.members(rrset)
         if key.member not in by_key:
             raise EtcdProblem(keys.NOT_FOUND, str(key))
-        leaf = _leaf(str(key), keys.write_records(rrset.type, (by_key[key.member],)), index)
+        leaf = _leaf(str(key), write_records(rrset.type, (by_key[key.member],)), index)
         return leaf | self._lease(LeaseKey(zone.name, key.name, key.type, by_key[key.member]))
 
     def is_made(self, name: Name) -> bool:
@@ -135,7 +136,7 @@ class KeyTree:
         """Show a directory without its children."""
         zone = closest_zone(self._state, name) if self._state.leases else None
         fields = {} if zone is None else self._lease(LeaseKey(zone.name, name))
-        return {"key": keys.key_text(name), "dir": True} | indexes(index) | fields
+        return {"key": key_text(name), "dir": True} | indexes(index) | fields
 
     def _own_nodes(self, name: Name) -> tuple[int, list[Node]]:
         zone = closest_zone(self._state, name)
@@ -202,13 +203,13 @@ def is_directory(rrset: RRset) -> bool:
 
 def rrset_node(rrset: RRset, index: int, *, with_children: bool) -> Node:
     """Show an RRset as a key with a value, or as a directory of records."""
-    text = keys.key_text(rrset.name, rrset.type)
+    text = key_text(rrset.name, rrset.type)
     if not is_directory(rrset):
         return _leaf(text, keys.write_value(rrset), index)
     node = {"key": text, "dir": True} | indexes(index)
     if with_children:
         node["nodes"] = [
-            _leaf(f"{text}/{key}", keys.write_records(rrset.type, (rdata,)), index)
+            _leaf(f"{text}/{key}", write_records(rrset.type, (rdata,)), index)
             for key, rdata in keys.members(rrset).items()
         ]
     return node
@@ -305,7 +306,7 @@ def _in_delta(delta: Delta, key: Key, recursive: bool) -> Change | None:
     added = {(rrset.name, rrset.type) for rrset in delta.added}
     for rrset in delta.removed:
         if (rrset.name, rrset.type) not in added and _is_watched(rrset, key, recursive):
-            return _change("delete", {"key": keys.key_text(rrset.name, rrset.type)}, rrset, delta.index)
+            return _change("delete", {"key": key_text(rrset.name, rrset.type)}, rrset, delta.index)
     return None
 
 
@@ -316,7 +317,7 @@ def _expired(delta: Delta, key: Key, recursive: bool) -> Change | None:
         if lease.type == SUBTREE:
             is_watched = is_within(key.name, lease.name) or (recursive and is_within(lease.name, key.name))
             if is_watched and (key.type is None or (key.name, key.type) in before):
-                node: Node = {"key": keys.key_text(lease.name), "dir": True}
+                node: Node = {"key": key_text(lease.name), "dir": True}
                 return _change("expire", node, None, delta.index)
             continue
         rrset = before.get((lease.name, lease.type))
@@ -325,7 +326,7 @@ def _expired(delta: Delta, key: Key, recursive: bool) -> Change | None:
         by_key = {rdata: member for member, rdata in keys.members(rrset).items()} if is_directory(rrset) else {}
         member = by_key.get(lease.rdata)
         if key.member is None or key.member == member or not lease.rdata:
-            node = {"key": keys.key_text(lease.name, lease.type, member)}
+            node = {"key": key_text(lease.name, lease.type, member)}
             return _change("expire", node, rrset if member is None else None, delta.index)
     return None
 
@@ -350,7 +351,7 @@ def _change(action: str, node: Node, before: RRset | None, index: int) -> Change
 WATCH_S = 300.0
 
 
-@keys.etcd_route("GET", "/v2/keys/{key...}", "read")
+@keys.etcd_route("GET", "/v2/keys/{key...}", "read", accepts_zone_scopes=True)
 def get_key(context: ApiContext, request: Request) -> Reply:
     """Show or watch a key (etcd v2)."""
     key, form = keys.read_key(request.values["key"]), keys.read_form(request)
@@ -387,14 +388,14 @@ def get_version(_context: ApiContext, _request: Request) -> Response:
     return json_response({"etcdserver": "2.3.8", "etcdcluster": "2.3.0"})
 
 
-@keys.etcd_route("GET", "/v2/members", "read")
+@keys.etcd_route("GET", "/v2/members", "read", accepts_zone_scopes=True)
 def list_members(context: ApiContext, request: Request) -> Response:
     """The nodes (etcd v2)."""
     state = context.state()
     return etcd_response(context, {"members": _members(state, context, request)}, state.index)
 
 
-@keys.etcd_route("GET", "/v2/members/leader", "read")
+@keys.etcd_route("GET", "/v2/members/leader", "read", accepts_zone_scopes=True)
 def get_leader(context: ApiContext, request: Request) -> Response:
     """The leader (etcd v2)."""
     state, leader = context.state(), context.cluster.status().leader
@@ -404,7 +405,7 @@ def get_leader(context: ApiContext, request: Request) -> Response:
     raise EtcdProblem(keys.LEADER_ELECT, "no leader: an election is in progress, or this node is cut off")
 
 
-@keys.etcd_route("GET", "/v2/machines", "read")
+@keys.etcd_route("GET", "/v2/machines", "read", accepts_zone_scopes=True)
 def list_machines(context: ApiContext, request: Request) -> Response:
     """The nodes' URLs (etcd v2)."""
     state = context.state()
@@ -414,7 +415,7 @@ def list_machines(context: ApiContext, request: Request) -> Response:
     return PlainTextResponse(", ".join(urls), headers=headers(context, state.index))
 
 
-@keys.etcd_route("GET", "/v2/stats/self", "read")
+@keys.etcd_route("GET", "/v2/stats/self", "read", accepts_zone_scopes=True)
 def get_statistics(context: ApiContext, _request: Request) -> Response:
     """Role of this node (etcd v2)."""
     replica = context.cluster.status()

@@ -18,12 +18,13 @@ from node.api.http.http_types import Proposal, Request
 from node.api.http.names import closest_zone, default_settings, named_zone
 from node.api.http.problem_details import Problem, refusal_problem
 from node.compat.etcd import keys, reads
-from node.compat.etcd.keys import EtcdProblem, Form, Key
+from node.compat.etcd.keys import EtcdProblem, Form
 from node.compat.etcd.reads import Change, KeyTree, Node
 from node.state.apply.signing import own_rrsets
 from node.state.model.command import ChangeZone, ZoneSettings
 from node.state.model.command_types import DeleteRRset, LeaseRequest, Prerequisite, PutRRset
 from node.state.state import Accepted, Refused, State
+from node.zone.files.helix import Key, key_text, srv_order_problem, write_records
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, to_text
 from node.zone.rrset import ALIAS, NS, SOA, comparable_rdatas, make_rrset
@@ -102,7 +103,7 @@ class KeyWrite:
         """Return the records by key, and the one of this key. Raises ``EtcdProblem`` if a condition fails."""
         key, form = self.key, self.form
         if self.present is not None and not reads.is_directory(self.present):
-            raise EtcdProblem(keys.NOT_DIR, keys.key_text(key.name, key.type))
+            raise EtcdProblem(keys.NOT_DIR, key_text(key.name, key.type))
         by_key = {} if self.present is None else keys.members(self.present)
         before = by_key.get(key.member or "")
         if before is None:
@@ -111,7 +112,7 @@ class KeyWrite:
             return by_key, None
         if form.prev_exist is False:
             raise EtcdProblem(keys.EXISTS, str(key))
-        text = keys.write_records(self.type, (before,))
+        text = write_records(self.type, (before,))
         if form.prev_value is not None and form.prev_value != text:
             raise EtcdProblem(keys.COMPARE_FAILED, f"[{form.prev_value} != {text}]")
         if form.prev_index is not None and form.prev_index != self.index:
@@ -124,11 +125,11 @@ class KeyWrite:
         def answer(state: State, accepted: Accepted) -> Response:
             node: Node = {"key": str(self.key)} | reads.indexes(accepted.index)
             if after is not None:
-                value = keys.write_records(self.type, (after,))
+                value = write_records(self.type, (after,))
                 node = reads.written_node(self.context, state, self.key, value, accepted.index, self.form.ttl_s)
             body: Change = {"action": action, "node": node}
             if before is not None:
-                value = keys.write_records(self.type, (before,))
+                value = write_records(self.type, (before,))
                 body["prevNode"] = {"key": str(self.key), "value": value} | reads.indexes(self.index)
             return reads.etcd_response(self.context, body, accepted.index, 201 if before is None else 200)
 
@@ -226,7 +227,7 @@ class KeyWrite:
         if self.form.prev_exist is False:
             return EtcdProblem(keys.EXISTS, str(self.key))
         if self.form.prev_value is not None:
-            present = keys.write_records(rrset.type, rrset.rdatas)
+            present = write_records(rrset.type, rrset.rdatas)
             return EtcdProblem(keys.COMPARE_FAILED, f"[{self.form.prev_value} != {present}]")
         return EtcdProblem(keys.COMPARE_FAILED, f"[{self.form.prev_index} != {index}]")
 
@@ -340,12 +341,12 @@ def _require_record(key: Key) -> None:
         raise EtcdProblem(
             keys.INVALID_FIELD, f"{key}: {key.member!r} cannot be a key; use only letters, digits and _ . : -"
         )
-    order_problem = keys.srv_order_problem(key)
+    order_problem = srv_order_problem(key)
     if order_problem:
         raise EtcdProblem(keys.INVALID_FIELD, order_problem)
 
 
-@keys.etcd_route("PUT", "/v2/keys/{key...}", "records:write")
+@keys.etcd_route("PUT", "/v2/keys/{key...}", "records:write", accepts_zone_scopes=True)
 def put_key(context: ApiContext, request: Request) -> Proposal:
     """Set a key (etcd v2)."""
     key, form = keys.read_key(request.values["key"]), keys.read_form(request)
@@ -358,7 +359,7 @@ def put_key(context: ApiContext, request: Request) -> Proposal:
     return write.refresh_member() if form.refresh else write.put_member()
 
 
-@keys.etcd_route("POST", "/v2/keys/{key...}", "records:write")
+@keys.etcd_route("POST", "/v2/keys/{key...}", "records:write", accepts_zone_scopes=True)
 def post_key(context: ApiContext, request: Request) -> Proposal:
     """Add a record (etcd v2).
 
@@ -373,7 +374,7 @@ def post_key(context: ApiContext, request: Request) -> Proposal:
     return KeyWrite(context, Key(key.name, key.type, member), form).put_member("create")
 
 
-@keys.etcd_route("DELETE", "/v2/keys/{key...}", "records:write", is_heavy=True)
+@keys.etcd_route("DELETE", "/v2/keys/{key...}", "records:write", is_heavy=True, accepts_zone_scopes=True)
 def delete_key(context: ApiContext, request: Request) -> Proposal:
     """Delete (etcd v2)."""
     key, form = keys.read_key(request.values["key"]), keys.read_form(request)

@@ -66,7 +66,7 @@ class CryptokeyBody(CryptokeyState):
     content: Annotated[str, Meta(max_length=KEY_CHARACTERS_MAX, description="privatekey of older clients")] = ""
 
 
-@powerdns_route("GET", _KEYS, "read")
+@powerdns_route("GET", _KEYS, "read", accepts_zone_scopes=True)
 def list_cryptokeys(context: ApiContext, request: Request) -> Response:
     """PowerDNS: List the keys without their private parts."""
     state = context.state()
@@ -75,7 +75,7 @@ def list_cryptokeys(context: ApiContext, request: Request) -> Response:
     return json_response([_row(state, zone, key) for key in keys])
 
 
-@powerdns_route("GET", _KEY, "cluster:admin")
+@powerdns_route("GET", _KEY, "cluster:admin", accepts_zone_scopes=True)
 def get_cryptokey(context: ApiContext, request: Request) -> Response:
     """PowerDNS: Show a key with its private part."""
     require_confirmation(context, request)
@@ -86,7 +86,7 @@ def get_cryptokey(context: ApiContext, request: Request) -> Response:
     return json_response(row, headers={"Cache-Control": "no-store"})
 
 
-@powerdns_route("POST", _KEYS, "records:write")
+@powerdns_route("POST", _KEYS, "records:write", accepts_zone_scopes=True)
 def post_cryptokey(context: ApiContext, request: Request) -> Proposal | Compute:
     """PowerDNS: Sign the zone with a new or an imported key."""
     zone = find_zone(context.state(), request).name
@@ -109,7 +109,7 @@ def post_cryptokey(context: ApiContext, request: Request) -> Proposal | Compute:
     return Proposal(sign(context, zone, SignBody(algorithm=algorithm)), answer)
 
 
-@powerdns_route("PUT", _KEY, "records:write")
+@powerdns_route("PUT", _KEY, "records:write", accepts_zone_scopes=True)
 def put_cryptokey(context: ApiContext, request: Request) -> Response:
     """PowerDNS: Accept that a key stays active."""
     state = context.state()
@@ -119,7 +119,7 @@ def put_cryptokey(context: ApiContext, request: Request) -> Response:
     return Response(status_code=204)
 
 
-@powerdns_route("DELETE", _KEY, "records:write")
+@powerdns_route("DELETE", _KEY, "records:write", accepts_zone_scopes=True)
 def delete_cryptokey(context: ApiContext, request: Request) -> Proposal:
     """PowerDNS: Stop signing the zone, when its DS is gone."""
     state = context.state()

@@ -47,44 +47,51 @@ def render_powerdns_problem(problem: Problem, _state: State) -> Response:
     return json_response({"error": text}, status=status, headers=problem.headers)
 
 
-def powerdns_route(method: str, pattern: str, scope: str) -> Route:
+def powerdns_route(method: str, pattern: str, scope: str, *, accepts_zone_scopes: bool = False) -> Route:
     """Return a route whose problems are rendered as PowerDNS does."""
     bytes_max = ENTRY_BYTES_MAX if method in ("POST", "PATCH") else None  # many records in one request
-    return Route(method, pattern, scope, render_problem=render_powerdns_problem, body_bytes_max=bytes_max)
+    return Route(
+        method,
+        pattern,
+        scope,
+        render_problem=render_powerdns_problem,
+        body_bytes_max=bytes_max,
+        accepts_zone_scopes=accepts_zone_scopes,
+    )
 
 
-@powerdns_route("GET", "/api", "read")
+@powerdns_route("GET", "/api", "read", accepts_zone_scopes=True)
 def list_apis(_context: ApiContext, _request: Request) -> Response:
     """PowerDNS: the versions of the API."""
     return json_response([{"url": "/api/v1", "version": 1}])
 
 
-@powerdns_route("GET", "/api/v1/servers", "read")
+@powerdns_route("GET", "/api/v1/servers", "read", accepts_zone_scopes=True)
 def list_servers(_context: ApiContext, _request: Request) -> Response:
     """PowerDNS: the servers."""
     return json_response([_server()])
 
 
-@powerdns_route("GET", "/api/v1/servers/localhost", "read")
+@powerdns_route("GET", "/api/v1/servers/localhost", "read", accepts_zone_scopes=True)
 def get_server(_context: ApiContext, _request: Request) -> Response:
     """PowerDNS: the server."""
     return json_response(_server())
 
 
-@powerdns_route("GET", "/api/v1/servers/localhost/config", "read")
+@powerdns_route("GET", "/api/v1/servers/localhost/config", "read", accepts_zone_scopes=True)
 def list_config(_context: ApiContext, _request: Request) -> Response:
     """PowerDNS: the configuration, which is not shown here."""
     return json_response([])
 
 
-@powerdns_route("GET", "/api/v1/servers/localhost/statistics", "read")
+@powerdns_route("GET", "/api/v1/servers/localhost/statistics", "read", accepts_zone_scopes=True)
 def list_statistics(context: ApiContext, _request: Request) -> Response:
     """PowerDNS: the uptime."""
     uptime_s = (context.cluster.now_ms() - context.started_at_ms) // 1000
     return json_response([{"name": "uptime", "type": "StatisticItem", "value": str(uptime_s)}])
 
 
-@powerdns_route("GET", "/api/v1/servers/localhost/zones", "read")
+@powerdns_route("GET", "/api/v1/servers/localhost/zones", "read", accepts_zone_scopes=True)
 def list_zones(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: list the zones."""
     state = context.state()
@@ -101,7 +108,7 @@ def list_zones(context: ApiContext, request: Request) -> Reply:
     return compute_if_large(ROWS_PER_OBJECT * len(names), work)
 
 
-@powerdns_route("GET", "/api/v1/servers/localhost/zones/{id}", "read")
+@powerdns_route("GET", "/api/v1/servers/localhost/zones/{id}", "read", accepts_zone_scopes=True)
 def get_zone(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: show a zone with its records."""
     state = context.state()
@@ -125,7 +132,7 @@ def _whole_zone(context: ApiContext, state: State, zone: Zone) -> Response:
     return Response(b'%s,"rrsets":[%s]}\n' % (head, rows), media_type=JSON)
 
 
-@powerdns_route("POST", "/api/v1/servers/localhost/zones", "records:write")
+@powerdns_route("POST", "/api/v1/servers/localhost/zones", "records:write", accepts_zone_scopes=True)
 def post_zone(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: create a zone."""
     body = read_model(ZoneCreation, request)
@@ -158,7 +165,7 @@ def as_command(steps: list[Step]) -> Command:
     return BatchCommand(tuple(steps)) if len(steps) > 1 else steps[0]
 
 
-@powerdns_route("PATCH", "/api/v1/servers/localhost/zones/{id}", "records:write")
+@powerdns_route("PATCH", "/api/v1/servers/localhost/zones/{id}", "records:write", accepts_zone_scopes=True)
 def patch_zone(context: ApiContext, request: Request) -> Proposal | Response:
     """PowerDNS: change records, all or nothing."""
     state = context.state()
@@ -181,7 +188,7 @@ def patch_zone(context: ApiContext, request: Request) -> Proposal | Response:
     return Response(status_code=204) if command is None else Proposal(command, answer, can_replan=True)
 
 
-@powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}", "records:write")
+@powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}", "records:write", accepts_zone_scopes=True)
 def put_zone(context: ApiContext, request: Request) -> Response | Proposal:
     """PowerDNS: change the settings of a zone."""
     state = context.state()
@@ -193,13 +200,13 @@ def put_zone(context: ApiContext, request: Request) -> Response | Proposal:
     return Proposal(as_command(steps), no_content) if steps else Response(status_code=204)
 
 
-@powerdns_route("DELETE", "/api/v1/servers/localhost/zones/{id}", "records:write")
+@powerdns_route("DELETE", "/api/v1/servers/localhost/zones/{id}", "records:write", accepts_zone_scopes=True)
 def delete_zone(context: ApiContext, request: Request) -> Proposal:
     """PowerDNS: delete a zone."""
     return Proposal(DeleteZone(find_zone(context.state(), request).name), no_content)
 
 
-@powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}/notify", "records:write")
+@powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}/notify", "records:write", accepts_zone_scopes=True)
 def notify_zone(context: ApiContext, request: Request) -> Response:
     """PowerDNS: tell secondaries, which happens anyway."""
     find_zone(context.state(), request)
@@ -217,21 +224,23 @@ def retrieve_zone(context: ApiContext, request: Request) -> Proposal:
     return Proposal(RequestRefresh((name,), force=True), lambda _state, _accepted: json_response(result))
 
 
-@powerdns_route("PUT", "/api/v1/servers/localhost/cache/flush", "records:write")
+@powerdns_route("PUT", "/api/v1/servers/localhost/cache/flush", "records:write", accepts_zone_scopes=True)
 def flush_cache(_context: ApiContext, request: Request) -> Response:
     """PowerDNS: drop cached answers. There are none: each change reaches the answers by itself."""
     read_absolute_name(request.query.get("domain", ""))
     return json_response({"count": 0, "result": "Flushed cache."})
 
 
-@powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}/rectify", "records:write")
+@powerdns_route(
+    "PUT", "/api/v1/servers/localhost/zones/{id}/rectify", "records:write", accepts_zone_scopes=True
+)
 def rectify_zone(context: ApiContext, request: Request) -> Response:
     """PowerDNS: put in order, which is never needed."""
     find_zone(context.state(), request)
     return json_response({"result": "Rectified"})
 
 
-@powerdns_route("GET", "/api/v1/servers/localhost/zones/{id}/export", "read")
+@powerdns_route("GET", "/api/v1/servers/localhost/zones/{id}/export", "read", accepts_zone_scopes=True)
 def export_zone(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: a zone as a master file."""
     state = context.state()

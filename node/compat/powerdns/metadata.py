@@ -57,7 +57,7 @@ class MetadataBody(PowerDnsBody):
     kind: str = ""
 
 
-@powerdns_route("GET", _METADATA, "read")
+@powerdns_route("GET", _METADATA, "read", accepts_zone_scopes=True)
 def list_metadata(context: ApiContext, request: Request) -> Response:
     """PowerDNS: list the metadata of a zone."""
     state = context.state()
@@ -65,7 +65,7 @@ def list_metadata(context: ApiContext, request: Request) -> Response:
     return json_response([_row(kind, values) for kind, values in sorted(metadata.items())])
 
 
-@powerdns_route("GET", _ONE_KIND, "read")
+@powerdns_route("GET", _ONE_KIND, "read", accepts_zone_scopes=True)
 def get_metadata(context: ApiContext, request: Request) -> Response:
     """PowerDNS: show one kind of metadata."""
     state, kind = context.state(), request.values["kind"]
@@ -75,7 +75,7 @@ def get_metadata(context: ApiContext, request: Request) -> Response:
     return json_response(_row(kind, _metadata_of(state, zone).get(kind, [])))
 
 
-@powerdns_route("POST", _METADATA, "records:write")
+@powerdns_route("POST", _METADATA, "records:write", accepts_zone_scopes=True)
 def post_metadata(context: ApiContext, request: Request) -> Proposal | Response:
     """PowerDNS: add values to one kind of metadata."""
     state = context.state()
@@ -93,7 +93,7 @@ def post_metadata(context: ApiContext, request: Request) -> Proposal | Response:
     return Proposal(SetZoneMetadata(zone.name, ((body.kind, tuple(body.metadata)),), is_added=True), answer)
 
 
-@powerdns_route("PUT", _ONE_KIND, "records:write")
+@powerdns_route("PUT", _ONE_KIND, "records:write", accepts_zone_scopes=True)
 def put_metadata(context: ApiContext, request: Request) -> Proposal | Response:
     """PowerDNS: replace the values of one kind of metadata."""
     zone, kind = find_zone(context.state(), request), request.values["kind"]
@@ -103,7 +103,7 @@ def put_metadata(context: ApiContext, request: Request) -> Proposal | Response:
     return _replace_values(context, zone, kind, body.metadata, json_response(_row(kind, body.metadata)))
 
 
-@powerdns_route("DELETE", _ONE_KIND, "records:write")
+@powerdns_route("DELETE", _ONE_KIND, "records:write", accepts_zone_scopes=True)
 def delete_metadata(context: ApiContext, request: Request) -> Proposal | Response:
     """PowerDNS: delete one kind of metadata."""
     zone, kind = find_zone(context.state(), request), request.values["kind"]

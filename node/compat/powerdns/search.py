@@ -21,7 +21,7 @@ _CONTENT_CHARACTERS_MAX = 1_024
 _KINDS = ("all", "zone", "record", "comment")
 
 
-@powerdns_route("GET", "/api/v1/servers/localhost/search-data", "read")
+@powerdns_route("GET", "/api/v1/servers/localhost/search-data", "read", accepts_zone_scopes=True)
 def search(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: find zones, records and comments."""
     pattern, kind = request.query.get("q", "").lower(), request.query.get("object_type", "all")

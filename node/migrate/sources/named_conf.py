@@ -4,23 +4,18 @@ import contextlib
 import itertools
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from pathlib import Path
 
+from node.cli.bind_syntax import Statement, parse
 from node.cli.errors import os_reason, usage
 from node.cli.zone_files import resolve_links
 from node.migrate.sources import source
-from node.migrate.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone, file_line
+from node.migrate.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone
 from node.zone.files import zone_file
 from node.zone.name import from_text
 from node.zone.rrset import SOA
 from node.zone.serial import is_newer
 
-_TOKEN = re.compile(
-    r'/\*.*?\*/|//[^\n]*|#[^\n]*|\s+|"(?P<quoted>(?:[^"\\]|\\.)*+)"|(?P<unclosed>"|/\*)|(?P<mark>[{};])'
-    r'|(?P<word>!|(?:[^\s{};"#!/]|/(?![/*]))++)',
-    re.DOTALL,
-)
 _OWN_ZONES = re.compile(
     r"localhost|localhost\.localdomain|(0|127|255)\.in-addr\.arpa|(0\.){1,2}127\.in-addr\.arpa|1\.0\.0\.127\.in-addr\.arpa"
     r"|[01]\.(0\.){31}ip6\.arpa"
@@ -57,57 +52,7 @@ _JOURNAL_SERIAL = slice(24, 28)
 """Where the header of a journal has the serial after the last change."""
 
 
-@dataclass(slots=True)
-class Statement:
-    """Words and blocks up to a semicolon: ``a b { c; d; } e;`` has the words a, b, e and a block with c and d."""
-
-    place: str
-    words: list[str] = field(default_factory=list)
-    block: "list[Statement]" = field(default_factory=list)
-
-    @property
-    def keyword(self) -> str:
-        """The first word in lower case: BIND ignores the case of keywords."""
-        return self.words[0].lower() if self.words else ""
-
-    @property
-    def value(self) -> str:
-        """The second word."""
-        return self.words[1] if self.words[1:] else ""
-
-    def __str__(self) -> str:
-        block = ["{", *(f"{statement};" for statement in self.block), "}"] if self.block else []
-        return " ".join([*self.words, *block])[:200]
-
-
 Settings = dict[str, Statement]
-
-
-def parse(text: str, file: Path | str) -> list[Statement]:
-    """Return the statements of a configuration. Raises ``Failure`` if a brace, quote or comment is not closed."""
-    enclosing: list[Statement] = [Statement("")]
-    statement: Statement | None = None
-    line = 1
-    for token in _TOKEN.finditer(text):
-        if token["unclosed"] or (token["mark"] == "}" and len(enclosing) == 1):
-            raise usage(f"{file_line(file, line)}: {token[0]} is unmatched", "run named-checkconf")
-        if token["mark"] == ";":
-            statement = None
-        elif token["mark"] == "}":
-            statement = enclosing.pop()
-        elif token.lastgroup is not None:  # blanks and comments match no group
-            if statement is None:
-                statement = Statement(file_line(file, line))
-                enclosing[-1].block.append(statement)
-            if token["mark"] == "{":
-                enclosing.append(statement)
-                statement = None
-            else:
-                statement.words.append(token[token.lastgroup].replace('\\"', '"'))
-        line += token[0].count("\n")
-    if len(enclosing) > 1:
-        raise usage(f"{enclosing[-1].place}: {{ is unmatched", "run named-checkconf")
-    return enclosing[0].block
 
 
 def _settings(block: list[Statement]) -> Settings:

@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import quote
 
 from node.cli.errors import ExitCode, Failure, usage
+from node.cli.key_files import read_key_file
 from node.cli.zone_files import FILE_BYTES_MAX
 from node.migrate.sources import source, sql_dump
 from node.migrate.sources.source import (
@@ -388,7 +389,7 @@ def read_api(url: str, options: SourceOptions) -> Found:
     base = f"{url.rstrip('/').removesuffix('/api/v1')}/api/v1/servers/localhost/zones"
     if options.key is None:
         raise usage("the PowerDNS API needs a key", f"write it to a file, then: qdns import {url} --key FILE")
-    key = source.read_key_file(options.key).strip()
+    key = read_key_file(options.key).strip()
     if not (key and key.isascii() and key.isprintable()):
         raise usage(f"{options.key} must have only the API key, in one line")
     with contextlib.closing(ConnectionPool()) as pool:

@@ -4,7 +4,6 @@ A reader yields each zone as the text of a zone file, and what it cannot read wi
 Each record or setting that the cluster would answer differently is a ``Loss``, which keeps its zone from being imported.
 """
 
-import codecs
 import glob
 import re
 import stat
@@ -15,7 +14,8 @@ from typing import Any
 
 import msgspec
 
-from node.cli.errors import os_reason, usage
+from node.cli.errors import usage
+from node.cli.key_files import decode_text
 from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
 from node.migrate.sources.geography import NeededMap
 from node.zone.files.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
@@ -31,7 +31,6 @@ RESTRICTED = "only some clients may query the zone, but anyone can query the clu
 """The kind of loss if a private zone would become public."""
 UNREAD_SETTINGS = "settings may be in a file that cannot be read: copy it, too"
 """The kind of loss if an included file may restrict or change a zone."""
-_KEY_BYTES_MAX = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,21 +208,7 @@ def read_bytes(path: Path) -> bytes:
 
 def read_text(path: Path) -> str:
     """Read UTF-8, or UTF-16 as Windows PowerShell saves the output of programs. Raises ``OSError``."""
-    return _decode(read_bytes(path))
-
-
-def read_key_file(path: Path) -> str:
-    """Read the file of --key, which may be a pipe. Raises ``Failure``."""
-    try:
-        with path.open("rb") as opened:
-            return _decode(opened.read(_KEY_BYTES_MAX))
-    except OSError as error:
-        raise usage(f"cannot read {path}: {os_reason(error)}") from None
-
-
-def _decode(content: bytes) -> str:
-    encoding = "utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-    return content.decode(encoding, "replace").replace("\r\n", "\n")
+    return decode_text(read_bytes(path))
 
 
 RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")

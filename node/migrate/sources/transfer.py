@@ -1,7 +1,6 @@
 """Zone transfers from running servers (RFC 5936)."""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import dns.exception
 import dns.name
@@ -11,9 +10,9 @@ import dns.rrset
 import dns.tsig
 import dns.xfr
 
-from node.cli.errors import Failure, os_reason, usage
-from node.migrate.sources.named_conf import parse
-from node.migrate.sources.source import Found, Skipped, SourceOptions, SourceZone, read_key_file
+from node.cli.errors import os_reason
+from node.cli.key_files import read_key
+from node.migrate.sources.source import Found, Skipped, SourceOptions, SourceZone
 from node.util.addresses import parse_endpoint
 from node.zone.files.zone_file import RECORDS_MAX
 
@@ -21,29 +20,6 @@ MESSAGE_TIMEOUT_S = 10.0
 TRANSFER_TIMEOUT_S = 600.0
 
 Address = tuple[str, int]
-
-
-def read_key(path: Path | None) -> dns.tsig.Key | None:
-    """Read a TSIG key in the format of BIND, as for ``dig -k``. Raises ``Failure``."""
-    return None if path is None else parse_key(read_key_file(path), path)
-
-
-def parse_key(text: str, path: Path) -> dns.tsig.Key:
-    """Return the first key clause in the text of a file. Raises ``Failure``."""
-    try:
-        key = next(statement for statement in parse(text, path) if statement.keyword == "key")
-        values = {statement.keyword: statement.words[1] for statement in key.block}
-        written = values.get("algorithm", "hmac-sha256").lower()
-        algorithm = dns.tsig.HMAC_MD5 if written == "hmac-md5" else dns.name.from_text(written)
-        tsig_key = dns.tsig.Key(key.value, values["secret"], algorithm)
-    except (Failure, LookupError, StopIteration, TypeError, ValueError, dns.exception.DNSException):
-        hint = f"tsig-keygen NAME > {path}"
-        raise usage(
-            f'{path} is not a TSIG key: key "NAME" {{ algorithm hmac-sha256; secret "..."; }};', hint
-        ) from None
-    if algorithm not in dns.tsig.mac_sizes:
-        raise usage(f"the key in {path} has an unknown algorithm", f"tsig-keygen NAME > {path}")
-    return tsig_key
 
 
 def read_transfers(address: Address, options: SourceOptions) -> Found:

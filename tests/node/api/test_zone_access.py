@@ -3,6 +3,7 @@
 import asyncio
 import re
 from itertools import product
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -10,7 +11,6 @@ import msgspec
 import pytest
 
 from node.api.app import stream_events
-from node.api.auth.zone_access import ZONE_PATHS
 from node.api.cluster_tables import TsigKey
 from node.api.dispatch import Dispatcher
 from node.api.http.http_types import EventStream, Request
@@ -144,10 +144,15 @@ def test_the_walk_finds_what_a_reader_of_all_zones_sees(api: Api) -> None:
     assert paths == leaking(api, routes, "rival.test")
 
 
-def test_routes_are_closed_unless_they_are_listed(api: Api) -> None:
-    assert {each.pattern for each in ROUTES} >= ZONE_PATHS
+def test_only_reviewed_routes_are_open() -> None:
+    """Before you add a line to the file, read the conditions at ``Operation.accepts_zone_scopes``."""
+    reviewed = (Path(__file__).parent / "zone_routes.txt").read_text().splitlines()
+    assert set(reviewed) == {f"{route.method} {route.pattern}" for route in ROUTES if route.accepts_zone_scopes}
+
+
+def test_other_routes_are_closed(api: Api) -> None:
     for route in ROUTES:
-        if route.scope is not None and route.pattern not in ZONE_PATHS:
+        if route.scope is not None and not route.accepts_zone_scopes:
             assert api.call(route.method, urls(route, "example.org")[0], headers=OWN).status_code in (401, 403)
 
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from node.certificates import expiry
 from node.certificates.files import CertificateFiles
 from node.certificates.issuing import create_ca, issue_server_certificate
 from node.certificates.server import Certificate
-from node.certificates import expiry
 from node.util.faults import Faults
 
 

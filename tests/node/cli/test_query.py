@@ -12,7 +12,7 @@ import dns.rcode
 import dns.rrset
 import pytest
 
-from node.cli.commands.node import dns_server
+from node.cli.node_lookup import dns_server
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import scene
 

@@ -14,9 +14,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.api.server import ApiServer
-from node.compat.etcd.keys import EtcdProblem, key_text, read_key, with_members
+from node.compat.etcd.keys import EtcdProblem, read_key, with_members
 from node.state.model.command import ChangeZone, Member
 from node.state.model.command_types import DeleteRRset, PutRRset
+from node.zone.files.helix import key_text
 from node.zone.name import from_labels, from_text, to_text
 from node.zone.rrset import A, make_rrset, type_from_text
 from raft.proposal import NotCommitted

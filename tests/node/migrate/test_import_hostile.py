@@ -11,10 +11,10 @@ import dns.tsig
 import pytest
 
 from node.cli.errors import Failure
+from node.cli.key_files import parse_key
 from node.migrate.import_preview import Preview, read_zones
 from node.migrate.sources.detect import read_source
 from node.migrate.sources.source import RESTRICTED, SourceOptions
-from node.migrate.sources.transfer import parse_key
 from node.zone.files import zone_file_entries
 from tests.support.import_sources import HEAD, SOA, listing, write
 

@@ -14,7 +14,7 @@ from node.cli.errors import ExitCode, Failure, usage
 from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
 from node.util.http_client import HttpError, Limits, fetch
-from node.zone.files.helix import BadKeyOrValue, Key, key_text, parse_key, parse_value, srv_order_problem
+from node.zone.files.helix import BadKeyOrValue, EtcdKey, key_text, parse_key, parse_value, srv_order_problem
 from node.zone.files.zone_file import format_zone_file, parse
 from node.zone.name import Name, from_text, iter_ancestors, to_text
 from node.zone.rrset import CNAME, NS, SOA, RRset, make_rrset, rrset_problem, type_to_text
@@ -107,7 +107,7 @@ def _note_lease(node: dict[str, Any], tree: Tree) -> None:
         tree.skipped.append(f"{node['key']}: {error}")
 
 
-def _key(text: str) -> Key:
+def _key(text: str) -> EtcdKey:
     return parse_key("/".join(quote(step, safe="") for step in text.strip("/").split("/")))
 
 

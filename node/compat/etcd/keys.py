@@ -19,7 +19,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.state.apply.leases import LEASE_S_MAX
 from node.state.state import State
-from node.zone.files.helix import BadKeyOrValue, ForeignKey, Key, parse_key, parse_value, write_records
+from node.zone.files.helix import BadKeyOrValue, EtcdKey, ForeignKey, parse_key, parse_value, write_records
 from node.zone.rrset import (
     SRV,
     RRset,
@@ -189,7 +189,7 @@ def _number(fields: dict[str, str], key: str) -> int | None:
     return int(text)
 
 
-def read_key(raw: str) -> Key:
+def read_key(raw: str) -> EtcdKey:
     """Read a key from the raw path behind ``/v2/keys/``. Raises ``EtcdProblem``."""
     try:
         return parse_key(raw)

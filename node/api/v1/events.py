@@ -59,6 +59,7 @@ class ExplanationRow(Explanation, frozen=True, kw_only=True):
         Parameter("type", {"type": "string", "default": "A"}, "record type"),
         Parameter("from", {"type": "string"}, "IP address of the client"),
     ),
+    accepts_zone_scopes=True,
 )
 def get_explain(context: ApiContext, request: Request) -> Compute:
     """Explain a DNS answer.
@@ -141,6 +142,7 @@ class EventPage(Struct):
             "an index, or next of the previous page",
         ),
     ),
+    accepts_zone_scopes=True,
 )
 def list_events(context: ApiContext, request: Request) -> Reply:
     """List events, or stream them as server-sent events."""
@@ -189,7 +191,7 @@ class LogEntry(Struct):
     notes: Annotated[Sequence[str], doc("missing information")]
 
 
-@Route("GET", "/v1/events/{index}", "read", returns=LogEntry)
+@Route("GET", "/v1/events/{index}", "read", returns=LogEntry, accepts_zone_scopes=True)
 def get_entry(context: ApiContext, request: Request) -> Compute:
     """Show what a log entry changed."""
     index, _ = _read_cursor(request.values["index"])

@@ -80,7 +80,7 @@ def _check_service(draft: ConfigDraft, service: Service, path: KeyPath, nodes: S
         message = f"{to_text(service.fqdn)} is not inside the zone {to_text(service.zone)}"
         draft.error((*path, "zone"), message, code="outside-zone")
     addresses = [
-        (endpoint.address, (*path, "endpoints", number, "address"))
+        (endpoint.key, (*path, "endpoints", number, "address"))
         for number, endpoint in enumerate(service.endpoints)
     ]
     draft.duplicates(addresses, "this address is already in the service")

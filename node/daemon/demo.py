@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from node.health.check import Check
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, IpAddress, Service
 from node.state.model.command import PutZone, ZoneSettings
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
@@ -55,7 +55,7 @@ class Demo:
             fqdn=from_text("www.demo.test"),
             zone=from_text("demo.test"),
             check=Check("http", self.port),
-            endpoints=tuple(Endpoint(address) for address in ADDRESSES),
+            endpoints=tuple(Endpoint(IpAddress(address)) for address in ADDRESSES),
             interval_ms=1000,
             timeout_ms=500,
             recheck_ms=250,

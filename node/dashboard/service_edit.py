@@ -21,7 +21,7 @@ from node.dashboard.preview import call_api, read_fields
 from node.dashboard.service_pages import propose_override, render_service_page, run_test, service_path
 from node.health.check import Check
 from node.health.combinations import PROBE_KEYS
-from node.health.service import ENDPOINTS_MAX, Endpoint, Service, canonical_endpoint, find_endpoint
+from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, find_endpoint
 from node.monitoring.last_queried import refresh_last_queried
 from node.responses.builders.services import full_row
 from node.responses.probes import ServiceTestRow
@@ -117,7 +117,7 @@ def _records_at(state: State, fqdn: Name) -> list[RRset]:
 def _endpoints_of(rrset: RRset) -> list[str]:
     if rrset.type == CNAME and not rrset.disabled:
         return [plain(Name(rrset.rdatas[0].lower()))]
-    return services.addresses_of(rrset)
+    return list(map(str, services.addresses_of(rrset)))
 
 
 def _digest(records: list[RRset]) -> str:
@@ -256,7 +256,7 @@ def post_overview(context: ApiContext, request: Request) -> Reply:
     if sent.get("action") != "add":
         return propose_override(context, request, sent.get("endpoint", ""), path)
     try:
-        address = canonical_endpoint(sent.get("address", ""))
+        address = endpoint_key(sent.get("address", ""))
     except ValueError as error:
         raise invalid_body([("/address", str(error))]) from None
     if find_endpoint(stored.service, address) is not None:

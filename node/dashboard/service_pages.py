@@ -26,7 +26,11 @@ from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.sentences import activity_lines
 from node.dashboard.service_texts import describe_policy, describe_probes, format_uptime, summarize_endpoint
 from node.health import combinations
-from node.health.service import Endpoint, Service
+from node.health.service import (
+    Endpoint,
+    IpAddress,
+    Service,
+)
 from node.health.verdict import quorum
 from node.probe.history import LATENCY_SPANS, Bar
 from node.responses.builders.push import iter_target_statuses
@@ -112,7 +116,7 @@ def _matches(name: str, service: Service, words: Sequence[str]) -> bool:
         return True
     texts = [name]
     for endpoint in service.endpoints:
-        texts += (endpoint.address, endpoint.name, endpoint.site, *endpoint.tags)
+        texts += (endpoint.key, endpoint.name, endpoint.site, *endpoint.tags)
     text = " ".join(texts).lower()
     return all(word in text for word in words)
 
@@ -271,14 +275,14 @@ def _mean_latencies(address: str, histories: Sequence[ProbeHistoryRow]) -> list[
 def _latency_series(service: Service, histories: Mapping[str, ProbeHistoryRow]) -> dict[str, list[int | None]]:
     series: dict[str, list[int | None]] = {}
     for endpoint in service.endpoints[:LINES_MAX]:
-        label = endpoint.name if endpoint.name and endpoint.name not in series else endpoint.address
-        series[label] = _mean_latencies(endpoint.address, list(histories.values()))
+        label = endpoint.name if endpoint.name and endpoint.name not in series else endpoint.key
+        series[label] = _mean_latencies(endpoint.key, list(histories.values()))
     return series
 
 
 def endpoint_fields(service: Service) -> list[Field]:
     """Return the keys of an endpoint, without priority and weight where the service does not use them."""
-    samples = {"priority": Endpoint("", priority=2), "weight": Endpoint("", weight=2)}
+    samples = {"priority": Endpoint(IpAddress(""), priority=2), "weight": Endpoint(IpAddress(""), weight=2)}
     unused = [key for key, sample in samples.items() if any(combinations.endpoint_conflicts(service, sample))]
     return [field for field in options(Endpoint) if field.name not in unused]
 
@@ -293,7 +297,7 @@ async def get_endpoint(context: ApiContext, request: Request) -> Reply:
         raise Problem("not_found", f"{row.fqdn} has no endpoint {address}")
     (endpoint,) = _endpoints(context, stored, row, histories)
     series = {node: _mean_latencies(address, [histories[node]]) for node in sorted(histories)}
-    definition = next(to_data(defined) for defined in stored.service.endpoints if defined.address == address)
+    definition = next(to_data(defined) for defined in stored.service.endpoints if defined.key == address)
     return render_service_page(
         "endpoint.html.j2", context, request, stored, tab="overview", endpoint=endpoint, definition=definition,
         endpoint_fields=endpoint_fields(stored.service), series={node: values for node, values in series.items() if values},
@@ -313,8 +317,7 @@ def get_history(context: ApiContext, request: Request) -> Compute:
 
     def show() -> Response:
         labels = {"": "Whole service"} | {
-            endpoint.address: f"{endpoint.address} {endpoint.name}"
-            for endpoint in stored.service.endpoints[:PAGE_SIZE]
+            endpoint.key: f"{endpoint.key} {endpoint.name}" for endpoint in stored.service.endpoints[:PAGE_SIZE]
         }
         uptimes = [
             (label, _uptime(context.prober.history.availability(fqdn, address, "90d")))

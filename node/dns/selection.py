@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from node.dns.slots import Choice, SignRRset
 from node.health.selection import record_of
-from node.health.service import SelectionMode
+from node.health.service import HostName, SelectionMode
 from node.state.apply.classes import healthy_sites
 from node.state.state import ServiceState, addresses_of
 from node.zone.rrset import CNAME, RRset, make_rrset
@@ -73,10 +73,10 @@ def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> Select
     healthy_addresses: set[str] = set()
     if service.prefer != "none":
         healthy_addresses.update(*healthy_sites(service_state).values())
-    settings = {endpoint.address: (endpoint.weight, endpoint.site) for endpoint in service.endpoints}
+    settings = {endpoint.key: (endpoint.weight, endpoint.site) for endpoint in service.endpoints}
     # Fallbacks are published instead of the endpoints, and have equal weights.
     if published_addresses - settings.keys():
-        settings |= {address: (1, "") for address in service.fallback if address in published_addresses}
+        settings |= {address: (1, "") for address in service.fallback_keys if address in published_addresses}
         settings |= {address: (1, "") for address in service_state.published if address not in settings}
     configured: dict[int, list[Candidate]] = {}
     published: dict[int, list[Candidate]] = {}
@@ -96,7 +96,7 @@ def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> Select
 def _records_of(service_state: ServiceState, endpoint: str) -> dict[int, list[bytes]]:
     is_cname = service_state.service.answer == "cname"
     records: dict[int, list[bytes]] = {}
-    for value in (endpoint,) if is_cname else addresses_of(service_state, endpoint):
+    for value in (HostName(endpoint),) if is_cname else addresses_of(service_state, endpoint):
         type_, rdata = record_of(value)
         records.setdefault(type_, []).append(rdata)
     return records

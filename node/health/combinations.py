@@ -46,8 +46,8 @@ def with_default_priorities(service: Service, written: Mapping[str, Any]) -> Ser
 
 def adapt_priorities(service: Service, before: Service) -> Service:
     """Return the service with priorities that fit its new mode, unless the operator changed them as well."""
-    old = {endpoint.address: endpoint.priority for endpoint in before.endpoints}
-    is_edited = any(endpoint.priority != old.get(endpoint.address, 1) for endpoint in service.endpoints)
+    old = {endpoint.key: endpoint.priority for endpoint in before.endpoints}
+    is_edited = any(endpoint.priority != old.get(endpoint.key, 1) for endpoint in service.endpoints)
     if service.mode == before.mode or is_edited:
         return service
     if _lacks_standby(service):
@@ -101,7 +101,7 @@ def find_idle_settings(service: Service, voters: int) -> Iterator[Conflict]:
 def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflict]:
     """Yield the settings of an endpoint that have no effect in this service."""
     if endpoint.priority != 1 and not _uses_priorities(service):
-        message = f"the priority of {endpoint.address} has no effect"
+        message = f"the priority of {endpoint.key} has no effect"
         yield Conflict("endpoints", f"{message}; set mode to active-standby, or set max_answers")
     if (
         endpoint.weight != 1
@@ -109,7 +109,7 @@ def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflic
         and not service.max_answers
         and service.answer != "cname"
     ):
-        message = f"the weight of {endpoint.address} has no effect with selection {service.selection}"
+        message = f"the weight of {endpoint.key} has no effect with selection {service.selection}"
         yield Conflict("endpoints", f"{message}; set selection to weighted or sticky")
 
 

@@ -11,7 +11,14 @@ import msgspec
 
 from node.health.flap_damping import Hold
 from node.health.hosts import pack_address
-from node.health.service import Alias, Endpoint, Override, Service, is_host_name
+from node.health.service import (
+    Alias,
+    Endpoint,
+    HostName,
+    Override,
+    RecordValue,
+    Service,
+)
 from node.health.verdict import HealthVerdict
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
@@ -80,11 +87,11 @@ def select(
     for selection in selections:
         published.update(selection.published)
         reasons.update(selection.reasons)
-    addresses = (*(endpoint.address for endpoint in service.endpoints), *service.fallback)
+    addresses = (*(endpoint.key for endpoint in service.endpoints), *service.fallback_keys)
     return Selection(
         published=tuple(dict.fromkeys(address for address in addresses if address in published)),
         fail_open=any(selection.fail_open for selection in selections),
-        reasons=tuple((endpoint.address, reasons[endpoint.address]) for endpoint in service.endpoints),
+        reasons=tuple((endpoint.key, reasons[endpoint.key]) for endpoint in service.endpoints),
         counted=sum(selection.counted for selection in selections),
         down=sum(selection.down for selection in selections),
     )
@@ -116,8 +123,8 @@ def would_be_empty(service: Service, before: Collection[str], after: Collection[
 def _of_family(service: Service, *, is_ipv6: bool) -> Service:
     return msgspec.structs.replace(
         service,
-        endpoints=tuple(endpoint for endpoint in service.endpoints if (":" in endpoint.address) == is_ipv6),
-        fallback=tuple(address for address in service.fallback if (":" in address) == is_ipv6),
+        endpoints=tuple(endpoint for endpoint in service.endpoints if (":" in endpoint.key) == is_ipv6),
+        fallback=tuple(address for address in service.fallback if (":" in str(address)) == is_ipv6),
         separate_families=False,
     )
 
@@ -137,11 +144,11 @@ def _select(
     empty_down = sum(verdicts.get(host) == "down" for host in empty if host not in withdrawn)
     for host in empty:
         withdrawn.setdefault(host, "unresolved")
-    eligible = tuple(endpoint for endpoint in service.endpoints if endpoint.address not in withdrawn)
+    eligible = tuple(endpoint for endpoint in service.endpoints if endpoint.key not in withdrawn)
     down = frozenset(
-        endpoint.address
+        endpoint.key
         for endpoint in eligible
-        if verdicts.get(endpoint.address) == "down" and endpoint.address not in forced_up
+        if verdicts.get(endpoint.key) == "down" and endpoint.key not in forced_up
     )
     fail_open = _is_fail_open(service, len(eligible), len(down))
     # A hold matters only for an endpoint that is up by its verdict.
@@ -154,7 +161,7 @@ def _select(
         best = min((endpoint.priority for endpoint in ready or chosen), default=0)
         chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
     chosen = _apply_zero_weights(service, chosen, ready)
-    published = tuple(endpoint.address for endpoint in _limit_answers(service, chosen, down))
+    published = tuple(endpoint.key for endpoint in _limit_answers(service, chosen, down))
     # With a healthy standby in DNS, for example, fail-open keeps nothing and must not be reported.
     fail_open = fail_open and not down.isdisjoint(published)
     if not published:
@@ -163,8 +170,8 @@ def _select(
     published_set = frozenset(published)
     reasons = tuple(
         (
-            endpoint.address,
-            _reason(endpoint.address, verdicts, published_set, left_out, forced_up, fail_open),
+            endpoint.key,
+            _reason(endpoint.key, verdicts, published_set, left_out, forced_up, fail_open),
         )
         for endpoint in service.endpoints
     )
@@ -175,8 +182,8 @@ def _remove_unready(
     service: Service, eligible: tuple[Endpoint, ...], down: Collection[str], waiting: Collection[str]
 ) -> tuple[Endpoint, ...]:
     """Remove endpoints that are down, and those on hold unless they are needed."""
-    up = tuple(endpoint for endpoint in eligible if endpoint.address not in down)
-    rested = tuple(endpoint for endpoint in up if endpoint.address not in waiting)
+    up = tuple(endpoint for endpoint in eligible if endpoint.key not in down)
+    rested = tuple(endpoint for endpoint in up if endpoint.key not in waiting)
     return rested if len(rested) >= max(1, service.fail_open.count) else up
 
 
@@ -186,8 +193,8 @@ def _apply_zero_weights(
     """Keep the endpoints with a positive weight, or those with weight 0 if only such are ready."""
     if service.selection == "all":
         return chosen
-    ready_addresses = {endpoint.address for endpoint in ready}
-    deciding = [endpoint for endpoint in chosen if endpoint.address in ready_addresses] or chosen
+    ready_addresses = {endpoint.key for endpoint in ready}
+    deciding = [endpoint for endpoint in chosen if endpoint.key in ready_addresses] or chosen
     has_weight = any(endpoint.weight for endpoint in deciding)
     return tuple(endpoint for endpoint in chosen if bool(endpoint.weight) == has_weight)
 
@@ -207,13 +214,11 @@ def _limit_answers(
     limit = 1 if service.answer == "cname" else service.max_answers
     if not limit or len(chosen) <= limit:
         return chosen
-    ranked = sorted(
-        chosen, key=lambda endpoint: (endpoint.address in down, endpoint.priority, -endpoint.weight)
-    )
+    ranked = sorted(chosen, key=lambda endpoint: (endpoint.key in down, endpoint.priority, -endpoint.weight))
     best = ranked[:limit]
     if service.answer == "cname" and service.chooses_endpoints:
-        rank = best[0].address in down, best[0].priority
-        best = [endpoint for endpoint in ranked if (endpoint.address in down, endpoint.priority) == rank]
+        rank = best[0].key in down, best[0].priority
+        best = [endpoint for endpoint in ranked if (endpoint.key in down, endpoint.priority) == rank]
     return tuple(endpoint for endpoint in chosen if endpoint in best)
 
 
@@ -222,13 +227,13 @@ def _all_down_addresses(
 ) -> tuple[str, ...]:
     """Return the addresses to publish when all endpoints are down; none if operators withdrew all of them."""
     if service.when_down == "fallback":
-        return service.fallback
+        return service.fallback_keys
     if service.when_down in ("auto", "nodata"):
         return ()
     if service.when_down == "last_good":
-        eligible = tuple(endpoint for endpoint in eligible if endpoint.address in last) or eligible
+        eligible = tuple(endpoint for endpoint in eligible if endpoint.key in last) or eligible
     eligible = _apply_zero_weights(service, eligible)
-    return tuple(endpoint.address for endpoint in _limit_answers(service, eligible))
+    return tuple(endpoint.key for endpoint in _limit_answers(service, eligible))
 
 
 def _reason(
@@ -249,18 +254,18 @@ def _reason(
     return "kept" if verdict == "down" else verdict
 
 
-def address_rrsets(definition: Service | Alias, published: tuple[str, ...], ttl: int) -> tuple[RRset, ...]:
+def address_rrsets(definition: Service | Alias, values: tuple[RecordValue, ...], ttl: int) -> tuple[RRset, ...]:
     """Return the A and AAAA RRsets of IP addresses, or the CNAME of a host name."""
     by_type: dict[int, list[bytes]] = {A: [], AAAA: [], CNAME: []}
-    for type_, rdata in map(record_of, published):
+    for type_, rdata in map(record_of, values):
         by_type[type_].append(rdata)
     return tuple(make_rrset(definition.fqdn, type_, ttl, rdatas) for type_, rdatas in by_type.items() if rdatas)
 
 
-def record_of(value: str) -> tuple[int, bytes]:
+def record_of(value: RecordValue) -> tuple[int, bytes]:
     """Return type and data of the record for an IP address or a host name."""
-    if is_host_name(value):
-        return CNAME, from_text(value)
+    if isinstance(value, HostName):
+        return CNAME, from_text(value.text)
     return AAAA if ":" in value else A, pack_address(value)
 
 

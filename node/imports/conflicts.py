@@ -40,14 +40,14 @@ def iter_service_conflicts(
     present: Sequence[ServiceState], wanted: Mapping[Name, Service], obsolete: Collection[Name]
 ) -> Iterator[str]:
     """Yield the services and overrides of operators that an import of their zone would end."""
-    addresses = {endpoint.address for service in wanted.values() for endpoint in service.endpoints}
+    addresses = {endpoint.key for service in wanted.values() for endpoint in service.endpoints}
     for stored in present:
         fqdn = stored.service.fqdn
         if fqdn not in wanted and fqdn not in obsolete:
             continue
         if not any(MARK in endpoint.tags for endpoint in stored.service.endpoints):
             yield f"the service {plain(fqdn)}, which no import created, would be replaced"
-        kept = set() if fqdn in obsolete else {endpoint.address for endpoint in wanted[fqdn].endpoints}
+        kept = set() if fqdn in obsolete else {endpoint.key for endpoint in wanted[fqdn].endpoints}
         for address, override in stored.overrides:
             if override.kind != "up" and address in addresses and address not in kept:
                 yield f"{plain(fqdn)}/{address} was withdrawn by an operator, and would be published again"

@@ -12,7 +12,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from node.health.check import describe_check
-from node.health.service import Service, host_names, is_host_name
+from node.health.service import (
+    HostName,
+    Service,
+    host_names,
+)
 from node.imports.conflicts import MARK, iter_service_conflicts
 from node.imports.errors import ImportRefused
 from node.state import kinds
@@ -106,8 +110,8 @@ class ServicePlanner:
         # If an operator has added an endpoint to an imported service, it stays, and needs its pools.
         while staying:
             for endpoint in staying.pop().endpoints:
-                if MARK in endpoint.tags and is_host_name(endpoint.address):
-                    staying += filter(None, [dropped.pop(from_text(endpoint.address), None)])
+                if MARK in endpoint.tags and isinstance(endpoint.address, HostName):
+                    staying += filter(None, [dropped.pop(from_text(endpoint.address.text), None)])
         return recreated | dropped.keys()
 
     def plan(
@@ -210,11 +214,11 @@ class ServicePlanner:
         if present is None:
             has_weights = len({endpoint.weight for endpoint in service.endpoints}) > 1
             addresses = " ".join(
-                f"{endpoint.address} (weight {endpoint.weight})" if has_weights else endpoint.address
+                f"{endpoint.key} (weight {endpoint.weight})" if has_weights else endpoint.key
                 for endpoint in service.endpoints
             )
             if service.fallback:
-                addresses += f", fallback {' '.join(service.fallback)}"
+                addresses += f", fallback {' '.join(service.fallback_keys)}"
             text = f"{addresses}; {service.mode}, check {describe_check(service.check)}"
             self._builder.add(SERVICE.label, plain(service.fqdn), None, service, text)
             self._builder.steps.append(PutService(service, 0))

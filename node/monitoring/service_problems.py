@@ -126,7 +126,7 @@ def _is_frozen(state: State, stored: ServiceState, endpoint: Endpoint, health: E
     """Return whether the verdict would stay even if all nodes that still vote voted against it."""
     if not health.withdrawn_votes or health.verdict == "undecided":
         return False
-    fixed_verdict, _ = verdict_without_votes(stored, endpoint.address)
+    fixed_verdict, _ = verdict_without_votes(stored, endpoint.key)
     if fixed_verdict is not None:  # such as a host name without an address, which is down whatever the votes
         return False
     sites = {

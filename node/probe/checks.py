@@ -11,6 +11,7 @@ from types import TracebackType
 import structlog
 
 from node.health.check import Check, Part
+from node.health.service import IpAddress
 from node.probe.credentials import REREAD_S, ClientCertificate, CredentialSource, CredentialStore
 from node.probe.heartbeats import Heartbeats
 from node.probe.pattern import Patterns
@@ -232,7 +233,7 @@ class ProbeResources:
 
     def refusal(self, check: Check, address: str) -> str | None:
         """Return why the probe of this task may not send a check to an address, or None."""
-        return self.permissions.refusal(check, address, is_limited=current_share.get() is not None)
+        return self.permissions.refusal(check, IpAddress(address), is_limited=current_share.get() is not None)
 
     async def close(self) -> None:
         await self.patterns.close()

@@ -8,7 +8,12 @@ from itertools import count
 from typing import NamedTuple
 
 from node.health.check import Check
-from node.health.service import Service, is_host_name
+from node.health.service import (
+    Endpoint,
+    EndpointAddress,
+    HostName,
+    Service,
+)
 from node.health.verdict import ProbeStreak
 from node.probe.protocols.tls import RESUMED_S_MAX
 from node.probe.result import ProbeResult
@@ -59,11 +64,13 @@ class EndpointProbe:
 
     fqdn: Name
     address: str
-    target: str
+    target: EndpointAddress
     """The address or host name to probe; usually the endpoint's own."""
     config: ProbeConfig
     is_remote: bool = True
     """Whether it is reached by the network; local addresses do not prove that the uplink works."""
+    host_name: str = ""
+    """The endpoint's host name, if it is one. Checks send it to the target, also to a ``probe_address``."""
     addresses: tuple[str, ...] = ()
     """The IP addresses of ``target``. Those of a host name are set before each probe."""
     lookup_problem: str = ""
@@ -96,10 +103,18 @@ class EndpointProbe:
     is_replicated: bool = False
     """Whether the State has this node's current vote."""
 
+    @classmethod
+    def of(
+        cls, fqdn: Name, endpoint: Endpoint, config: ProbeConfig, *, is_remote: bool = True
+    ) -> "EndpointProbe":
+        """Return the probe for an endpoint of a service."""
+        host_name = endpoint.address.text if isinstance(endpoint.address, HostName) else ""
+        return cls(fqdn, endpoint.key, endpoint.target, config, is_remote, host_name)
+
     @property
     def needs_addresses(self) -> bool:
         """Whether it goes to the addresses of a host name."""
-        return is_host_name(self.target) and self.config.check.kind != "push"
+        return isinstance(self.target, HostName) and self.config.check.kind != "push"
 
     @property
     def is_answering(self) -> bool:

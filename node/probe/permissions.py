@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from node.health.check import Check
-from node.health.service import is_host_name
+from node.health.service import EndpointAddress, HostName
 from node.util.addresses import Network, is_in
 from node.util.egress import EgressPolicy
 
@@ -17,18 +17,21 @@ class CheckPermissions:
     credentials: Mapping[str, Sequence[Network]] = field(default_factory=dict)
     programs: Mapping[str, Sequence[Network]] = field(default_factory=dict)
 
-    def refusal(self, check: Check, address: str, *, is_limited: bool) -> str | None:
+    def refusal(self, check: Check, address: EndpointAddress, *, is_limited: bool) -> str | None:
         """Return why a check may not probe an address, or None. ``is_limited``: a limited client defined it.
 
         For a host name, only the rules that hold for all addresses apply; ask again for each of its addresses.
         """
-        is_address = not is_host_name(address)
         for part in check.parts:
             if reason := self.refusal(part.check, address, is_limited=is_limited):
                 return reason
         if check.kind in ("composite", "push", "none"):  # they send nothing themselves
             return None
-        if is_limited and is_address and (reason := self.egress.refusal(address, check.port)):
+        if (
+            is_limited
+            and not isinstance(address, HostName)
+            and (reason := self.egress.refusal(address, check.port))
+        ):
             return f"forbidden in checks of limited clients: {reason}"
         if check.kind == "exec" and check.command in self.programs:  # a program may hold secrets, too
             table, networks = f"[checks.exec.{check.command}]", self.programs[check.command]
@@ -36,7 +39,7 @@ class CheckPermissions:
             table, networks = f"[checks.credentials.{check.credentials}]", self.credentials[check.credentials]
         else:
             return None
-        if networks and is_address and not is_in(address, networks):
+        if networks and not isinstance(address, HostName) and not is_in(address, networks):
             return f"{address} is not in the networks of {table}; an administrator can add it"
         if is_limited and not networks:
             return f"forbidden in checks of limited clients: {table} has no networks; an administrator can add them"

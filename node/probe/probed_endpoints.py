@@ -6,7 +6,11 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from node.health.check import Check
-from node.health.service import Service, is_host_name
+from node.health.service import (
+    HostName,
+    IpAddress,
+    Service,
+)
 from node.probe.endpoint_probe import EndpointProbe, ProbeConfig, config_of
 from node.probe.isolation import IsolationDetector
 from node.state.state import EndpointState, ServiceState, State
@@ -117,20 +121,20 @@ class ProbedEndpoints:
         for endpoint in service.endpoints:
             if service.check.kind == "none" or (endpoint.probe_from and self._node not in endpoint.probe_from):
                 continue
-            probe = old.get(endpoint.address)
+            probe = old.get(endpoint.key)
             target = endpoint.target
             if probe is not None and (probe.config.check, probe.target) == (config.check, target):
-                del old[endpoint.address]
+                del old[endpoint.key]
                 if probe.config != config:
                     probe.config = config
                     changes.reconfigured.append(probe)
             else:
-                probe = EndpointProbe(service.fqdn, endpoint.address, target, config, is_remote=False)
-                if config.check.kind != "push" and not is_host_name(target):
+                probe = EndpointProbe.of(service.fqdn, endpoint, config, is_remote=False)
+                if config.check.kind != "push" and not isinstance(target, HostName):
                     self.set_addresses(probe, (target,))
                 changes.new.append(probe)
-            probe.limited_zone = service.zone if endpoint.address in limited else None
-            new[endpoint.address] = probe
+            probe.limited_zone = service.zone if endpoint.key in limited else None
+            new[endpoint.key] = probe
         self._probes[service.fqdn] = new
         self._remove(old, changes)  # those that were kept have been taken out
 
@@ -162,4 +166,4 @@ def _reference(text: str) -> EndpointProbe:
     config = ProbeConfig(
         check, _REFERENCE_INTERVAL_S, _REFERENCE_TIMEOUT_S, _REFERENCE_RECHECK_S, 1, _REFERENCE_FALL
     )
-    return EndpointProbe(ROOT, address, address, config)
+    return EndpointProbe(ROOT, address, IpAddress(address), config)

@@ -13,7 +13,7 @@ import structlog
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.health.service import Endpoint, is_host_name
+from node.health.service import Endpoint
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
@@ -242,15 +242,15 @@ class Prober:
             if not endpoint.probe_from or self._node in endpoint.probe_from
         ]
         results = await asyncio.gather(*(self._try_endpoint(trial, endpoint) for endpoint in endpoints))
-        return {endpoint.address: result for endpoint, result in zip(endpoints, results, strict=True)}
+        return {endpoint.key: result for endpoint, result in zip(endpoints, results, strict=True)}
 
     async def _try_endpoint(self, trial: Trial, endpoint: Endpoint) -> ProbeResult:
-        service, is_limited = trial.service, endpoint.address in trial.limited
+        service, is_limited = trial.service, endpoint.key in trial.limited
         config = config_of(service)._replace(timeout_s=trial.timeout_s)
-        probe = EndpointProbe(service.fqdn, endpoint.address, endpoint.target, config)
+        probe = EndpointProbe.of(service.fqdn, endpoint, config)
         probe.limited_zone = service.zone if is_limited else None
         if probe.needs_addresses:
-            probe.addresses = await self._look_up_for_trial(trial, endpoint.target, is_limited=is_limited)
+            probe.addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
         result: asyncio.Future[ProbeResult] = asyncio.get_running_loop().create_future()
         probe.trial_result = result
         self._schedule.put(probe, self._clock_s())
@@ -349,7 +349,7 @@ class Prober:
         The State has those of our own names, and those that stay published after a name has stopped resolving.
         """
         service = self._state().services.get(probe.fqdn)
-        host = None if service is None else service.hosts.get(probe.target)
+        host = None if service is None else service.hosts.get(str(probe.target))
         if host is None:  # the endpoint is about to be removed
             return
         result = self.lookups.result(probe.fqdn, host)
@@ -460,13 +460,13 @@ class Prober:
         current_share.set(share)
         started_s = self._clock_s()
         config, resume = probe.config, probe.may_resume(started_s)
-        check = with_host(config.check, probe.address) if is_host_name(probe.address) else config.check
+        check = with_host(config.check, probe.host_name) if probe.host_name else config.check
 
         def run_at(address: str) -> Awaitable[ProbeResult]:
             return self._run(check, probe.fqdn, address, config.timeout_s, self._resources, resume)
 
         try:
-            result = await (probe_host(probe, run_at) if probe.needs_addresses else run_at(probe.target))
+            result = await (probe_host(probe, run_at) if probe.needs_addresses else run_at(str(probe.target)))
         except Exception:
             logger.exception("probe.failed", fqdn=to_text(probe.fqdn), address=probe.address)
             result = ProbeResult(False, 0, "internal error in the probe", tried=False)

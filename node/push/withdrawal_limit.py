@@ -7,7 +7,6 @@ node checks this before it sends. The first one that detects a mass withdrawal p
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from node.health import selection
 from node.state.model.command_types import Target
 from node.state.state import (
     Delivery,
@@ -24,7 +23,8 @@ RECORDS_MIN = 4
 WITHDRAWN_MAX = 100_000
 """Maximum number of stored withdrawals for each zone; the oldest are dropped first."""
 
-Record = tuple[Name, int, bytes]
+Record = tuple[Name, str]
+"""The name of a service or ALIAS, and the key of one of its endpoints."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +122,7 @@ class Withdrawals:
 
 def _published_records(publisher: Publisher) -> frozenset[Record]:
     """Return one record for each published endpoint: a host name that gets other addresses is not withdrawn."""
-    return frozenset((publisher.definition.fqdn, *selection.record_of(key)) for key in publisher.published)
+    return frozenset((publisher.definition.fqdn, key) for key in publisher.published)
 
 
 def _forget(withdrawn: dict[Record, tuple[float, int]], now_s: float) -> None:

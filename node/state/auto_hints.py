@@ -133,7 +133,7 @@ def _iter_hint_warnings(state: State, zone: Zone, rrset: RRset) -> Iterator[str]
         if publisher is None:
             continue
         addresses = {
-            address for value in possible_values(publisher) for address in addresses_of(publisher, value)
+            address for value in possible_values(publisher) for address in addresses_of(publisher, str(value))
         }
         for key, packed in iter_literal_hints(rdata):
             address = str(ipaddress.ip_address(packed))

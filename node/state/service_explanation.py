@@ -101,19 +101,19 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     selection_of = {address: selection for selection in selections for address, _ in selection.reasons}
     explanations = []
     for endpoint in service_state.service.endpoints:
-        published = endpoint.address in service_state.published
-        reason = reasons[endpoint.address]
+        published = endpoint.key in service_state.published
+        reason = reasons[endpoint.key]
         why = "DNS is frozen during maintenance" if _is_maintained(service_state) else _HEADLINES[reason]
         lines = (
-            Line(0, f"{endpoint.address} is {'' if published else 'not '}published: {why}"),
-            *_host_lines(state, service_state, endpoint.address),
-            *_operator_lines(service_state, endpoint.address),
-            *_verdict_lines(state, service_state, endpoint, states[endpoint.address], cleared),
-            *_hold_lines(service_state.service, states[endpoint.address]),
-            *_selection_lines(service_state, selection_of[endpoint.address], endpoint, reason),
-            *_change_lines(service_state, endpoint.address, reason, states[endpoint.address]),
+            Line(0, f"{endpoint.key} is {'' if published else 'not '}published: {why}"),
+            *_host_lines(state, service_state, endpoint.key),
+            *_operator_lines(service_state, endpoint.key),
+            *_verdict_lines(state, service_state, endpoint, states[endpoint.key], cleared),
+            *_hold_lines(service_state.service, states[endpoint.key]),
+            *_selection_lines(service_state, selection_of[endpoint.key], endpoint, reason),
+            *_change_lines(service_state, endpoint.key, reason, states[endpoint.key]),
         )
-        explanations.append(EndpointExplanation(endpoint.address, published, reason, lines))
+        explanations.append(EndpointExplanation(endpoint.key, published, reason, lines))
     return tuple(explanations)
 
 
@@ -200,7 +200,7 @@ def _host_lines(state: State, publisher: Publisher, name: str) -> Iterator[Line]
 
 def fallback_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
     """Explain the addresses of the fallbacks that are host names."""
-    for name in service_state.service.fallback:
+    for name in service_state.service.fallback_keys:
         for line in _host_lines(state, service_state, name):
             yield Line(1, f"the fallback {line.text}") if line.depth == 1 else line
 
@@ -249,7 +249,7 @@ def _verdict_lines(
     endpoint_state: EndpointState,
     cleared: Mapping[str, Event],
 ) -> Iterator[Line]:
-    service, host = service_state.service, service_state.hosts.get(endpoint.address)
+    service, host = service_state.service, service_state.hosts.get(endpoint.key)
     if host is not None and (host.is_down or (host.unresolved_ms and not host.addresses)):
         why = "all endpoints of that service are down" if host.is_down else "it has no address"
         yield Line(1, f"verdict {endpoint_state.verdict}, regardless of the nodes' votes: {why}")
@@ -354,9 +354,7 @@ def _selection_lines(
     elif selection.down and (selection.down < selection.counted or service.when_down == "auto"):
         yield Line(1, f"fail-open does not apply: {share}")
     if 0 < selection.down == selection.counted and not is_open:
-        yield Line(
-            1, f"every counted endpoint is down: {_when_down(family_service(service, endpoint.address))}"
-        )
+        yield Line(1, f"every counted endpoint is down: {_when_down(family_service(service, endpoint.key))}")
     if reason == "standby":
         limit = f", at most {service.max_answers} are published" if service.max_answers else ""
         yield Line(1, f"priority {endpoint.priority}, weight {endpoint.weight}, {service.mode}{limit}")
@@ -368,7 +366,7 @@ def _when_down(service: Service) -> str:
         "nodata": "no records are published",
         "all": "all are published",
         "last_good": "the last published addresses stay",
-        "fallback": f"{', '.join(service.fallback) or 'no records'} are published instead",
+        "fallback": f"{', '.join(service.fallback_keys) or 'no records'} are published instead",
     }
     return words[service.when_down]
 

@@ -16,7 +16,7 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import SHORT_BYTES_MAX, Route
 from node.api.v1.responses import write_response
 from node.api.v1.services import find_service, read_address
-from node.health.service import Endpoint, Service, canonical_endpoint
+from node.health.service import Endpoint, Service, endpoint_key
 from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
 from node.responses.field_types import Row
@@ -134,12 +134,12 @@ def matches_endpoint(endpoint: Endpoint, pattern: str) -> bool:
     if colon and kind == "site":
         return bool(endpoint.site) and fnmatchcase(endpoint.site.lower(), value.lower())
     if "/" in pattern:
-        return _is_in_network(endpoint.address, pattern)
+        return _is_in_network(endpoint.key, pattern)
     try:
-        pattern = canonical_endpoint(pattern.removeprefix("[").removesuffix("]"))
+        pattern = endpoint_key(pattern.removeprefix("[").removesuffix("]"))
     except ValueError:
         pattern = pattern.lower()
-    return fnmatchcase(endpoint.address, pattern) or fnmatchcase(endpoint.name.lower(), pattern)
+    return fnmatchcase(endpoint.key, pattern) or fnmatchcase(endpoint.name.lower(), pattern)
 
 
 def _is_in_network(address: str, text: str) -> bool:
@@ -173,7 +173,7 @@ def _matching(services: list[Service], pattern: str) -> Iterator[EndpointKey]:
         if fnmatchcase(plain(service.fqdn), service_pattern):
             for endpoint in service.endpoints:
                 if matches_endpoint(endpoint, endpoint_pattern):
-                    yield EndpointKey(service.fqdn, endpoint.address)
+                    yield EndpointKey(service.fqdn, endpoint.key)
 
 
 _KINDS: dict[str, OverrideKind] = {"drain": "drain", "force-up": "up", "force-down": "down"}
@@ -271,12 +271,12 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     service = find_service(context.state(), request.values["fqdn"]).service
     chosen = [endpoint for endpoint in service.endpoints if matches_endpoint(endpoint, body.to)]
     if not chosen:
-        listing = ", ".join(f"{endpoint.address} {endpoint.name}".strip() for endpoint in service.endpoints)
+        listing = ", ".join(f"{endpoint.key} {endpoint.name}".strip() for endpoint in service.endpoints)
         detail = f"{plain(service.fqdn)} has no endpoint {body.to}; it has {listing or 'none'}"
         raise Problem("not_found", detail, "qdns service show NAME")
-    chosen_keys = tuple(EndpointKey(service.fqdn, endpoint.address) for endpoint in chosen)
+    chosen_keys = tuple(EndpointKey(service.fqdn, endpoint.key) for endpoint in chosen)
     others = tuple(
-        EndpointKey(service.fqdn, endpoint.address) for endpoint in service.endpoints if endpoint not in chosen
+        EndpointKey(service.fqdn, endpoint.key) for endpoint in service.endpoints if endpoint not in chosen
     )
     if not others:
         return _overrides_proposal(ClearOverrides(chosen_keys), chosen_keys)

@@ -225,21 +225,21 @@ def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
 def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
     service = stored.service
     for endpoint in service.endpoints:
-        addresses = addresses_of(stored, endpoint.address)
+        addresses = addresses_of(stored, endpoint.key)
         types = (
             [CNAME] if service.answer == "cname" else [AAAA if ":" in address else A for address in addresses]
         )
         type_ = query.type if query.type is not None and query.type in types else min(types, default=A)
-        text = " ".join((plain(service.fqdn), endpoint.address, endpoint.name, *endpoint.tags, *addresses))
+        text = " ".join((plain(service.fqdn), endpoint.key, endpoint.name, *endpoint.tags, *addresses))
         is_in_network = query.network is None or any(
             _overlaps(_read_network(address), query.network) for address in addresses
         )
         if is_in_network and query.type in (None, type_) and query.matches(text):
-            place = "in DNS" if endpoint.address in stored.published else "not in DNS"
-            reason = dict(current_selection(stored).reasons).get(endpoint.address, "")
+            place = "in DNS" if endpoint.key in stored.published else "not in DNS"
+            reason = dict(current_selection(stored).reasons).get(endpoint.key, "")
             note = ", ".join(filter(None, (endpoint.name, place, reason)))
             yield _row(
-                "endpoint", service.zone, service.fqdn, type_to_text(type_), endpoint.address, note, stored.ttl
+                "endpoint", service.zone, service.fqdn, type_to_text(type_), endpoint.key, note, stored.ttl
             )
 
 

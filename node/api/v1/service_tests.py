@@ -99,7 +99,7 @@ async def run_trial(context: ApiContext, request: Request, trial: Trial) -> Serv
     async with context.trial_slots.acquire(actor) as has_slot:
         if not has_slot:
             raise Problem("busy", "too many tests are running", "try again in a few seconds")
-        targets = [endpoint.target for endpoint in trial.service.endpoints]
+        targets = [str(endpoint.target) for endpoint in trial.service.endpoints]
         logger.info("service.tested", fqdn=fqdn, actor=actor, port=trial.service.check.port, targets=targets)
         names = sorted(member.name for member in context.state().whole.members)
         nodes = await asyncio.gather(*(_run_on(context, name, trial) for name in names))

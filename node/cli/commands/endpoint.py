@@ -55,10 +55,10 @@ def _split(place: str) -> tuple[str, str]:
 
 def _find(service: Json, word: str) -> Json | None:
     """Return the settings of the endpoint with this address or name. Raises ``Failure`` if several have the name."""
-    from node.health.service import canonical_endpoint
+    from node.health.service import endpoint_key
 
     try:
-        address = canonical_endpoint(word.strip("[]"))
+        address = endpoint_key(word.strip("[]"))
     except ValueError:
         address = word
     endpoints = service["definition"]["endpoints"]

@@ -16,7 +16,12 @@ from node.compat.etcd.keys import plain_comment
 from node.compat.powerdns.bodies import RRsetChange
 from node.compat.powerdns.contents import keeps_text
 from node.compat.powerdns.rows import is_of, join_comments, service_comment, shows_endpoints
-from node.health.service import Endpoint, Service, canonical_address
+from node.health.service import (
+    Endpoint,
+    IpAddress,
+    Service,
+    canonical_address,
+)
 from node.state.apply.signing import find_own_rrset
 from node.state.model.command import ChangeZone, Command, PutService
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
@@ -213,7 +218,7 @@ def _require_only_addresses(stored: ServiceState, rrset_change: RRsetChange) -> 
     owner = f"{_title(rrset_change)} belongs to the service {plain(service.fqdn)}"
     if any(comment.content not in ("", service_comment(service)) for comment in rrset_change.comments or ()):
         raise Problem("invalid", f"{owner}, which has no comments")
-    withdrawn = {endpoint.address for endpoint in service.endpoints}.difference(stored.published)
+    withdrawn = {endpoint.key for endpoint in service.endpoints}.difference(stored.published)
     for record in rrset_change.records or ():
         if record.disabled and _address(record.content) not in withdrawn:
             hint = f"qdns endpoint drain {plain(service.fqdn)} {record.content}"
@@ -223,7 +228,7 @@ def _require_only_addresses(stored: ServiceState, rrset_change: RRsetChange) -> 
 def _with_addresses(service: Service, rrset_change: RRsetChange, type_: int) -> Service:
     """Return the service with these addresses of one family; present endpoints stay as they are."""
     given = [_address(record.content) for record in rrset_change.records or []]
-    present = {endpoint.address: endpoint for endpoint in service.endpoints if is_of(endpoint.address, type_)}
+    present = {endpoint.key: endpoint for endpoint in service.endpoints if is_of(endpoint.key, type_)}
     change_type = rrset_change.changetype.upper()
     if change_type == "REPLACE" and rrset_change.records is None:
         return service  # only the comments were sent, and a service has none of its own
@@ -236,9 +241,9 @@ def _with_addresses(service: Service, rrset_change: RRsetChange, type_: int) -> 
     kept = [
         endpoint
         for endpoint in service.endpoints
-        if not is_of(endpoint.address, type_) or endpoint.address in addresses
+        if not is_of(endpoint.key, type_) or endpoint.key in addresses
     ]
-    added = [Endpoint(address) for address in dict.fromkeys(addresses) if address not in present]
+    added = [Endpoint(IpAddress(address)) for address in dict.fromkeys(addresses) if address not in present]
     ttl = rrset_change.ttl if rrset_change.ttl is not None and change_type == "REPLACE" else service.ttl
     return replace(service, endpoints=(*kept, *added), ttl=ttl)
 

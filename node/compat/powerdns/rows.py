@@ -104,7 +104,7 @@ def _service_rows(stored: ServiceState) -> Iterator[Row]:
     service = stored.service
     comments = [WrittenComment(service_comment(service), "", 0)]
     for type_ in (A, AAAA):
-        addresses = [endpoint.address for endpoint in service.endpoints if is_of(endpoint.address, type_)]
+        addresses = [endpoint.key for endpoint in service.endpoints if is_of(endpoint.key, type_)]
         if addresses:
             records = [
                 {"content": address, "disabled": address not in stored.published} for address in addresses

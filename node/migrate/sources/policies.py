@@ -10,7 +10,11 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from node.health.hosts import FAMILY_ADDRESSES_MAX
-from node.health.service import canonical_endpoint, is_host_name
+from node.health.service import (
+    HostName,
+    endpoint_key,
+    parse_endpoint,
+)
 from node.migrate.sources import geography, providers
 from node.migrate.sources.source import Loss, SourceService, SourceZoneBuilder, plain_name
 
@@ -407,7 +411,7 @@ class _Translator:
         host, address = check.host, check.address
         if not address and [host] != member.addresses:
             probed = self._simple_values(host)
-            if len(probed) == 1 and not is_host_name(probed[0]):
+            if len(probed) == 1 and not isinstance(parse_endpoint(probed[0]), HostName):
                 address = probed[0]
             elif probed != member.addresses:
                 reason = f"the check probes {host}, which is not the record's value; give it an IP address"
@@ -462,7 +466,7 @@ def _fits_host_name(record_sets: Sequence[RecordSet]) -> bool:
 def read_endpoints(values: Iterable[str]) -> list[str]:
     """Return IP addresses or host names in their canonical form. Raises ``Inexact``."""
     try:
-        return [canonical_endpoint(value) for value in values]
+        return [endpoint_key(value) for value in values]
     except ValueError as error:
         raise Inexact(str(error)) from None
 

@@ -1,6 +1,7 @@
 """Services and their endpoints in responses and pages."""
 
 from collections.abc import Iterator
+from typing import Any
 
 import msgspec
 
@@ -96,7 +97,7 @@ def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
     overrides, reasons = dict(stored.overrides), dict(current_selection(stored).reasons)
     for endpoint, (address, health) in zip(stored.service.endpoints, stored.endpoints, strict=True):
         yield EndpointRow(
-            **msgspec.structs.asdict(endpoint),
+            **dict[str, Any](msgspec.structs.asdict(endpoint), address=address),
             verdict=health.verdict,
             published=address in stored.published,
             reason=reasons.get(address, ""),

@@ -11,7 +11,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from node.health.service import TTL_MAX, Alias, canonical_endpoint, is_host_name
+from node.health.service import (
+    TTL_MAX,
+    Alias,
+    HostName,
+    parse_endpoint,
+)
 from node.state.apply import hosts, quotas, services
 from node.state.apply.health_evaluation import (
     list_values,
@@ -59,10 +64,10 @@ def target_of(alias: RRset) -> str:
 def read_alias(zone: Name, rrset: RRset) -> Alias | None:
     """Return what an ALIAS record defines; None if its target is not a host name."""
     try:
-        target = canonical_endpoint(target_of(rrset))
+        target = parse_endpoint(target_of(rrset))
     except ValueError:
         return None
-    return Alias(rrset.name, zone, target, rrset.ttl) if is_host_name(target) else None
+    return Alias(rrset.name, zone, target.text, rrset.ttl) if isinstance(target, HostName) else None
 
 
 def iter_written_aliases(state: State, command: RecordsCommand) -> Iterator[RRset]:

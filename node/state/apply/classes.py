@@ -299,8 +299,8 @@ def healthy_sites(service_state: ServiceState) -> dict[str, list[str]]:
     down -= {address for address, override in service_state.overrides if override.kind == "up"}
     sites: dict[str, list[str]] = {}
     for endpoint in service_state.service.endpoints:
-        if endpoint.site and endpoint.address in service_state.published and endpoint.address not in down:
-            sites.setdefault(endpoint.site, []).append(endpoint.address)
+        if endpoint.site and endpoint.key in service_state.published and endpoint.key not in down:
+            sites.setdefault(endpoint.site, []).append(endpoint.key)
     return sites
 
 

@@ -17,7 +17,12 @@ from node.health import flap_damping
 from node.health.check import Check, describe_check
 from node.health.flap_damping import Hold
 from node.health.selection import Selection, address_rrsets, managed_types, record_of, select
-from node.health.service import Alias, Endpoint, Service
+from node.health.service import (
+    Alias,
+    Endpoint,
+    RecordValue,
+    Service,
+)
 from node.health.verdict import HealthVerdict, Rule, evaluate_votes, write_rule
 from node.state.draft import Draft
 from node.state.state import (
@@ -64,8 +69,8 @@ def field_values(before: Any, after: Any, prefix: str = "") -> dict[str, str]:
 
 def service_change_values(before: Service, after: Service) -> dict[str, str]:
     """Return the differences between two definitions of a service, with its endpoints, as values of an event."""
-    old = {endpoint.address: endpoint for endpoint in before.endpoints}
-    new = {endpoint.address: endpoint for endpoint in after.endpoints}
+    old = {endpoint.key: endpoint for endpoint in before.endpoints}
+    new = {endpoint.key: endpoint for endpoint in after.endpoints}
     changed = [address for address, endpoint in new.items() if address in old and old[address] != endpoint]
     values = field_values(before, after)
     values |= list_values("added", [address for address in new if address not in old])
@@ -147,7 +152,7 @@ def report_published(draft: Draft, before: Publisher, after: Publisher) -> None:
         ttl=str(after.ttl) if has_new_ttl else "",
         answer="cname" if is_cname else "",
         # Without host names, the records are the published endpoints.
-        records=" ".join(records[:LISTED_MAX]) if is_cname or after.hosts else "",
+        records=" ".join(map(str, records[:LISTED_MAX])) if is_cname or after.hosts else "",
         records_count=str(len(records)),
     )
 
@@ -170,12 +175,12 @@ def with_retired(draft: Draft, before: Publisher, after: AnyPublisher) -> AnyPub
     return msgspec.structs.replace(after, retired=retired[-RETIRED_MAX:])
 
 
-def owned_values(publisher: Publisher) -> tuple[str, ...]:
+def owned_values(publisher: Publisher) -> tuple[RecordValue, ...]:
     """Return all present and former addresses or CNAME targets, the latest ones last."""
     return tuple(dict.fromkeys((*publisher.retired, *possible_values(publisher))))
 
 
-def remember_removed(draft: Draft, definition: Service | Alias, values: tuple[str, ...]) -> None:
+def remember_removed(draft: Draft, definition: Service | Alias, values: tuple[RecordValue, ...]) -> None:
     """Let push targets remove the records of these addresses or CNAME targets."""
     if values:
         records = [(definition.fqdn, *record_of(value)) for value in scan(values, 10)]
@@ -195,7 +200,7 @@ def endpoint_voters(draft: Draft, endpoint: Endpoint) -> tuple[str, ...]:
     return tuple(name for name in names if name in endpoint.probe_from) if endpoint.probe_from else names
 
 
-def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[str, ...] | None = None) -> None:
+def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[RecordValue, ...] | None = None) -> None:
     """Update the verdicts of all endpoints, then the published records.
 
     ``former_values`` are the ``record_values`` from before a change of the host names.
@@ -219,7 +224,7 @@ def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[str, ...] | 
         kept = tuple(
             address
             for address in service_state.published
-            if address in addresses or address in service_state.service.fallback
+            if address in addresses or address in service_state.service.fallback_keys
         )
         after = msgspec.structs.replace(after, published=kept)
     else:
@@ -271,7 +276,7 @@ def _update_verdict(
     if endpoint.probe_from:
         sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
     votes = {name: vote.up for name, vote in state.votes}
-    verdict, grounds = verdict_without_votes(service_state, endpoint.address)
+    verdict, grounds = verdict_without_votes(service_state, endpoint.key)
     if verdict is None:
         is_push = service.check.kind == "push"
         verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
@@ -289,9 +294,9 @@ def _update_verdict(
     fqdn = to_text(service.fqdn)
     draft.add_event(
         "verdict.changed",
-        f"{fqdn} {endpoint.address}",
+        f"{fqdn} {endpoint.key}",
         service=fqdn,
-        endpoint=endpoint.address,
+        endpoint=endpoint.key,
         before=state.verdict,
         after=verdict,
         rule=write_rule(service.rule),
@@ -299,7 +304,7 @@ def _update_verdict(
     )
     if state.verdict == "undecided":
         return after  # leaving "undecided" is neither a flap nor a recovery
-    return _update_hold(draft, service_state, endpoint.address, after)
+    return _update_hold(draft, service_state, endpoint.key, after)
 
 
 def verdict_without_votes(

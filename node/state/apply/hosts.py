@@ -265,7 +265,7 @@ def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostS
     levels = 1 + max((inner_host.levels for inner_host in scan(inner.hosts).values()), default=0)
     if levels >= LEVELS_MAX:
         return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
-    keys = record_values(inner)  # addresses, or the one name of its CNAME
+    keys = list(map(str, record_values(inner)))  # addresses, or the one name of its CNAME
     addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
     return resolved(replace(host, levels=levels, is_down=inner.is_down), in_family(addresses, family), "own")
 

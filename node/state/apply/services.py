@@ -6,7 +6,15 @@ from collections.abc import Collection
 import msgspec
 
 from node.health.selection import managed_types
-from node.health.service import Alias, Endpoint, Service, find_endpoint, redefined_endpoints, service_problem
+from node.health.service import (
+    Alias,
+    Endpoint,
+    EndpointAddress,
+    Service,
+    find_endpoint,
+    redefined_endpoints,
+    service_problem,
+)
 from node.state.apply import health_evaluation, hosts
 from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
@@ -78,10 +86,10 @@ def put_service(draft: Draft, command: PutService) -> Result:
     states = dict(old.endpoints) if old else {}
     kept = []
     for endpoint in service.endpoints:
-        state = states.get(endpoint.address, EndpointState())
+        state = states.get(endpoint.key, EndpointState())
         voters = () if service.check.kind == "none" else health_evaluation.endpoint_voters(draft, endpoint)
         state = _keep_votes_of(state, voters)
-        kept.append((endpoint.address, health_evaluation.redefine_endpoint(state, service, old)))
+        kept.append((endpoint.key, health_evaluation.redefine_endpoint(state, service, old)))
     endpoints = tuple(kept)
     if old is None:
         after = ServiceState(
@@ -152,7 +160,12 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
     hosts.update_watches(draft, command.fqdn, old)
     hosts.report_removed_hosts(draft, old, ())
     if command.keep_records:
-        draft.add_event("service.deleted", text, service=text, **health_evaluation.list_values("kept", values))
+        draft.add_event(
+            "service.deleted",
+            text,
+            service=text,
+            **health_evaluation.list_values("kept", list(map(str, values))),
+        )
         # The records get the ordinary TTL, not ``ttl_min``: nothing would raise it again.
         health_evaluation.write_rrsets(draft, msgspec.structs.replace(old, is_unsettled=False))
         gone = tuple(address for address in health_evaluation.owned_values(old) if address not in values)
@@ -175,12 +188,11 @@ def put_endpoint(draft: Draft, command: PutEndpoint) -> Result:
     if old is None:
         return _service_not_found(draft, command.fqdn)
     others = old.service.endpoints
-    if find_endpoint(old.service, command.endpoint.address) is None:
+    if find_endpoint(old.service, command.endpoint.key) is None:
         endpoints: tuple[Endpoint, ...] = (*others, command.endpoint)
     else:
         endpoints = tuple(
-            command.endpoint if endpoint.address == command.endpoint.address else endpoint
-            for endpoint in others
+            command.endpoint if endpoint.key == command.endpoint.key else endpoint for endpoint in others
         )
     service = msgspec.structs.replace(old.service, endpoints=endpoints)
     return put_service(
@@ -197,7 +209,7 @@ def delete_endpoint(draft: Draft, command: DeleteEndpoint) -> Result:
         return _service_not_found(draft, command.fqdn)
     if find_endpoint(old.service, command.address) is None:
         return draft.refused("not-found", f"{to_text(command.fqdn)} has no endpoint {command.address}")
-    endpoints = tuple(endpoint for endpoint in old.service.endpoints if endpoint.address != command.address)
+    endpoints = tuple(endpoint for endpoint in old.service.endpoints if endpoint.key != command.address)
     service = msgspec.structs.replace(old.service, endpoints=endpoints)
     return put_service(draft, PutService(service, command.if_index))
 
@@ -306,20 +318,18 @@ def _limited_addresses(old: ServiceState | None, command: PutService) -> tuple[s
     """
     endpoints = command.service.endpoints
     if _has_limited_check(old, command):
-        return tuple(endpoint.address for endpoint in endpoints)
-    limited: set[tuple[str, str]] = set()
+        return tuple(endpoint.key for endpoint in endpoints)
+    limited: set[tuple[str, EndpointAddress]] = set()
     if old is not None:
         addresses = set(old.limited)
         limited = {
-            (endpoint.address, endpoint.target)
-            for endpoint in old.service.endpoints
-            if endpoint.address in addresses
+            (endpoint.key, endpoint.target) for endpoint in old.service.endpoints if endpoint.key in addresses
         }
     if command.is_limited or command.limited:
         for endpoint in redefined_endpoints(None if old is None else old.service, command.service):
-            if command.is_limited or endpoint.address in command.limited:
-                limited.add((endpoint.address, endpoint.target))
-    return tuple(endpoint.address for endpoint in endpoints if (endpoint.address, endpoint.target) in limited)
+            if command.is_limited or endpoint.key in command.limited:
+                limited.add((endpoint.key, endpoint.target))
+    return tuple(endpoint.key for endpoint in endpoints if (endpoint.key, endpoint.target) in limited)
 
 
 def _service_problem(draft: Draft, service: Service) -> Refused | None:
@@ -385,7 +395,7 @@ def _probe_from_problem(draft: Draft, service: Service) -> str | None:
     for endpoint in service.endpoints:
         for name in endpoint.probe_from:
             if name not in names:
-                return f"endpoint {endpoint.address}: {name} in probe_from is not a node of the cluster"
+                return f"endpoint {endpoint.key}: {name} in probe_from is not a node of the cluster"
     return None
 
 
@@ -411,7 +421,7 @@ def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | 
     service_state = draft.state.services.get(fqdn)
     if service_state is None or service_state.service.check.kind == "none":
         return False
-    definitions = {endpoint.address: endpoint for endpoint in service_state.service.endpoints}
+    definitions = {endpoint.key: endpoint for endpoint in service_state.service.endpoints}
     endpoints = dict(service_state.endpoints)
     is_changed = False
     for vote in votes:

@@ -111,7 +111,7 @@ def _class_maps(state: State) -> dict[str, ClassMap]:
 
 
 def _service_text(service: Service) -> str:
-    addresses = " ".join(endpoint.address for endpoint in service.endpoints)
+    addresses = " ".join(endpoint.key for endpoint in service.endpoints)
     return f"{service.check.kind} port {service.check.port}, {service.mode}, ttl {service.ttl}: {addresses}"
 
 

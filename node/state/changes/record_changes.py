@@ -117,6 +117,6 @@ def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Ca
     address = None if rdata is None else rdata_to_text(type_, rdata)
     for fqdn in sorted(builder.state.services, key=sort_key):
         service = builder.state.services[fqdn].service
-        has_address = address is None or any(endpoint.address == address for endpoint in service.endpoints)
+        has_address = address is None or any(endpoint.key == address for endpoint in service.endpoints)
         if has_address and selected.zone in (None, service.zone) and is_named(fqdn):
             builder.keep("service", plain(fqdn), f"change it with: qdns service edit {plain(fqdn)}")

@@ -56,8 +56,8 @@ class _ServiceKind(BaseKind[Service]):
         text = describe_changes(before, after)
         if text:
             yield make_difference(self.label, name, before, after, text)
-        old = {endpoint.address: endpoint for endpoint in before.endpoints}
-        new = {endpoint.address: endpoint for endpoint in after.endpoints}
+        old = {endpoint.key: endpoint for endpoint in before.endpoints}
+        new = {endpoint.key: endpoint for endpoint in after.endpoints}
         for address in dict.fromkeys((*old, *new)):
             was, now = old.get(address), new.get(address)
             if was != now:

@@ -360,9 +360,9 @@ def _undone(old: Any, new: Any, present: Any) -> Any:
 
 def _undone_endpoints(old: Endpoints, new: Endpoints, present: Endpoints) -> Endpoints:
     """Merge the endpoints one by one, matched by address. Raises ``_ChangedSince``."""
-    was = {endpoint.address: endpoint for endpoint in old}
-    became = {endpoint.address: endpoint for endpoint in new}
-    now = {endpoint.address: endpoint for endpoint in present}
+    was = {endpoint.key: endpoint for endpoint in old}
+    became = {endpoint.key: endpoint for endpoint in new}
+    now = {endpoint.key: endpoint for endpoint in present}
     merged = []
     # The present endpoints keep their order. Those that the entry removed come back after them.
     for address in dict.fromkeys((*now, *was)):

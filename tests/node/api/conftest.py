@@ -15,7 +15,11 @@ from node.api.http.watchers import Watchers
 from node.api.peers import Peers
 from node.cluster.cluster import Listener
 from node.health.check import Check
-from node.health.service import Endpoint, Service
+from node.health.service import (
+    Endpoint,
+    Service,
+    parse_endpoint,
+)
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.machine import apply
 from node.state.model.command import (
@@ -252,7 +256,7 @@ class Api:
 
 def service(*addresses: str, fqdn: Name = WWW, **fields: Any) -> Service:
     """Build a service of example.org."""
-    endpoints = tuple(Endpoint(address) for address in addresses)
+    endpoints = tuple(Endpoint(parse_endpoint(address)) for address in addresses)
     return Service(fqdn=fqdn, zone=ZONE, check=Check("http", 80), endpoints=endpoints, **fields)
 
 

@@ -5,7 +5,7 @@ import pytest
 
 from node.health.check import CHECK_KINDS, Check, Part
 from node.health.fail_open import FailOpen
-from node.health.service import Endpoint, Service, canonical_address, find_endpoint, service_problem
+from node.health.service import Endpoint, HostName, Service, canonical_address, find_endpoint, service_problem
 from node.zone.name import from_text
 
 FQDN = from_text("www.example.test")
@@ -56,6 +56,8 @@ BAD = {
     "a name outside the zone": (build(zone=from_text("example.org")), "not inside its zone"),
     "an address twice": (build(endpoints=[Endpoint("192.0.2.1")] * 2), "listed twice"),
     "an address that is none": (build(endpoints=[Endpoint("192.0.2.256")]), "not an IPv4 or IPv6 address"),
+    "a host name as an IP address": (build(endpoints=[Endpoint("lb.example.net")]), "is not an IP address"),
+    "an IP address as a host name": (build(endpoints=[Endpoint(HostName("192.0.2.1"))]), "is not a host name"),
     "an address with a zone index": (build(endpoints=[Endpoint("fe80::1%eth0")]), "zone index"),
     "an address in another form": (build(endpoints=[Endpoint("2001:DB8::1")]), "must be written 2001:db8::1"),
     "a probe address in another form": (

@@ -81,7 +81,7 @@ def answer(
 ) -> list[str]:
     """Return the published records while the probes of the addresses in ``down`` fail."""
     votes = tuple(
-        HealthVote(fqdn, endpoint.address, endpoint.target not in down)
+        HealthVote(fqdn, endpoint.key, str(endpoint.target) not in down)
         for fqdn, stored in cluster.state.services.items()
         for endpoint in stored.service.endpoints
     )

@@ -6,7 +6,11 @@ from collections.abc import Awaitable, Callable
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.health.service import Endpoint, Service
+from node.health.service import (
+    Endpoint,
+    Service,
+    parse_endpoint,
+)
 from node.probe import checks
 from node.probe.prober import Prober
 from node.probe.result import ProbeResult
@@ -52,7 +56,7 @@ def run_virtually(main: Callable[[], Awaitable[object]]):
 
 
 def service(name: str, *addresses: str, probe_from: tuple[str, ...] = (), **fields) -> Service:
-    endpoints = tuple(Endpoint(address, probe_from=probe_from) for address in addresses)
+    endpoints = tuple(Endpoint(parse_endpoint(address), probe_from=probe_from) for address in addresses)
     check = fields.pop("check", Check("http", 80))
     return Service(from_text(f"{name}.example.test"), ZONE, check, endpoints, **fields)
 

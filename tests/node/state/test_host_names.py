@@ -3,7 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, canonical_endpoint
+from node.health.service import (
+    ENDPOINTS_MAX,
+    HOST_NAMES_MAX,
+    HostName,
+    endpoint_key,
+)
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
 from node.state import backup, snapshot
 from node.state.apply.health_evaluation import names_without_records
@@ -277,7 +282,7 @@ def test_max_answers_counts_endpoints(cluster):
 
 
 def test_a_fallback_can_be_a_host_name(cluster):
-    cluster.do(pool(WWW, ONE, when_down="fallback", fallback=(LB,)))
+    cluster.do(pool(WWW, ONE, when_down="fallback", fallback=(HostName(LB),)))
     cluster.vote(WWW, ONE, up=False)
     assert names_without_records(cluster.state) == {ORG: {from_text(WWW)}}
     cluster.agree(WWW, TWO)
@@ -531,7 +536,7 @@ def test_refusals_give_the_reason(cluster, command, reason):
 )
 def test_these_are_no_host_names(text):
     with pytest.raises(ValueError, match=r"address|label"):
-        canonical_endpoint(text)
+        endpoint_key(text)
 
 
 # --- tenants --------------------------------------------------------------------------------------
@@ -552,7 +557,7 @@ def test_a_tenant_reads_only_its_own_zones_from_the_state(cluster):
 def test_undo_brings_the_host_name_of_a_tenant_back_limited(cluster):
     cluster.do(record(ORIGIN, "A", "10.0.0.1"))
     cluster.do(pool(WWW, ONE))
-    with_fallback = pool(WWW, ONE, when_down="fallback", fallback=(ORIGIN,))
+    with_fallback = pool(WWW, ONE, when_down="fallback", fallback=(HostName(ORIGIN),))
     cluster.do(with_fallback, tenant=(ORG,))
     cluster.do(DeleteService(from_text(WWW)))
     ((_, _, limited),) = read_changes(cluster.state.audit.entries[cluster.state.audit.next - 1]).limited

@@ -13,7 +13,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.dns.lookup import AnswerKind, lookup
-from node.health.service import host_names, is_host_name
+from node.health.service import (
+    HostName,
+    host_names,
+    parse_endpoint,
+)
 from node.state import snapshot
 from node.state.model.command import (
     BatchCommand,
@@ -103,7 +107,7 @@ class Model:
 
     def target(self, key: str) -> Name | set[str]:
         """Return the service that an endpoint leads to, or its addresses."""
-        if not is_host_name(key):
+        if not isinstance(parse_endpoint(key), HostName):
             return {key}
         name = from_text(key)
         for _ in range(9):
@@ -149,7 +153,7 @@ class Model:
         if service.check.kind != "none":
             ((key, endpoint_state),) = stored.endpoints
             return ([], set(), False) if endpoint_state.verdict == "down" else ([key], {key}, True)
-        endpoints = {endpoint.address: self.endpoint(endpoint.address) for endpoint in service.endpoints}
+        endpoints = {endpoint.key: self.endpoint(endpoint.key) for endpoint in service.endpoints}
         usable = [key for key, (published, _) in endpoints.items() if published or service.answer == "cname"]
         chosen = [key for key in usable if endpoints[key][1]] or usable
         if service.mode == "active-standby" or service.answer == "cname":

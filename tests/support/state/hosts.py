@@ -5,7 +5,11 @@ from typing import Any
 
 from node.health.check import NO_CHECK, Check
 from node.health.hosts import HostState
-from node.health.service import Endpoint, Service
+from node.health.service import (
+    Endpoint,
+    Service,
+    parse_endpoint,
+)
 from node.state.machine import apply
 from node.state.model.command import (
     AddressReport,
@@ -51,7 +55,9 @@ def alias(name: str, target: str, **fields: Any) -> ChangeZone:
 
 def pool(name: str, *addresses: str, check: Check = Check("tcp", 80), **fields: Any) -> PutService:  # noqa: B008  # it is immutable
     """Return a service whose endpoints have the priorities 1, 2 and so on."""
-    endpoints = tuple(Endpoint(address, priority=number) for number, address in enumerate(addresses, 1))
+    endpoints = tuple(
+        Endpoint(parse_endpoint(address), priority=number) for number, address in enumerate(addresses, 1)
+    )
     return PutService(Service(from_text(name), zone_of(name), check, endpoints, **fields))
 
 

@@ -10,7 +10,11 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import accumulate
 
-from node.health.service import canonical_endpoint, is_host_name
+from node.health.service import (
+    HostName,
+    endpoint_key,
+    parse_endpoint,
+)
 from node.migrate.sources.gdnsd.maps import ClientClasses, GeoMap, read_map, without_first
 from node.migrate.sources.gdnsd.monitors import Monitor, read_monitor
 from node.migrate.sources.gdnsd.syntax import BadConfiguration, ConfigurationFiles, Value
@@ -73,7 +77,7 @@ class Pool:
 
 def family_of(endpoint: str) -> str:
     """Return the type of an endpoint's record."""
-    if is_host_name(endpoint):
+    if isinstance(parse_endpoint(endpoint), HostName):
         return "CNAME"
     return "AAAA" if ":" in endpoint else "A"
 
@@ -259,7 +263,7 @@ def _as_table(value: Value) -> Value:
 
 def _read_endpoint(value: Value) -> str:
     try:
-        return canonical_endpoint(value.text())
+        return endpoint_key(value.text())
     except ValueError as error:
         raise BadConfiguration(value.place, str(error)) from None
 

@@ -5,7 +5,10 @@ from dataclasses import replace
 from typing import Any
 
 from node.health.hosts import FAMILY_ADDRESSES_MAX
-from node.health.service import canonical_endpoint, is_host_name
+from node.health.service import (
+    HostName,
+    parse_endpoint,
+)
 from node.migrate.sources.gdnsd.maps import CLASS_PREFIX
 from node.migrate.sources.gdnsd.resources import Plugins, Pool, UnknownPlugin, family_of
 from node.migrate.sources.gdnsd.syntax import BadConfiguration
@@ -92,7 +95,7 @@ def _add_resource(zone: SourceZoneBuilder, records: list[DynamicRecord], pools: 
     if is_constant:
         for record in records:
             for endpoint in (endpoint for pool in pools for endpoint in pool.weights):
-                data = f"{endpoint}." if is_host_name(endpoint) else endpoint
+                data = f"{endpoint}." if family_of(endpoint) == "CNAME" else endpoint
                 _add_record(zone, record, _healthy_ttl(record, pools), f"{family_of(endpoint)} {data}")
         return
     settings = _service_settings(zone, pools)
@@ -118,7 +121,7 @@ def _add_record(zone: SourceZoneBuilder, record: DynamicRecord, ttl: int, type_a
 
 def _can_be_target(record: DynamicRecord) -> bool:
     try:
-        return is_host_name(canonical_endpoint(names.plain(record.name)))
+        return isinstance(parse_endpoint(names.plain(record.name)), HostName)
     except ValueError:
         return False
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from node.config.schema import ChecksTable
 from node.health.check import NO_CHECK, Check, Part
-from node.health.service import Endpoint
+from node.health.service import Endpoint, HostName
 from node.probe.hosts import address_reporter, host_lookups
 from node.probe.hosts.host_lookups import LOOKUPS_MAX
 from node.probe.hosts.host_probe import with_host
@@ -422,7 +422,7 @@ def test_silence_of_the_addresses_found_shows_isolation():
 
 
 def test_probe_address_replaces_the_addresses_found():
-    world = World(replace(service("www"), endpoints=(Endpoint(LB, probe_address="192.0.2.9"),)))
+    world = World(replace(service("www"), endpoints=(Endpoint(HostName(LB), probe_address="192.0.2.9"),)))
     run_for(10, world, resolving("192.0.2.1"))
     assert {"192.0.2.9"} == {address for *_, address in world.probed}
 

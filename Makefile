@@ -3,14 +3,15 @@ PYTHON ?= python3
 SEEDS ?= 200
 WORKERS ?= auto
 PYTEST_ARGS ?=
+MARKERS ?= not live
 DIST ?= dist
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types arrows docs test check-python check-live check-deploy faults sim fuzz native openapi bench run lock dist clean
+.PHONY: check fmt lint types arrows docs test test-all durations check-python check-live check-deploy faults sim fuzz native openapi bench run lock dist clean
 
 check: lint  ## what must pass before each commit
-	$(MAKE) --no-print-directory -j3 types arrows docs test
+	$(MAKE) --no-print-directory -j3 types arrows docs test-all
 
 fmt:  ## format and fix what can be fixed by machine
 	$(PYTHON) -m ruff format .
@@ -29,8 +30,16 @@ arrows:  ## imports go down or sideways, never up
 docs:  ## the site, in build/site; a broken link or a page that is missing in mkdocs.yml is an error
 	NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build
 
-test:
-	$(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live $(PYTEST_ARGS)
+PYTEST = $(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live
+
+test:  ## the quickest tests: about a minute on two cores
+	$(PYTEST) -m 'not live and not slow' $(PYTEST_ARGS)
+
+test-all:  ## the slow tests too, but not the live ones
+	$(PYTEST) -m '$(MARKERS)' $(PYTEST_ARGS)
+
+durations:  ## measure again which tests are slow
+	$(PYTEST) --record-durations
 
 # What differs most between versions of Python: the state machine, parsers, annotations, asyncio and the start of a node.
 PYTHON_TESTS = tests/releases $(addprefix tests/node/,zone health config daemon metrics test_*.py state/test_same_on_all_nodes.py \

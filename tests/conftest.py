@@ -17,7 +17,12 @@ from raft.event_loop import EventLoop
 from scripts.build_native import build
 
 pytest.register_assert_rewrite("tests.support")
-pytest_plugins = ["tests.support.forbidden_skips", "tests.live.release"]
+pytest_plugins = [
+    "tests.support.forbidden_skips",
+    "tests.support.memory_files",
+    "tests.support.slow_tests",
+    "tests.live.release",
+]
 
 ALWAYS = settings(deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)
 settings.register_profile("check", ALWAYS, max_examples=30, derandomize=True)
@@ -47,7 +52,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_xdist_auto_num_workers(config: pytest.Config):
     """Start more processes than there are cores for the fast tests: they wait for timers a third of their time."""
     cores = yield
-    return cores + 2 if config.option.markexpr == "not live" else cores
+    return cores + 2 if "not live" in config.option.markexpr else cores
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,0 +1,64 @@
+"""A pytest plug-in: marks the tests in ``tests/slow_tests.txt`` as ``slow``, so that ``make test`` leaves them out.
+
+``make durations`` measures all tests and writes that file. A new or renamed test is not in it, so it runs.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+
+LIST_FILE = "tests/slow_tests.txt"
+QUICK_SHARE = 0.14
+"""The share of the whole duration that ``make test`` gets. A share, unlike seconds, is the same on every machine."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--record-durations", action="store_true", help=f"write the slow tests to {LIST_FILE}")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", f"slow: is in {LIST_FILE}; run by make check, but not by make test")
+    is_xdist_worker = hasattr(config, "workerinput")
+    if config.getoption("record_durations") and not is_xdist_worker:
+        config.pluginmanager.register(_Recorder(config.rootpath / LIST_FILE))
+
+
+@pytest.hookimpl(tryfirst=True)  # before pytest selects by marker
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    lines = (config.rootpath / LIST_FILE).read_text().splitlines()
+    slow_functions = {line.split()[-1] for line in lines}
+    for item in items:
+        if _function_of(item.nodeid) in slow_functions:
+            item.add_marker("slow")
+
+
+def select_slow(durations_s: Mapping[str, float]) -> list[str]:
+    """Return the tests that remain when the fastest ones have used up ``QUICK_SHARE``, sorted by name."""
+    remaining_s = QUICK_SHARE * sum(durations_s.values())
+    slow_functions = []
+    for function in sorted(durations_s, key=durations_s.__getitem__):
+        remaining_s -= durations_s[function]
+        if remaining_s < 0:
+            slow_functions.append(function)
+    return sorted(slow_functions)
+
+
+def _function_of(node_id: str) -> str:
+    """Return the ID without its parameters: all cases of a test function count together."""
+    return node_id.partition("[")[0]
+
+
+class _Recorder:
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._durations_s: dict[str, float] = defaultdict(float)
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._durations_s[_function_of(report.nodeid)] += report.duration
+
+    def pytest_sessionfinish(self, exitstatus: int) -> None:
+        if exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
+            lines = [f"{self._durations_s[name]:5.1f} s  {name}\n" for name in select_slow(self._durations_s)]
+            self._path.write_text("".join(lines))

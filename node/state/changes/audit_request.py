@@ -34,6 +34,7 @@ from node.state.model.command_types import (
     SignZone,
     UnsignZone,
 )
+from node.state.model.secondary_types import PromoteZone
 from node.state.state import Event, EventValues
 from node.zone.name import to_text
 
@@ -55,12 +56,13 @@ _OWN_KINDS: dict[type[BaseCommand], tuple[str, ...]] = {
     RestorePieces: ("restore.completed",),
 }
 """Prefixes of the own events of commands that have others, too."""
-_SIGNING_KINDS: dict[type[BaseCommand], str] = {
+_FIXED_KINDS: dict[type[BaseCommand], str] = {
     SignZone: "dnssec.signing_started",
     RollKey: "dnssec.roll_started",
     UnsignZone: "dnssec.unsigning_started",
+    PromoteZone: "zone.promoted",
 }
-"""These commands have the same event, ``dnssec.step_changed``."""
+"""No event of their zone says what these commands are: DNSSEC only takes a step, and a promoted catalog is deleted."""
 
 
 def find_request(draft: Draft, events: Sequence[Event]) -> EventValues:
@@ -86,8 +88,8 @@ def _requests_of(command: BaseCommand, events: Sequence[Event]) -> list[EventVal
     if isinstance(command, ZoneCommand):
         zone = to_text(command.zone)
         events = [event for event in events if event.zone == zone] or events
-    if type(command) in _SIGNING_KINDS:
-        return [EventValues(_SIGNING_KINDS[type(command)], events[0].subject, {})]
+    if type(command) in _FIXED_KINDS:
+        return [EventValues(_FIXED_KINDS[type(command)], events[0].subject, {})]
     kinds = _OWN_KINDS.get(type(command), ())
     if isinstance(command, Put | Delete):
         kinds = (f"{command.kind}.", "zone.primaries_changed", "zone.deleted")

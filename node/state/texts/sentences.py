@@ -49,6 +49,18 @@ _SENTENCES: dict[str, Template] = {
     "notification.failed": "A notification to {name} failed: {text}",
     "zone.imported": _import,
     "zone.changed": "{actor} changed {name}",
+    "zone.metadata_changed": "{actor} changed the metadata of {name}",
+    "zone.serial_policy_changed": "{actor} changed the serial policy of {name}",
+    "zone.primaries_changed": "{actor} set the primaries of {name} to {text}",
+    "class.records_changed": "{actor} changed the {type} records of {name} for the class {client_class}",
+    "class.map_loaded": "{actor} loaded the map {name}",
+    "class.map_deleted": "{actor} deleted the map {name}",
+    "push.paused": "{actor} paused the push target {name}",
+    "push.resumed": "{actor} resumed the push target {name}",
+    "quota.created": "{actor} set the quota of the {owner} {address}",
+    "quota.changed": "{actor} changed the quota of the {owner} {address}",
+    "quota.deleted": "{actor} deleted the quota of the {owner} {address}",
+    "join-token.used": "{node} used the join token {name}",
     "endpoint.drained": "{actor} drained {name}",
     "endpoint.forced_up": "{actor} forced {name} up",
     "endpoint.forced_down": "{actor} forced {name} down",
@@ -64,10 +76,11 @@ _SENTENCES: dict[str, Template] = {
     "dnssec.roll_started": "{actor} started to replace the key of {name}",
     "dnssec.unsigning_started": "{actor} started to remove the signatures of {name}",
 }
-_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "paused", "resumed", "promoted")
+_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "promoted")
 _NOUNS = {
     "target": "push target",
     "tsig": "TSIG key",
+    "join-token": "join token",
     "class": "client class",
     "receiver": "notification receiver",
 }
@@ -102,7 +115,8 @@ def _describe(event: Event | EventValues, actor: str) -> str:
     if event.kind in _SENTENCES:
         values = {**event.data, "actor": author, "name": name, "owner": owner, "address": address, "text": text}
         with suppress(*BAD_VALUES):
-            return fill(_SENTENCES[event.kind], values)
+            if sentence := fill(_SENTENCES[event.kind], values):
+                return sentence
     noun, _, verb = event.kind.partition(".")
     if verb in _PLAIN_VERBS:
         return f"{author} {verb} the {_NOUNS.get(noun, noun)} {name}"

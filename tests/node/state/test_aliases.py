@@ -40,6 +40,7 @@ from node.state.model.quota_types import DEFAULTS
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
 from node.state.state import Accepted, Refused, is_alias
 from node.state.texts.events import event_text
+from node.state.texts.problems import describe_host_problem
 from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
@@ -269,7 +270,7 @@ def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: 
 def test_a_loop_does_not_prevent_promotion(cluster: Cluster) -> None:
     transfer(cluster, rrset("shop", "ALIAS", "a"), rrset("a", "ALIAS", "shop"))
     accept(cluster, PromoteZone(ZONE))
-    assert "loop" in cluster.state.services[SHOP].hosts["a.example.org"].problem
+    assert "loop" in describe_host_problem(cluster.state.services[SHOP].hosts["a.example.org"].problem)
 
 
 def test_a_former_primary_does_not_read_other_zones(cluster: Cluster) -> None:

@@ -35,6 +35,7 @@ from node.state.model.command_types import LeaseRequest, PutRRset, SetMaintenanc
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
 from node.state.state import State, ZoneView, answering_service, lookup_name, published_addresses
+from node.state.texts.problems import describe_host_problem
 from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
@@ -356,7 +357,7 @@ def test_a_secondary_zone_is_followed_once_it_is_loaded(cluster):
     net, host = from_text("example.net"), "origin.example.net"
     cluster.do(SECONDARY_ZONE.put(SecondaryZone(net, ("192.0.2.53:53",))))
     cluster.do(alias(APEX, host))
-    assert cluster.host(APEX, host).problem == "its zone is not served"
+    assert describe_host_problem(cluster.host(APEX, host).problem) == "its zone is not served"
     soa = record("example.net", "SOA", "ns.example.net. host.example.net. 7 3600 600 86400 60")
     changes = (*soa.changes, *record(host, "A", ONE).changes)
     index, serial = cluster.state.secondary_zones[net].index, cluster.state.zones[net].serial
@@ -457,7 +458,7 @@ def test_a_loop_that_a_record_closes_is_reported_and_ends_with_it(cluster):
     cluster.do(alias(APEX, ORIGIN))
     cluster.do(alias(WWW, APEX))
     cluster.do(record(ORIGIN, "CNAME", f"{WWW}."))
-    assert "loop" in cluster.host(APEX, ORIGIN).problem
+    assert "loop" in describe_host_problem(cluster.host(APEX, ORIGIN).problem)
     assert (cluster.answer(APEX), cluster.kinds.count("endpoint.unresolved")) == (ONE, 2)
     assert not cluster.state.stale_services
     cluster.do(BatchCommand((record(ORIGIN, "CNAME"), record(ORIGIN, "A", TWO))))

@@ -1,0 +1,70 @@
+"""An audit entry says what its author asked for."""
+
+import json
+from typing import Any
+
+from node.state.model.command import BatchCommand, ChangeZone, DeleteZone, PutZone
+from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides, SignZone
+from node.zone.name import from_text
+from tests.node.api.conftest import KEYRING, NOW_MS, ZONE, Api, FakeCluster
+from tests.node.state.conftest import SETTINGS, WWW, rrset
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.api.zone_files import TEXT
+
+
+def newest(api: Api, **headers: str) -> Any:
+    return api.get("/v1/audit?limit=1", headers=headers).json()["items"][0]
+
+
+def test_import_and_undo(api: Api) -> None:
+    rows = "\n".join(json.dumps({"zone": zone, "file": TEXT}) for zone in ("a.test", "b.test", "c.test"))
+    reply = api.put("/v1/zone-files", content=rows.encode(), headers={"Content-Type": "application/jsonl"})
+    index = reply.json()["index"]
+    assert "local imported 3 zones" == newest(api)["request"]["text"]
+    assert "local imported 3 zones" in api.get("/activity").text
+    api.call("POST", f"/v1/audit/{index}/undo", json={})
+    request = newest(api)["request"]
+    assert ("change.undone", {"undone": str(index)}) == (request["kind"], request["data"])
+    assert 1 == len(api.get("/v1/audit?kind=change.undone").json()["items"])
+
+
+def test_conversion_to_a_service(api: Api) -> None:
+    api.put("/v1/zones/-/rrsets/shop.example.org/A", json={"rdatas": ["192.0.2.1"]})
+    api.put("/v1/services/shop.example.org?replace_records=true", json={"healthcheck": "tcp://{}:80"})
+    sentence = "local turned the records of shop.example.org into a service"
+    assert ("zone.changed", sentence) == (newest(api)["events"][0]["kind"], newest(api)["request"]["text"])
+    for path in ("/activity", "/audit", "/services/shop.example.org/history"):
+        assert sentence in api.get(path).text
+
+
+def test_request_is_not_the_first_event(api: Api) -> None:
+    """The signed parent zone gets and loses a delegation first."""
+    child = from_text("child", ZONE)
+    api.cluster.do(SignZone(ZONE, KEYRING.new_key(ZONE), NOW_MS // 1000), "alice")
+    assert "alice signed the zone example.org" == newest(api)["request"]["text"]
+    for command, verb in ((PutZone(child, SETTINGS), "created"), (DeleteZone(child), "deleted")):
+        api.cluster.do(command, "alice")
+        assert "example.org." == newest(api)["events"][0]["subject"]
+        assert f"alice {verb} the zone child.example.org" == newest(api)["request"]["text"]
+
+
+def test_further_objects_are_counted(api: Api) -> None:
+    api.cluster.do(
+        SetOverrides((EndpointKey(WWW, "192.0.2.10"), EndpointKey(WWW, "2001:db8::12")), "up"), "alice"
+    )
+    assert (
+        "alice forced 192.0.2.10 of www.example.org up, and made 1 more change"
+        == newest(api)["request"]["text"]
+    )
+
+
+def test_step_without_effect_is_not_named(cluster: FakeCluster) -> None:
+    """Its zone is not among those of the entry, so the entry's readers may not know it."""
+    api, secret_zone = Api(cluster), PutZone(from_text("secret.test"), SETTINGS)
+    cluster.do(secret_zone)
+    api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
+    api.put("/v1/tokens/ci", json=body("read zone=example.org"), headers=bearer(ADMIN))
+    cluster.do(BatchCommand((secret_zone, ChangeZone(ZONE, (PutRRset(rrset("a", "TXT", "x")),)))), "alice")
+    entry = newest(api, **bearer(SECRET))
+    assert "alice added a TXT record to example.org" == entry["request"]["text"]
+    assert "secret" not in str(entry)

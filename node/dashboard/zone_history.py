@@ -29,7 +29,7 @@ ENTRIES_SHOWN = 25
 LINES_SHOWN = 10
 
 
-@page("/zones/{zone}/history")
+@page("/zones/{zone}/history", accepts_zone_scopes=True)
 def get_zone_history(context: ApiContext, request: Request) -> Compute:
     """Show the entries of the audit log about a zone, from the number ``before`` back."""
     return Compute(lambda: _history_page(context, request))

@@ -7,7 +7,7 @@ import msgspec
 
 from node.health.fail_open import write_fail_open
 from node.health.selection import Reason, Selection, family_service, split_families
-from node.health.service import Endpoint, Maintenance, Override, Service, alias_target
+from node.health.service import Endpoint, Maintenance, Override, Service
 from node.health.verdict import evaluate_votes
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.overrides import OVERRIDE_TEXTS
@@ -19,9 +19,11 @@ from node.state.state import (
     EndpointState,
     Event,
     MissingVote,
+    Publisher,
     ServiceState,
     State,
     addresses_of,
+    get_publisher,
     iter_events_after,
 )
 from node.state.texts.problems import ISOLATED
@@ -75,13 +77,17 @@ class Explanation(msgspec.Struct, frozen=True):
     """The TTL of each record of an answer."""
 
 
+def explain_publisher(state: State, publisher: Publisher) -> tuple[EndpointExplanation, ...]:
+    """Explain the endpoints of a service, or the target of an ALIAS."""
+    if isinstance(publisher, ServiceState):
+        return explain_service(state, publisher)
+    target, has_addresses = publisher.definition.target, bool(publisher.published)
+    lines = (Line(0, f"it is an ALIAS of {target}"), *_host_lines(state, publisher, target))
+    return (EndpointExplanation(target, has_addresses, "up" if has_addresses else "down", lines),)
+
+
 def explain_service(state: State, service_state: ServiceState) -> tuple[EndpointExplanation, ...]:
     """Explain every endpoint of a service, in the service's order."""
-    target = alias_target(service_state.service)
-    if target is not None:
-        alias_lines = (Line(0, f"it is an ALIAS of {target}"), *_host_lines(state, service_state, target))
-        has_addresses = bool(addresses_of(service_state, target))
-        return (EndpointExplanation(target, has_addresses, "up" if has_addresses else "down", alias_lines),)
     reasons = dict(current_selection(service_state).reasons)
     states = dict(service_state.endpoints)
     votes = sum(len(endpoint_state.votes) for _, endpoint_state in service_state.endpoints)
@@ -128,10 +134,11 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
         place = f"is in DNS at {pluralize(len(names_with_address), 'name')}{more}"
     lines = [Line(0, f"{address} {place}")]
     endpoints = []
-    for fqdn in sorted(state.services, key=sort_key):
-        service_state = state.services[fqdn]
-        keys = {key for key, _ in service_state.endpoints if address in addresses_of(service_state, key)}
-        for endpoint in explain_service(state, service_state) if keys else ():
+    for fqdn in sorted((*state.services, *state.aliases), key=sort_key):
+        publisher = get_publisher(state, fqdn)
+        candidates = dict(publisher.endpoints) if isinstance(publisher, ServiceState) else publisher.hosts
+        keys = {key for key in candidates if address in addresses_of(publisher, key)}
+        for endpoint in explain_publisher(state, publisher) if keys else ():
             if endpoint.address in keys:
                 first = Line(0, f"{plain(fqdn)}: {endpoint.lines[0].text}")
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
@@ -172,9 +179,9 @@ _HEADLINES: Mapping[Reason, str] = {
 }
 
 
-def _host_lines(state: State, service_state: ServiceState, name: str) -> Iterator[Line]:
+def _host_lines(state: State, publisher: Publisher, name: str) -> Iterator[Line]:
     """Explain the addresses of an endpoint or fallback if it is a host name."""
-    host = service_state.hosts.get(name)
+    host = publisher.hosts.get(name)
     if host is None:
         return
     since = f" (since {format_time(host.unresolved_ms)})" if host.unresolved_ms else ""
@@ -380,7 +387,7 @@ def _change_lines(
         yield Line(1, "it is published earlier if no better endpoint is left")
     elif service.check.kind == "none":
         host = service_state.hosts.get(address)
-        if host is not None and host.service is not None:
+        if host is not None and host.publisher is not None:
             yield Line(1, "it is a service, and is down while all of its own endpoints are")
     elif service.check.kind == "push":
         yield Line(1, _report_text(service, endpoint.verdict))
@@ -406,27 +413,36 @@ def _report_text(service: Service, verdict: str) -> str:
     return f"it goes down when no node has received a heartbeat for {service.check.lease_s} s"
 
 
-def _concerns(failure: RecordFailure, service_state: ServiceState) -> bool:
-    return service_state.service.fqdn == failure.name or (
-        not failure.type and service_state.service.zone == failure.zone
+def _concerns(failure: RecordFailure, publisher: Publisher) -> bool:
+    return publisher.definition.fqdn == failure.name or (
+        not failure.type and publisher.definition.zone == failure.zone
     )
 
 
-def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
-    """Explain the progress of the service's push targets."""
-    index = max(service_state.index, service_state.published_index)
+def delivery_lines(state: State, publisher: Publisher) -> Iterator[Line]:
+    """Explain the progress of the push targets of a service or ALIAS, and how its records are answered."""
+    index = max(publisher.index, publisher.published_index)
     for name in sorted(state.targets):
-        if not state.targets[name].spec.covers(service_state.service.zone):
+        if not state.targets[name].spec.covers(publisher.zone):
             continue
         delivery = state.deliveries.get(name, Delivery())
         plan = delivery.applied_index
-        refused = [failure for failure in delivery.failures if _concerns(failure, service_state)]
+        refused = [failure for failure in delivery.failures if _concerns(failure, publisher)]
         if refused:
             yield Line(0, f"push target {name} rejected it: {refused[0].detail}")
         elif plan >= index:
             yield Line(0, f"push target {name} has it (last push {format_time(delivery.at_ms)})")
         else:
             yield Line(0, f"push target {name} does not have it yet")
+    if isinstance(publisher, ServiceState):
+        yield from _answer_lines(publisher)
+    definition = publisher.definition
+    yield Line(
+        0, f"resolvers may cache an old answer for {plain(definition.fqdn)} for up to {definition.ttl} s (TTL)"
+    )
+
+
+def _answer_lines(service_state: ServiceState) -> Iterator[Line]:
     if service_state.service.prefer != "none":
         site = _PREFERENCES[service_state.service.prefer]
         yield Line(0, f"answers come from the endpoints at {site}, or else from all published ones")
@@ -434,10 +450,6 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         yield Line(0, f"each answer contains {_SELECTIONS[service_state.service.selection]}")
     if service_state.service.ttl_min:
         yield Line(0, _ttl_text(service_state))
-    yield Line(
-        0,
-        f"resolvers may cache an old answer for {plain(service_state.service.fqdn)} for up to {service_state.service.ttl} s (TTL)",
-    )
 
 
 def _ttl_text(service_state: ServiceState) -> str:

@@ -96,12 +96,14 @@ def describe_event(event: Event) -> str:
 def describe_request(entry: AuditEntry) -> str:
     """Return what the author of an audit entry asked for, as a sentence without a full stop."""
     request = entry.request
-    if request.kind == "zone.changed" and len(entry.changes) <= CHANGES_BYTES_MAX:
-        changes = read_changes(entry)
-        # The changes may have zones and objects, too. Then the records alone would tell only a part.
-        if changes.records and ("more" not in request.data or not (changes.zones or changes.objects)):
-            return f"{entry.actor} {_describe_records(changes.records)}"
     sentence, more = _describe(request, entry.actor), request.data.get("more")
+    if request.kind in ("zone.changed", "change.undone") and len(entry.changes) <= CHANGES_BYTES_MAX:
+        changes = read_changes(entry)
+        has_only_records = not (changes.zones or changes.objects)
+        if changes.records and request.kind == "zone.changed" and (has_only_records or more is None):
+            return f"{entry.actor} {_describe_records(changes.records)}"
+        if changes.records and request.kind == "change.undone" and has_only_records:
+            return f"{sentence}: {_describe_records(changes.records)}"
     if more is None:
         return sentence
     return f"{sentence}, and made {more} more {'change' if more == '1' else 'changes'}"

@@ -49,6 +49,18 @@ _SENTENCES: dict[str, Template] = {
     "notification.failed": "A notification to {name} failed: {text}",
     "zone.imported": _import,
     "zone.changed": "{actor} changed {name}",
+    "zone.metadata_changed": "{actor} changed the metadata of {name}",
+    "zone.serial_policy_changed": "{actor} changed the serial policy of {name}",
+    "zone.primaries_changed": "{actor} set the primaries of {name} to {text}",
+    "class.records_changed": "{actor} changed the {type} records of {name} for the class {client_class}",
+    "class.map_loaded": "{actor} loaded the map {name}",
+    "class.map_deleted": "{actor} deleted the map {name}",
+    "push.paused": "{actor} paused the push target {name}",
+    "push.resumed": "{actor} resumed the push target {name}",
+    "quota.created": "{actor} set the quota of the {owner} {address}",
+    "quota.changed": "{actor} changed the quota of the {owner} {address}",
+    "quota.deleted": "{actor} deleted the quota of the {owner} {address}",
+    "join-token.used": "{node} used the join token {name}",
     "endpoint.drained": "{actor} drained {name}",
     "endpoint.forced_up": "{actor} forced {name} up",
     "endpoint.forced_down": "{actor} forced {name} down",
@@ -64,10 +76,11 @@ _SENTENCES: dict[str, Template] = {
     "dnssec.roll_started": "{actor} started to replace the key of {name}",
     "dnssec.unsigning_started": "{actor} started to remove the signatures of {name}",
 }
-_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "paused", "resumed", "promoted")
+_PLAIN_VERBS = ("created", "changed", "deleted", "added", "removed", "revoked", "promoted")
 _NOUNS = {
     "target": "push target",
     "tsig": "TSIG key",
+    "join-token": "join token",
     "class": "client class",
     "receiver": "notification receiver",
 }
@@ -83,12 +96,14 @@ def describe_event(event: Event) -> str:
 def describe_request(entry: AuditEntry) -> str:
     """Return what the author of an audit entry asked for, as a sentence without a full stop."""
     request = entry.request
-    if request.kind == "zone.changed" and len(entry.changes) <= CHANGES_BYTES_MAX:
-        changes = read_changes(entry)
-        # The changes may have zones and objects, too. Then the records alone would tell only a part.
-        if changes.records and ("more" not in request.data or not (changes.zones or changes.objects)):
-            return f"{entry.actor} {_describe_records(changes.records)}"
     sentence, more = _describe(request, entry.actor), request.data.get("more")
+    if request.kind in ("zone.changed", "change.undone") and len(entry.changes) <= CHANGES_BYTES_MAX:
+        changes = read_changes(entry)
+        has_only_records = not (changes.zones or changes.objects)
+        if changes.records and request.kind == "zone.changed" and (has_only_records or more is None):
+            return f"{entry.actor} {_describe_records(changes.records)}"
+        if changes.records and request.kind == "change.undone" and has_only_records:
+            return f"{sentence}: {_describe_records(changes.records)}"
     if more is None:
         return sentence
     return f"{sentence}, and made {more} more {'change' if more == '1' else 'changes'}"
@@ -102,7 +117,8 @@ def _describe(event: Event | EventValues, actor: str) -> str:
     if event.kind in _SENTENCES:
         values = {**event.data, "actor": author, "name": name, "owner": owner, "address": address, "text": text}
         with suppress(*BAD_VALUES):
-            return fill(_SENTENCES[event.kind], values)
+            if sentence := fill(_SENTENCES[event.kind], values):
+                return sentence
     noun, _, verb = event.kind.partition(".")
     if verb in _PLAIN_VERBS:
         return f"{author} {verb} the {_NOUNS.get(noun, noun)} {name}"

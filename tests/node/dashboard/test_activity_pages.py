@@ -77,7 +77,9 @@ def test_activity_filters_and_undo(api: Api) -> None:
     assert 400 == api.get("/activity?topic=weather").status_code
     assert f'href="/undo/{index}"' in api.get("/activity").text
     send(api, f"/undo/{index}")
-    assert sentences(api, "/activity")[0].endswith(f"undid the change at index {index}")
+    assert sentences(api, "/activity")[0].endswith(
+        f"undid the change at index {index}: deleted an A record from example.org"
+    )
 
 
 def test_older_pages_keep_the_filter_and_skip_nothing(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -290,7 +290,7 @@ def test_unknown_service(editor: Editor, qdns: Qdns, serve: Serve) -> None:
 def test_api_accepts_definition() -> None:
     example, _ = blocks(ROOT / "docs" / "health.md", "toml")
     for service in accepted(example).services:
-        endpoints = tuple((each.address, EndpointState()) for each in service.endpoints)
+        endpoints = tuple((each.key, EndpointState()) for each in service.endpoints)
         state = ServiceState(service, endpoints, (), fail_open=False, index=1)
         row = json.loads(encode(full_row(state)))
         assert service == read(Service, row["definition"] | {"fqdn": row["fqdn"]}, DocumentErrors())

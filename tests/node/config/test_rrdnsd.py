@@ -144,7 +144,7 @@ def test_errors_have_json_path(write_with, keys, path, fragment):
 def test_host_name_becomes_an_endpoint(write_with):
     service = json.loads(SEED.read_text())["services"][0] | {"ipaddrs": ["127.0.0.1", "LB.example.net."]}
     config = load(write_with(services=[service]), {"LOCAL_NODE": "127.0.0.1:3334"})
-    assert ["127.0.0.1", "lb.example.net"] == [endpoint.address for endpoint in config.services[0].endpoints]
+    assert ["127.0.0.1", "lb.example.net"] == [endpoint.key for endpoint in config.services[0].endpoints]
 
 
 def test_error_after_conversion_has_position(write_with):

@@ -15,7 +15,7 @@ from msgspec import inspect
 
 from node.health.check import Check, Part, read_check
 from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import Endpoint, host_names
+from node.health.service import Endpoint, host_names, parse_endpoint
 from node.health.verdict import Rule
 from node.state.all_kinds import KINDS
 from node.state.model.command import (
@@ -296,6 +296,8 @@ class Generator:
         match info:
             case inspect.Metadata():
                 return self._odd_value(info.type)
+            case inspect.UnionType(types=(inspect.StrType() as text, inspect.StructType())):  # an endpoint
+                return self._odd_value(text)
             case inspect.IntType():
                 return self._pick(_NUMBERS_AT_LIMITS)
             case inspect.StrType():
@@ -334,13 +336,14 @@ class Generator:
             "type": lambda: type_from_text(self._type),
             "rdatas": lambda: self._rrset().rdatas,
             "address": self._address,
+            "Endpoint.address": lambda: parse_endpoint(self._address()),
             "probe_address": lambda: pick(_ADDRESSES),
             "addresses": lambda: pick(
                 (None, (), *[tuple(sorted(some(_ADDRESSES, 3)))] * 2, *[_ADDRESSES[:1]] * 3)
             ),
             "host": lambda: self._existing(host_names(self._service) if self._service else (), _HOSTS),
             "first_addresses": lambda: ((pick(_HOSTS), (pick(_ADDRESSES),)),),
-            "fallback": lambda: (pick(("192.0.2.99", "192.0.2.99", *_HOSTS)),),
+            "fallback": lambda: (parse_endpoint(pick(("192.0.2.99", "192.0.2.99", *_HOSTS))),),
             "node": lambda: self._node,
             "probe_from": lambda: some(("ns1", "ns2", "ns3")),
             "site": lambda: pick(("fra", "ams")),
@@ -451,11 +454,12 @@ class Generator:
         return self._pick((check, check, check, check, composite, Check("none", 0), Check("push", 0)))
 
     def _address(self) -> str:
-        addresses = [endpoint.address for endpoint in self._service.endpoints] if self._service else []
+        addresses = [endpoint.key for endpoint in self._service.endpoints] if self._service else []
         return self._pick(addresses[:3] if addresses and self._chance(0.85) else (*_ADDRESSES, *_HOSTS))
 
     def _endpoints(self) -> tuple[Any, ...]:
         addresses = self._some((*_ADDRESSES, *_HOSTS) if self._chance(0.4) else _ADDRESSES, 4)
         return tuple(
-            msgspec.structs.replace(self._build(_type_info(Endpoint)), address=address) for address in addresses
+            msgspec.structs.replace(self._build(_type_info(Endpoint)), address=parse_endpoint(address))
+            for address in addresses
         )

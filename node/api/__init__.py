@@ -1,9 +1,8 @@
-"""The HTTP API and the dashboard.
+"""The HTTP server, access control and the API under /v1.
 
 A request passes ``server``, ``app`` and ``dispatch``. Its handler gets the components of the node from ``context``.
 
 - ``http`` has what all handlers need: routes, requests, errors and limits.
 - ``auth`` decides who the client is and what it may do.
-- ``monitoring`` computes the status, its problems and the metrics.
-- ``v1``, ``dashboard``, ``etcd``, ``powerdns`` and ``external_dns`` have the handlers.
+- ``v1`` has the handlers. The outer packages ``node.dashboard`` and ``node.compat`` add their own.
 """

@@ -1,1 +1,4 @@
-"""The command line tool, qdns. Its commands are in ``commands``; the other modules are shared by them."""
+"""The command line tool, qdns.
+
+Its commands are in ``commands``, and ``machine`` sets up this host. The commands share the other modules.
+"""

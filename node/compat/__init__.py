@@ -1,1 +1,1 @@
-"""The interfaces of other systems: etcd, PowerDNS, DynDNS and external-dns. An outer package."""
+"""The interfaces of other systems: etcd, PowerDNS, DynDNS, external-dns and rrdnsd. An outer package."""

@@ -1,1 +1,1 @@
-"""The node as a process."""
+"""The node as a process: builds the components, connects them, and starts, reloads and stops them."""

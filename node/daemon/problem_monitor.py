@@ -13,9 +13,9 @@ from pathlib import Path
 
 import structlog
 
-from node.api.context import ApiContext
-from node.api.peers import PeerAnswer, Peers
+from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.cluster_status import find_own_problems
+from node.monitoring.context import NodeContext
 from node.monitoring.replica_rows import read_replica_problems
 from node.notify import alarm_file
 from node.notify.alarms import Alarms, ClusterView, Send
@@ -40,7 +40,7 @@ class ProblemMonitor:
     """Runs on every node. Voters and learners read each other's status; the leader also asks a few replicas."""
 
     def __init__(
-        self, context: ApiContext, send: Send, ca: str | None = None, data_dir: Path | None = None
+        self, context: NodeContext, send: Send, ca: str | None = None, data_dir: Path | None = None
     ) -> None:
         """``ca`` is a file with CAs for the API certificates of other nodes; None for those of the system."""
         self._context = context
@@ -132,7 +132,7 @@ class ProblemMonitor:
             row = answers.get(name, PeerAnswer()).row
             self._of_replicas[name] = former if row is None else read_replica_problems(row)
 
-    def _find(self, context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
+    def _find(self, context: NodeContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
         """Return the problems; this runs in a thread.
 
         The progress of pushes may visit every zone, so it is computed here, once per State.

@@ -14,11 +14,10 @@ from pathlib import Path
 
 import structlog
 
-from node.api.cluster_tables import FileTables
-from node.api.context import FileSettings, Token
 from node.certificates.files import BadCertificate, CertificateFiles
 from node.certificates.renewer import RenewalSettings
 from node.certificates.server import Certificate
+from node.cluster.cluster_tables import token_key
 from node.cluster.restore import BackupFile
 from node.config.model import Config
 from node.config.nodes import is_own_address
@@ -27,12 +26,14 @@ from node.config.schema import ClusterTlsTable, TokenTable
 from node.config.secret import SecretError
 from node.config.tsig import tsig_secret
 from node.daemon.demo import Demo
+from node.daemon.table_follower import FileTables
 from node.dns.server.settings import dns_settings
+from node.monitoring.context import FileSettings, Token
 from node.notify.settings import (
     NotifierSettings,
     receiver_of,
 )
-from node.push.settings import PusherSettings, token_key
+from node.push.settings import PusherSettings
 from node.state.node_tags import NodeTags
 from node.util.addresses import node_hosts
 from node.util.faults import Fault, faults

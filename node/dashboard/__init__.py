@@ -1,1 +1,1 @@
-"""The handlers of the dashboard. Its pages are in ``templates``; styles and scripts are in ``static``."""
+"""The dashboard, an outer package. Its pages are in ``templates``; styles and scripts are in ``static``."""

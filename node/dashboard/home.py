@@ -12,12 +12,12 @@ from starlette.responses import RedirectResponse, Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Reply, Request
 from node.api.record_index import natural_key
+from node.api.traffic import RANGES_S, ask_nodes
+from node.api.v1.status import compute_with_status
 from node.dashboard.badges import health_badge
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
-from node.monitoring.cluster_status import compute_with_status
-from node.monitoring.traffic import RANGES_S, ask_nodes
 from node.probe.history import uptime_percent
 from node.responses.field_types import Row
 from node.responses.problems import StatusProblem

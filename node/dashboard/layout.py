@@ -23,9 +23,9 @@ from node.api.context import ApiContext
 from node.api.http.http_types import LOCAL, FormHandling, Proposal, Request, index_headers
 from node.api.http.problem_details import Problem, Unconfirmed
 from node.api.http.routes import ROUTES, Route
+from node.api.node_links import linked_origins, node_links
 from node.dashboard.badges import count_failing_services, service_badges, zone_badges
 from node.dashboard.line_chart import bar_paths, line_chart
-from node.monitoring.cluster_status import linked_origins, node_links
 from node.state.changes.audit import is_undoable
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry

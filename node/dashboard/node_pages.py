@@ -7,9 +7,9 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Download, Reply, Request, compute_if_large
-from node.api.peers import PeerAnswer
 from node.api.v1.bulk import get_backup
 from node.api.v1.nodes import REPLICATION_HISTORY_PATH, change_nodes, leader_row, merge_histories
+from node.cluster.peers import PeerAnswer
 from node.dashboard.badges import Badge
 from node.dashboard.layout import form, page, redirect_with_message, render_page
 from node.monitoring.cluster_status import node_rows

@@ -21,9 +21,9 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
-from node.api.oidc_client import OidcClient, read_client
 from node.api.v1.tokens import has_no_other_way
 from node.certificates.client import trusting_context
+from node.cluster.oidc_client import OidcClient, read_client
 from node.dashboard.layout import render_problem_page
 from node.dashboard.login import OWN_PAGE, asked_page, count_attempt, is_https, login_cookie, start_session
 from node.state.model.command_types import PutUser

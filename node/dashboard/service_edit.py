@@ -13,6 +13,7 @@ from node.api.http.body_data import read_data
 from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.names import closest_zone, read_name
 from node.api.http.problem_details import Problem, invalid_body
+from node.api.last_queried import refresh_last_queried
 from node.api.v1 import services
 from node.api.v1.service_tests import plan_trial, run_trial
 from node.dashboard import check_form
@@ -22,7 +23,6 @@ from node.dashboard.service_pages import propose_override, render_service_page, 
 from node.health.check import Check
 from node.health.combinations import PROBE_KEYS
 from node.health.service import ENDPOINTS_MAX, Endpoint, Service, canonical_endpoint, find_endpoint
-from node.monitoring.last_queried import refresh_last_queried
 from node.responses.builders.services import full_row
 from node.responses.probes import ServiceTestRow
 from node.state.state import ServiceState, State, is_service

@@ -16,11 +16,11 @@ from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request,
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import read_count, read_duration_s
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.peers import PeerAnswer
 from node.api.record_index import natural_key
 from node.api.v1 import overrides
 from node.api.v1.service_tests import plan_trial, run_trial
 from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
+from node.cluster.peers import PeerAnswer
 from node.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.sentences import activity_lines

@@ -9,6 +9,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Reply, Request
+from node.api.tsig_check import check_tsig_key
 from node.api.v1.tsig import TSIG_KEYS, delete_tsig, patch_tsig, put_tsig
 from node.config.schema import TsigTable
 from node.dashboard.layout import form, page, redirect_after, render_page
@@ -63,4 +64,4 @@ def post_key(context: ApiContext, request: Request) -> Reply:
 
 
 async def _test_key(context: ApiContext, request: Request) -> Response:
-    return _render_keys(context, request, tested=await context.tables.test_tsig(request.form.get("name", "")))
+    return _render_keys(context, request, tested=await check_tsig_key(context, request.form.get("name", "")))

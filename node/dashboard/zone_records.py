@@ -18,6 +18,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.names import named_zone, read_type
 from node.api.http.problem_details import Problem, invalid_body
+from node.api.last_queried import refresh_last_queried
 from node.api.record_index import IndexedRecord, record_text
 from node.api.v1.classes import rrset_rows
 from node.api.v1.models import COMMENT_CHARACTERS_MAX
@@ -37,7 +38,6 @@ from node.dashboard.record_fields import (
     write_owner,
 )
 from node.dashboard.zones import render_zone_page, zone_path
-from node.monitoring.last_queried import refresh_last_queried
 from node.responses.field_types import Row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone

@@ -12,6 +12,7 @@ from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.record_index import count_records
+from node.api.traffic import RANGES_S, Traffic, ask_nodes
 from node.api.v1 import zone_files
 from node.api.v1.responses import write_response
 from node.api.v1.zones import delete_zone, put_zone
@@ -19,7 +20,6 @@ from node.dashboard.layout import form, page, redirect_after
 from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.record_fields import read_seconds
 from node.dashboard.zones import render_zone_page, zone_path
-from node.monitoring.traffic import RANGES_S, Traffic, ask_nodes
 from node.responses.builders.zones import zone_row
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.apply.signing import format_minute

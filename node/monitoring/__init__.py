@@ -1,4 +1,5 @@
-"""The status of the cluster, its problems, liveness and the metrics.
+"""The status of the cluster, its problems, liveness and the metrics. It serves no requests: ``node.api`` does.
 
-Each subject has a module ``*_problems``; ``cluster_problems`` collects their results.
+``context`` has the components that these modules read. Each subject has a module ``*_problems``; ``cluster_problems``
+collects their results.
 """

@@ -12,8 +12,8 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from node.api.context import ApiContext
 from node.monitoring.class_problems import find_class_problems
+from node.monitoring.context import NodeContext
 from node.monitoring.delivery_problems import (
     find_push_problems,
     find_receiver_problems,
@@ -57,7 +57,7 @@ _SEVERITIES = ("critical", "warning", "note")
 
 
 def find_problems(
-    context: ApiContext,
+    context: NodeContext,
     state: State,
     replica: RaftStatus,
     nodes: list[NodeStatus],
@@ -130,7 +130,7 @@ def find_problems(
 
 
 def _find_zone_problems(
-    context: ApiContext, state: State, services: Mapping[Name, ServiceSummary], now_ms: int
+    context: NodeContext, state: State, services: Mapping[Name, ServiceSummary], now_ms: int
 ) -> Iterator[StatusProblem]:
     """Yield the problems of signatures, records and services."""
     yield from find_signing_problems(state, now_ms // 1000)

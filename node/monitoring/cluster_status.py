@@ -1,25 +1,14 @@
-"""The status document, and links to the other nodes.
+"""The status document."""
 
-A page links only to ``http`` and ``https`` URLs, and never from ``https`` to ``http``. Its scripts may only query nodes
-with the same scheme, by name or IPv4 address: a Content-Security-Policy cannot contain IPv6 addresses.
-"""
-
-import asyncio
-import re
-from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
-from urllib.parse import urlencode, urlsplit
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import UNSET
-from starlette.responses import Response
 
-from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Request, compute_if_large
-from node.api.name_order import ROWS_PER_OBJECT
-from node.api.peers import PeerAnswer, announced_url
+from node.cluster.peers import PeerAnswer, announced_url
 from node.metrics.counters import ProbeSummary
 from node.monitoring.cluster_problems import find_problems, health_of
+from node.monitoring.context import NodeContext
 from node.monitoring.replica_rows import best_reports, report_replicas
 from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
 from node.responses.builders.push import target_rows
@@ -47,7 +36,7 @@ from node.zone.zone import sort_names
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
 
 
-def local_row(context: ApiContext, *, has_digest: bool = True) -> NodeStatus:
+def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
     """Return the status of this node; other nodes fetch it, too.
 
     The digest visits every zone and service, which is too much for periodic work.
@@ -101,7 +90,7 @@ def local_row(context: ApiContext, *, has_digest: bool = True) -> NodeStatus:
     )
 
 
-def monitor_row(context: ApiContext) -> NodeStatus:
+def monitor_row(context: NodeContext) -> NodeStatus:
     """Return the status of this node for the periodic requests of the others."""
     alarms = context.findings.alarms
     row = local_row(context, has_digest=False)
@@ -109,7 +98,7 @@ def monitor_row(context: ApiContext) -> NodeStatus:
     return row
 
 
-def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
+def find_own_problems(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
     """Return the problems of the status without building the document. A replica leaves out those of other nodes.
 
     It takes a context ``for_thread``, and continues the scan of signatures: call it periodically, from one thread at a time.
@@ -124,7 +113,7 @@ def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) ->
     )
 
 
-def _own_state(context: ApiContext, status: RaftStatus) -> NodeState:
+def _own_state(context: NodeContext, status: RaftStatus) -> NodeState:
     if context.dns.freshness.is_expired():
         return "expired"
     if status.halt is not None:
@@ -136,7 +125,7 @@ def _own_state(context: ApiContext, status: RaftStatus) -> NodeState:
     return "outdated" if context.dns.freshness.outdated_reason() else "starting"
 
 
-def _own_error(context: ApiContext, status: RaftStatus) -> str:
+def _own_error(context: NodeContext, status: RaftStatus) -> str:
     freshness = context.dns.freshness
     if status.halt is not None:
         expiry = f"{freshness.not_ready_reason()}; " if freshness.is_expired() else ""
@@ -182,22 +171,7 @@ def _probe_row(probes: ProbeSummary) -> ProberStatus:
     )
 
 
-async def compute_with_status(
-    context: ApiContext, show: Callable[..., Response], *paths: str, replicas: Collection[str] = ()
-) -> Response | Compute:
-    """Call ``show`` with a context, the status document, and the answers of the other nodes on these paths.
-
-    Of the replicas, only those in ``replicas`` are asked, and only for their status. A large document is built and shown in a thread.
-    """
-    answers, *path_answers = await asyncio.gather(
-        context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
-    )
-    state, context = context.state(), context.for_thread()
-    rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
-    return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))
-
-
-def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> ClusterStatus:
+def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> ClusterStatus:
     """Return the status document from this node's view and the status of the others."""
     state, replica, nodes = context.state(), context.cluster.status(), node_rows(context, answers)
     own = next(row for row in nodes if row.name == context.node)
@@ -259,7 +233,7 @@ def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
 
 
 def node_rows(
-    context: ApiContext, answers: Mapping[str, PeerAnswer], *, has_digest: bool = True
+    context: NodeContext, answers: Mapping[str, PeerAnswer], *, has_digest: bool = True
 ) -> list[NodeStatus]:
     """Return a row for each node; for an unreachable one it says why."""
     state, replica = context.state(), context.cluster.status()
@@ -316,7 +290,7 @@ def _lag(commit_index: int, index: int | None) -> int | None:
     return None if index is None else max(0, commit_index - index)
 
 
-def _replica_row(context: ApiContext, member: Row, reported: tuple[str, ReplicaReport] | None) -> NodeStatus:
+def _replica_row(context: NodeContext, member: Row, reported: tuple[str, ReplicaReport] | None) -> NodeStatus:
     """Return what a voter knows of a replica; ``reported`` is the name of the voter and its report."""
     if reported is None:
         return NodeStatus(**member, state="unknown", error="no voter has reported on it")
@@ -339,7 +313,7 @@ def _replica_row(context: ApiContext, member: Row, reported: tuple[str, ReplicaR
     return row
 
 
-def node_names(context: ApiContext, state: State) -> list[str]:
+def node_names(context: NodeContext, state: State) -> list[str]:
     """Return the names of all nodes, from the State or the configuration."""
     names = [member.name for member in state.members] + [learner.member.name for learner in state.learners]
     if not names:  # the cluster is not seeded yet
@@ -352,7 +326,7 @@ def _number(answer: PeerAnswer, key: str) -> int:
     return value if isinstance(value, int) else 0
 
 
-def _silent_row(context: ApiContext, member: Row, error: str, peer: PeerStatus | None) -> NodeStatus:
+def _silent_row(context: NodeContext, member: Row, error: str, peer: PeerStatus | None) -> NodeStatus:
     """Return what is known of a node whose status cannot be read."""
     if peer is None:
         return NodeStatus(**member, error=error)
@@ -366,66 +340,8 @@ def _silent_row(context: ApiContext, member: Row, error: str, peer: PeerStatus |
     return row
 
 
-def _mark_unreachable(context: ApiContext, row: NodeStatus, error: str, last_contact_s: float | None) -> None:
+def _mark_unreachable(context: NodeContext, row: NodeStatus, error: str, last_contact_s: float | None) -> None:
     """Change the row of a node whose Raft connection is down."""
     row.state, row.error = "unreachable", error
     if last_contact_s is not None:
         row.since_at = format_time(context.cluster.now_ms() - int(last_contact_s * 1000))
-
-
-_HOST_AND_PORT = re.compile(r"(?:[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?|\[[0-9a-f:.]+\])(?::[0-9]{1,5})?")
-_PORTS = {"http": ":80", "https": ":443"}
-
-
-@dataclass(frozen=True, slots=True)
-class NodeLink:
-    """A link from a page to another node."""
-
-    name: str
-    href: str
-    """URL of the same page on that node."""
-    ready: str
-    """URL of its readiness check; empty if the page may not query it."""
-    origin: str
-
-
-def node_links(context: ApiContext, request: Request) -> tuple[NodeLink, ...]:
-    """Return the other voters and learners to which a page may link, by name."""
-    links = (_node_link(name, url, request) for name, url in sorted(context.directory.urls_to_ask().items()))
-    return tuple(filter(None, links))
-
-
-def origin_of(url: str) -> str | None:
-    """Return the origin of an http or https URL as browsers write it, else None."""
-    try:
-        parts = urlsplit(url.lower())
-    except ValueError:
-        return None
-    if parts.scheme not in _PORTS or not _HOST_AND_PORT.fullmatch(parts.netloc):
-        return None
-    return f"{parts.scheme}://{parts.netloc.removesuffix(_PORTS[parts.scheme])}"
-
-
-def cors_headers(context: ApiContext, request: Request) -> dict[str, str]:
-    """Return the headers with which dashboards of other nodes can read a public response; none for other pages."""
-    origin = request.headers.get("origin", "")
-    if origin and origin in {origin_of(url) for url in context.directory.urls().values()}:
-        return {"Access-Control-Allow-Origin": origin, "Vary": "Origin"}
-    return {}
-
-
-def linked_origins(links: Iterable[NodeLink]) -> tuple[str, ...]:
-    """Return the other origins that a page's scripts may query."""
-    return tuple(sorted({link.origin for link in links if link.ready}))
-
-
-def _node_link(name: str, url: str, request: Request) -> NodeLink | None:
-    origin = origin_of(url)
-    if origin is None or (request.is_tls and not origin.startswith("https:")):
-        return None
-    base = origin + urlsplit(url).path.rstrip("/")
-    # ``done`` shows the result of a form, which is not part of the page to link to.
-    query = {key: value for key, value in request.query.items() if key != "done"}
-    href = f"{base}{request.path}" + (f"?{urlencode(query)}" if query else "")
-    may_query = origin.startswith("https:") == request.is_tls and "[" not in origin
-    return NodeLink(name, href, f"{base}/readyz" if may_query else "", origin)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from node.api.context import ApiContext
+from node.monitoring.context import NodeContext
 from node.monitoring.problem_rows import problem_row
 from node.responses.field_types import Row
 from node.responses.node_status import NodeStatus
@@ -60,7 +60,7 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusPr
         yield problem_row("push_behind", "warning", text, *show, since_at=since_at)
 
 
-def find_receiver_problems(context: ApiContext) -> Iterator[StatusProblem]:
+def find_receiver_problems(context: NodeContext) -> Iterator[StatusProblem]:
     """Yield a problem for each receiver whose last notification failed."""
     for receiver in context.receivers():
         progress = receiver.progress

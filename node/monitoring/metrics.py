@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import nsmallest
 from typing import TYPE_CHECKING, Any, get_args
 
-from node.api.context import ApiContext
 from node.health.terms import HostStatus
 from node.metrics.counters import Histogram
+from node.monitoring.context import NodeContext
 from node.monitoring.host_problems import iter_hosts
 from node.responses.builders.push import target_rows
 from node.responses.builders.services import service_row
@@ -57,7 +57,7 @@ Samples = Iterable[tuple[Sequence[str], float]]
 class ContextCollector:
     """Passes the metrics of a node to prometheus_client."""
 
-    def __init__(self, context: ApiContext) -> None:
+    def __init__(self, context: NodeContext) -> None:
         self._context = context
 
     def collect(self) -> Iterator[Metric]:
@@ -67,7 +67,7 @@ class ContextCollector:
         yield from _state_metrics(self._context)
 
 
-def expose(context: ApiContext) -> bytes:
+def expose(context: NodeContext) -> bytes:
     """Return the text of all metrics."""
     from prometheus_client.exposition import generate_latest
 
@@ -109,7 +109,7 @@ def _one_of(before: Sequence[str], states: Sequence[str], present: str) -> Sampl
     return [((*before, state), state == present) for state in states]
 
 
-def _node_metrics(context: ApiContext) -> Iterator[Metric]:
+def _node_metrics(context: NodeContext) -> Iterator[Metric]:
     named = [((context.cluster_name, context.node, context.version), 1)]
     yield _gauge(
         "build_info", "Cluster, node and version as labels; always 1.", named, "cluster", "node", "version"
@@ -150,7 +150,7 @@ def _node_metrics(context: ApiContext) -> Iterator[Metric]:
     yield _counter("api_requests", "HTTP requests answered.", by_code, "method", "code")
 
 
-def _raft_metrics(context: ApiContext) -> Iterator[Metric]:
+def _raft_metrics(context: NodeContext) -> Iterator[Metric]:
     replica = context.cluster.status()
     applied = max(context.state().index, replica.applied_index)
     yield _gauge("raft_role", "1 for this node's role.", _one_of((), ROLES, replica.role), "role")
@@ -199,7 +199,7 @@ def _raft_metrics(context: ApiContext) -> Iterator[Metric]:
         yield _gauge("certificate_expiry_timestamp_seconds", text, replica.certificate.ends_at_s)
 
 
-def _counter_metrics(context: ApiContext) -> Iterator[Metric]:
+def _counter_metrics(context: NodeContext) -> Iterator[Metric]:
     """Yield what was counted since the start."""
     counts = context.counters
     yield _histogram("probe_seconds", "Duration of probes.", counts.probe_times)
@@ -257,7 +257,7 @@ def _request_seconds(answers: Mapping[str, Any]) -> Metric:
     return family
 
 
-def _state_metrics(context: ApiContext) -> Iterator[Metric]:
+def _state_metrics(context: NodeContext) -> Iterator[Metric]:
     """Yield what this node has applied."""
     state = context.state()
     listed = listed_services(state)

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from node.api.context import ApiContext
+from node.monitoring.context import NodeContext
 from node.monitoring.problem_rows import problem_row
 from node.responses.node_status import NodeStatus, ProberStatus
 from node.responses.problems import StatusProblem
@@ -148,7 +148,9 @@ def _find_config_drift(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
         yield problem_row("config_drift", "warning", text, "qdns config show")
 
 
-def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
+def find_config_problems(
+    context: NodeContext, state: State, nodes: list[NodeStatus]
+) -> Iterator[StatusProblem]:
     """Report configuration files that differ from each other, or from the cluster's list of members."""
     # Another version may have more settings, or other hashes for the same file.
     for version in dict.fromkeys(row.version for row in nodes):

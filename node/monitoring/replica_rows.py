@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from node.api.peers import PeerAnswer, announced_url
+from node.cluster.peers import PeerAnswer, announced_url
 from node.responses.node_status import ReplicaReport
 from node.responses.problems import StatusProblem
 from node.state.node_tags import decode

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Literal
 
-from node.api.context import Token
+from node.monitoring.context import Token
 from node.monitoring.problem_rows import problem_row
 from node.responses.node_status import CertificateRow, NodeStatus
 from node.responses.problems import StatusProblem

@@ -2,10 +2,11 @@
 
 from importlib import import_module
 
+from node.cluster.cluster_tables import token_key
 from node.config.tsig import TsigSecret
 from node.push.delivery import PushClient
 from node.push.errors import PushError
-from node.push.settings import PusherSettings, token_key
+from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
 
 _PROVIDERS = {

@@ -4,12 +4,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from node.config.tsig import TsigSecret
-from node.state.model.command_types import Target
-
-
-def token_key(target: Target) -> tuple[str, str, str]:
-    """Return what the token of a target is for. Who changes the URL in the cluster does not get the token sent there."""
-    return target.name, target.kind, target.url
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,1 +1,1 @@
-"""DNS data without I/O: names, RRsets, serials, zones, zone files and signatures."""
+"""DNS data without I/O: names, RRsets, serials and zones. ``dnssec`` signs zones, and ``files`` has their text formats."""

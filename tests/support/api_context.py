@@ -7,11 +7,13 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from node.api.context import ApiContext, FileSettings, Token
+from node.api.context import ApiContext
 from node.api.http.watchers import Watchers
-from node.api.peers import PeerDirectory, Peers
+from node.cluster.cluster_tables import ClusterTables
+from node.cluster.peers import PeerDirectory, Peers
 from node.daemon import outer_routes  # noqa: F401 (registers their routes)
 from node.metrics.counters import NodeCounters, ProbeSummary
+from node.monitoring.context import FileSettings, Token
 from node.probe.history import History
 from node.probe.hosts.host_lookups import HostLookups
 from node.state.state import State
@@ -91,15 +93,7 @@ def _stub_components() -> dict[str, Any]:
         ),
         "pusher": SimpleNamespace(progress=tuple, diff=returning(()), refresh=lambda _name: False),
         "notifier": SimpleNamespace(status=tuple, test=returning(None), settings=None),
-        "tables": SimpleNamespace(
-            tsig_keys=tuple,
-            test_tsig=returning([]),
-            is_in_file=lambda _kind, _name: False,
-            unreadable={},
-            seal=None,
-            change=None,
-            push_target=None,
-        ),
+        "tables": ClusterTables(),
         "liveness": SimpleNamespace(
             check=returning({"raft": "", "dns": "", "probes": ""}), answer_problem=returning("")
         ),

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from node.api.oidc_client import seal_secret
+from node.cluster.oidc_client import seal_secret
 from node.config.schema import DnsTable, default_dns_table
 from node.state.apply.settings import OIDC, OIDC_SECRET
 from node.state.model.settings_types import Oidc

@@ -11,10 +11,10 @@ from math import ceil
 import structlog
 
 from node.api.auth.authentication import too_many_logins
-from node.api.cluster_tables import cannot_encrypt
 from node.api.context import ApiContext
 from node.api.http.http_types import Request
 from node.api.http.problem_details import Problem, outcome_problem
+from node.api.table_sealing import cannot_encrypt
 from node.state.model.command_types import TryTotpCode, purpose
 from node.state.state import Accepted, UserState
 from node.zone.dnssec.keys import CannotDecrypt

@@ -1,4 +1,4 @@
-"""Reads decoded JSON as a model. It knows no requests, so that the parts of ``ApiContext`` can use it."""
+"""Reads decoded JSON as a model."""
 
 from typing import TypeVar
 

@@ -17,8 +17,8 @@ from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.query_params import list_page
 from node.api.http.request_body import read_model
 from node.api.http.routes import DRY_RUN, Route
-from node.api.peers import PeerAnswer
 from node.api.v1.models import LogBody, NodeBody, NodeChange, ReplaceBody
+from node.cluster.peers import PeerAnswer
 from node.monitoring import replication_history
 from node.monitoring.cluster_status import node_rows
 from node.monitoring.replication_history import Lags, LeaderTerm

@@ -10,6 +10,7 @@ from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_named
 from node.api.http.routes import Route
+from node.api.table_sealing import seal_push_target
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.sealed_tables import require_not_in_file
 from node.push.delivery import PushReplacement
@@ -40,7 +41,7 @@ def put_push(context: ApiContext, request: Request) -> Proposal:
     """
     name = request.values["name"]
     require_not_in_file(context, "push", name)  # else its token could be sent to another server
-    target, token = context.tables.push_target(read_named(request, name))
+    target, token = seal_push_target(context.state().whole, context.cluster.keyring, read_named(request, name))
     command = TARGET.put(target) if token is None else BatchCommand((TARGET.put(target), PUSH_TOKEN.put(token)))
     return TARGETS.propose(context, request, name, command)
 

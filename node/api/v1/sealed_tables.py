@@ -14,6 +14,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_named, read_object
+from node.api.table_sealing import change_table, seal_table
 from node.api.v1.responses import propose_write, require_seen_version
 from node.responses.field_types import Row, Source
 from node.state.apply.sealed_tables import SEALED_KINDS
@@ -40,7 +41,7 @@ def source_of(context: ApiContext, state: State, kind: SealedKind, name: str) ->
 
 def put_table(context: ApiContext, request: Request, kind: SealedKind) -> Proposal:
     """Create or replace the receiver or TSIG key that the path names. Raises ``Problem``."""
-    table = context.tables.seal(kind, read_named(request, request.values["name"]))
+    table = seal_table(context.cluster.keyring, kind, read_named(request, request.values["name"]))
     require_not_in_file(context, kind, table.name)
     return propose_write(
         context, request, SEALED_KINDS[kind].put(table), partial(_show_table, kind, table.name)
@@ -55,7 +56,7 @@ def patch_table(context: ApiContext, request: Request, kind: SealedKind, name: s
         detail = f"there is no {SEALED_KINDS[kind].noun} {name[:100]}"
         raise Problem("not_found", detail, SEALED_KINDS[kind].list_command)
     require_seen_version(request, row.index)
-    table = context.tables.change(row.spec, read_object(request))
+    table = change_table(context.cluster.keyring, row.spec, read_object(request))
     proposal = propose_write(context, request, SEALED_KINDS[kind].put(table), partial(_show_table, kind, name))
     if "if-match" in request.headers or "if-none-match" in request.headers:
         return proposal

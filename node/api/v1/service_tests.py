@@ -22,9 +22,9 @@ from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
-from node.api.peers import DEADLINE_S, PeerAnswer
 from node.api.v1.bulk import state_after
 from node.api.v1.services import find_service, put_service
+from node.cluster.peers import DEADLINE_S, PeerAnswer
 from node.health.service import Service
 from node.probe.result import ProbeResult
 from node.probe.trials import Trial

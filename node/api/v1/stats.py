@@ -11,8 +11,8 @@ from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit, read_name_pattern
 from node.api.http.routes import LIMIT, LIMIT_MAX, Route, name_parameter
-from node.monitoring.last_queried import find_last_queried
-from node.monitoring.traffic import NODE_PATH, Traffic, ask_nodes, read_own_report, visible_zones
+from node.api.last_queried import find_last_queried
+from node.api.traffic import NODE_PATH, Traffic, ask_nodes, read_own_report, visible_zones
 from node.responses.stats import (
     LastQueriedList,
     QueryRow,

@@ -1,19 +1,16 @@
 """/v1/status, /healthz, /readyz, /metrics."""
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Callable, Collection, Iterable
 
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
+from node.api.http.http_types import Compute, Parameter, Reply, Request, compute_if_large, json_response
 from node.api.http.routes import Route
-from node.monitoring.cluster_status import (
-    compute_with_status,
-    cors_headers,
-    local_row,
-    monitor_row,
-    readable_row,
-)
+from node.api.name_order import ROWS_PER_OBJECT
+from node.api.node_links import cors_headers
+from node.monitoring.cluster_status import build_status, local_row, monitor_row, readable_row
 from node.monitoring.metrics import CONTENT_TYPE, expose
 from node.responses.node_status import NodeStatus
 from node.responses.status import ClusterStatus
@@ -151,3 +148,18 @@ def _checks_response(parts: Iterable[tuple[str, str]], outdated_reason: str = ""
     if outdated_reason:
         lines.append(f"[!]data may be outdated: {outdated_reason}\n")
     return PlainTextResponse("".join(lines), 503 if any(line.startswith("[-]") for line in lines) else 200)
+
+
+async def compute_with_status(
+    context: ApiContext, show: Callable[..., Response], *paths: str, replicas: Collection[str] = ()
+) -> Response | Compute:
+    """Call ``show`` with a context, the status document, and the answers of the other nodes on these paths.
+
+    Of the replicas, only those in ``replicas`` are asked, and only for their status. A large document is built and shown in a thread.
+    """
+    answers, *path_answers = await asyncio.gather(
+        context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
+    )
+    state, context = context.state(), context.for_thread()
+    rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
+    return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))

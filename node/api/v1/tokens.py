@@ -10,7 +10,6 @@ from typing import Annotated
 from msgspec import Meta, structs
 
 from node.api.context import ApiContext
-from node.api.context import Token as FileToken
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
@@ -18,6 +17,7 @@ from node.api.http.routes import Route
 from node.api.http.sockets import UNIX
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.responses import require_seen_version
+from node.monitoring.context import Token as FileToken
 from node.responses.access import TokenStatus
 from node.responses.times import format_time
 from node.state.apply.tokens import DAY_MAX, TOKEN, find_token

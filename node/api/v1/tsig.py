@@ -4,12 +4,13 @@ from collections.abc import Iterator, Sequence
 
 from starlette.responses import Response
 
-from node.api.cluster_tables import TsigKey
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.routes import Route
+from node.api.tsig_check import check_tsig_key
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.sealed_tables import delete_table, list_tables, patch_table, put_table, source_of
+from node.cluster.cluster_tables import TsigKey
 from node.config.schema import TsigTable
 from node.responses.tsig import TsigKeyStatus, TsigTest
 from node.state.apply.sealed_tables import TSIG_KEY
@@ -61,5 +62,5 @@ def delete_tsig(context: ApiContext, request: Request) -> Proposal:
 @Route("POST", "/v1/tsig/{name}/test", "cluster:admin", returns=TsigTest)
 async def test_tsig(context: ApiContext, request: Request) -> Response:
     """Send a signed query to the push targets and primaries that use a TSIG key."""
-    servers = await context.tables.test_tsig(request.values["name"].lower().rstrip("."))
+    servers = await check_tsig_key(context, request.values["name"].lower().rstrip("."))
     return json_response(TsigTest(context.node, servers), context.state().index)

@@ -7,14 +7,15 @@ from typing import Annotated
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.api.cluster_tables import TsigKey
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
+from node.api.table_sealing import seal_table
 from node.api.v1.sealed_tables import require_not_in_file
+from node.cluster.cluster_tables import TsigKey
 from node.compat.powerdns.bodies import PowerDnsBody
 from node.compat.powerdns.handlers import no_content, powerdns_route, render_powerdns_problem
 from node.compat.powerdns.rows import SERVER, Row
@@ -93,7 +94,7 @@ def _algorithm(body: TsigKeyBody) -> str:
 def _propose_key(context: ApiContext, key: TsigKey, secret: str, index: int) -> Proposal:
     """Store a key in place of the one from this log index; 0 creates it."""
     table = {"name": key.name, "algorithm": key.algorithm, "grant": list(key.grant), "transfer": key.transfer}
-    command = TSIG_KEY.put(context.tables.seal("tsig", table | {"secret": secret}), index)
+    command = TSIG_KEY.put(seal_table(context.cluster.keyring, "tsig", table | {"secret": secret}), index)
     row = _row(key) | {"key": secret}
     response = json_response(row, status=200 if index else 201, headers={"Cache-Control": "no-store"})
     return Proposal(command, lambda _state, _accepted: response)

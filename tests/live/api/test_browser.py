@@ -10,10 +10,10 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.context import Token
 from node.api.http.routes import ROUTES
 from node.api.server import ApiServer
 from node.dashboard.layout import redirect_with_message, render_problem_page
+from node.monitoring.context import Token
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import (
@@ -163,7 +163,7 @@ def test_untouched_form_of_a_push_target_changes_nothing(cluster: FakeCluster) -
             page.get_by_text("Push target knot saved.").wait_for()
 
     before = cluster.state.targets["knot"].spec
-    run_in_thread(cluster, work, tables__push_target=api.context.tables.push_target)
+    run_in_thread(cluster, work)
     assert before == cluster.state.targets["knot"].spec
 
 

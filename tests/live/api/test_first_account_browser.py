@@ -2,8 +2,8 @@
 
 import hashlib
 
-from node.api.context import FileSettings, Token
 from node.api.server import ApiServer
+from node.monitoring.context import FileSettings, Token
 from tests.node.api.conftest import SEED, FakeCluster
 from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread
 

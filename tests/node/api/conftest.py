@@ -12,8 +12,8 @@ from node.api.app import ApiApp
 from node.api.context import ApiContext
 from node.api.http.sockets import ApiSettings
 from node.api.http.watchers import Watchers
-from node.api.peers import Peers
 from node.cluster.cluster import Listener
+from node.cluster.peers import Peers
 from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.state.apply.push_targets import TARGET, PushProgress

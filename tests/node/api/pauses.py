@@ -20,13 +20,13 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
-from node.api.context import Token
 from node.api.http.http_types import SAFE_METHODS
 from node.api.http.routes import ROUTES
 from node.api.http.sockets import ApiSettings
 from node.api.server import ApiServer
 from node.api.v1.zone_files import FILE_BYTES_MAX
 from node.daemon.run import tune_interpreter
+from node.monitoring.context import Token
 from node.state.changes.plan import DesiredState, encode
 from node.state.model.command import BatchCommand, Command, PutService, PutZone
 from node.util.text import Glob

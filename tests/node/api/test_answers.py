@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock
 import pytest
 import requests
 
-from node.api.cluster_tables import TsigKey
 from node.api.http.routes import ROUTES
 from node.api.v1.classes import RRSET_PATH
+from node.cluster.cluster_tables import TsigKey
 from node.health.flap_damping import FlapLimit
 from node.probe.history import Cell
 from node.push.delivery import PushReplacement
@@ -34,10 +34,8 @@ from node.state.model.command_types import (
     PutRRset,
     PutUser,
     ReportPush,
-    SealedTable,
     SetMaintenance,
     SetOverrides,
-    Target,
 )
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import ReceiverProgress
@@ -105,10 +103,7 @@ def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
     api = Api(
         cluster,
         dns__stats_directory=stats_directory,
-        tables__seal=lambda kind, data: SealedTable(kind, data["name"], b"encrypted"),
-        tables__change=lambda sealed, _changes: sealed,
-        tables__push_target=lambda data: (Target(data["name"], "rfc2136"), None),
-        tables__tsig_keys=lambda: [TsigKey("push", "hmac-sha256", ("**.example.org A",), transfer=True)],
+        tables__tsig_keys=[TsigKey("push", "hmac-sha256", ("**.example.org A",), transfer=True)],
         notifier__status=lambda: [
             ReceiverStatus(
                 "ops", "webhook", "https://chat.test", ReceiverProgress(3, 1, failures=2, detail="HTTP 503")
@@ -120,7 +115,6 @@ def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
         pusher__diff=_push_diff,
         cluster__change_nodes=_changed,
         prober__record_heartbeat=lambda *_: True,
-        tables__test_tsig=AsyncMock(return_value=[{"server": "ns:53", "ok": True, "detail": ""}]),
         notifier__test=_tested,
     )
     api.context.replication_history.record(cluster.replica, NOW_MS)
@@ -265,8 +259,10 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
 )  # fmt: skip
 
 
-def test_writes_match_openapi(full: Api, described: Description) -> None:
+def test_writes_match_openapi(full: Api, described: Description, monkeypatch: pytest.MonkeyPatch) -> None:
     """Answers to writes, too, every one of them, one after the other, on what the ones before left."""
+    tested = AsyncMock(return_value=[{"server": "ns:53", "ok": True, "detail": ""}])
+    monkeypatch.setattr("node.api.v1.tsig.check_tsig_key", tested)
     known = {(method, path.partition("?")[0]) for method, path, _ in WRITES}
     written = {(each.method, each.pattern) for each in ROUTES if each.documented and each.method != "GET"}
     written -= {("POST", path) for path in NEED_CA}

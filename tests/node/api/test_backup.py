@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from node.api.app import ApiApp
-from node.api.context import Token
 from node.api.http.sockets import ApiSettings
+from node.monitoring.context import Token
 from node.state import snapshot
 from node.state.backup import BackupReader
 from raft.proposal import NotCommitted

@@ -10,8 +10,8 @@ import httpx
 import msgspec
 import pytest
 
-from node.api.context import Token
 from node.config.tsig import TsigSecret
+from node.monitoring.context import Token
 from node.notify.settings import Webhook
 from node.state import snapshot
 from node.state.apply.notification_progress import RECEIVERS_MAX, ReceiverStatus

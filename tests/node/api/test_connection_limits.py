@@ -12,9 +12,9 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.context import Token
 from node.api.http.problem_details import Problem
 from node.api.server import ApiServer, Connections, LimitedProtocol
+from node.monitoring.context import Token
 from node.util.addresses import client_network
 from tests.node.api.conftest import FakeCluster
 from tests.support.api.server import SETTINGS, connections, serve, until

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from node.api import dispatch
-from node.api.peers import PeerAnswer, Peers
+from node.cluster.peers import PeerAnswer, Peers
 from raft.membership import RaftMember
 from tests.node.api.conftest import Api, FakeCluster, Peer
 

@@ -9,7 +9,7 @@ import pytest
 import tomli
 from click.testing import CliRunner
 
-from node.api.context import ATTEMPTS_MAX, FileSettings
+from node.api.context import ATTEMPTS_MAX
 from node.api.v1.join import JOINS_PER_MINUTE_MAX
 from node.certificates.issuing import create_key, signing_request
 from node.cli.commands.init import init
@@ -19,6 +19,7 @@ from node.config.model import Config
 from node.config.reader import load
 from node.config.toml import toml_document
 from node.daemon.settings import node_settings
+from node.monitoring.context import FileSettings
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command_types import JoinToken
 from raft.formats import FORMAT

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from node.api.context import Token
-from node.api.peers import PeerAnswer
+from node.cluster.peers import PeerAnswer
+from node.monitoring.context import Token
 from node.state.model.command import Member
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.api.conftest import Api, FakeCluster

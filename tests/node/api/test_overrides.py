@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from node.api.context import Token
 from node.api.v1.overrides import matches_endpoint
 from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
+from node.monitoring.context import Token
 from node.state.model.command import PutService
 from node.state.model.command_types import ApplySchedule, EndpointKey, SetMaintenance, SetOverrides
 from tests.node.api.conftest import NOW_MS, Api, service

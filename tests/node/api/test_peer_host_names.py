@@ -6,7 +6,7 @@ from pathlib import Path
 
 PROGRAM = """
 import asyncio, socket, threading
-from node.api import peers
+from node.cluster import peers
 
 socket.getaddrinfo = lambda *_: threading.Event().wait()
 peers.THREADS_MAX = 2

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trustme
 
-from node.api import peers
-from node.api.peers import PeerAnswer
+from node.cluster import peers
+from node.cluster.peers import PeerAnswer
 
 ROW = b'HTTP/1.1 200 OK\r\n\r\n{"name": "ns2"}'
 

@@ -152,7 +152,7 @@ def test_keys_belong_to_tokens(cluster: FakeCluster) -> None:
     """Two tokens may choose the same key."""
     from hashlib import sha256
 
-    from node.api.context import Token
+    from node.monitoring.context import Token
 
     tokens = tuple(Token(name, sha256(name.encode()).hexdigest(), ("write",)) for name in ("ci", "cd"))
     api = Api(cluster, tokens=tokens, trusted_loopback=False)

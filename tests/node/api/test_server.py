@@ -15,9 +15,9 @@ import msgspec
 import pytest
 
 from node.api.app import BATCH_EVENTS_MAX
-from node.api.context import Token
 from node.api.http.sockets import ApiError, ApiSettings
 from node.api.server import ApiServer
+from node.monitoring.context import Token
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import CastVotes, Command, DeleteEndpoint, HealthVote, Member, PutService, PutZone
 from node.state.model.command_types import ApiToken

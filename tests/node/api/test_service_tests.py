@@ -10,11 +10,11 @@ from typing import Any
 import httpx
 from structlog.testing import capture_logs
 
-from node.api.context import Token
-from node.api.peers import Peers
 from node.api.server import ApiServer
 from node.api.v1.service_tests import LIMITED_ENDPOINTS_MAX, TESTS_PER_MINUTE
+from node.cluster.peers import Peers
 from node.config.schema import ChecksTable
+from node.monitoring.context import Token
 from node.probe.prober import Prober
 from node.probe.result import ProbeResult
 from node.state.state import State

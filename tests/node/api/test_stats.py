@@ -10,10 +10,10 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.context import Token
 from node.api.http.names import default_settings
-from node.api.peers import PeerAnswer, Peers
-from node.monitoring.traffic import read_own_report
+from node.api.traffic import read_own_report
+from node.cluster.peers import PeerAnswer, Peers
+from node.monitoring.context import Token
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import DeleteZone, PutZone
 from node.stats.reader import Report, TrafficQuestion

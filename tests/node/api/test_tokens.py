@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from node.api.context import Token
+from node.monitoring.context import Token
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import Api, FakeCluster

@@ -11,10 +11,10 @@ import msgspec
 import pytest
 
 from node.api.app import stream_events
-from node.api.cluster_tables import TsigKey
 from node.api.dispatch import Dispatcher
 from node.api.http.http_types import EventStream, Request
 from node.api.http.routes import ROUTES, Route, find_route
+from node.cluster.cluster_tables import TsigKey
 from node.state import draft
 from node.state.apply import tokens
 from node.state.apply.catalogs import CATALOG
@@ -85,7 +85,7 @@ def _api(cluster: FakeCluster) -> Api:
     return Api(
         cluster,
         notifier__status=lambda: [ReceiverStatus("covert", "webhook", "covert.test", None)],
-        tables__tsig_keys=lambda: [TsigKey("covert", "hmac-sha256", (), transfer=True)],
+        tables__tsig_keys=[TsigKey("covert", "hmac-sha256", (), transfer=True)],
         tables__unreadable={("tsig", "covert-key"): "no secret"},
     )
 

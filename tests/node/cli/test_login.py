@@ -11,12 +11,12 @@ from pathlib import Path
 import httpx
 import pytest
 
-from node.api.context import FileSettings, Token
 from node.api.server import ApiServer
 from node.certificates.issuing import create_ca, issue_server_certificate
 from node.cli.api_errors import UNTRUSTED
 from node.cli.session import Session, Settings
 from node.cli.stored_login import read_login, write_login
+from node.monitoring.context import FileSettings, Token
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import Qdns
 from tests.support.api.server import SETTINGS, serve

@@ -5,7 +5,7 @@ import hashlib
 
 import pytest
 
-from node.api.context import Token
+from node.monitoring.context import Token
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A, rdata_to_text
 from raft.proposal import NotCommitted

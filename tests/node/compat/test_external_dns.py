@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.api.context import Token
+from node.monitoring.context import Token
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.command import PutZone
 from node.state.model.secondary_types import SecondaryZone

@@ -11,9 +11,9 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.context import Token
 from node.api.server import ApiServer
 from node.health.service import Endpoint
+from node.monitoring.context import Token
 from node.state.model.command import ChangeZone, Command, DeleteZone, PutEndpoint, PutZone, ZoneSettings
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text

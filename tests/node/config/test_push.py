@@ -2,8 +2,8 @@
 
 import pytest
 
+from node.cluster.cluster_tables import token_key
 from node.daemon.settings import node_settings
-from node.push.settings import token_key
 from node.state.model.command_types import Target
 from node.util import validation
 from node.util.fields import to_data

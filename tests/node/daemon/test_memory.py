@@ -5,7 +5,7 @@ import sys
 
 _IDLE_NODE = """
 import asyncio, signal, sys
-from node.api.peers import Peers
+from node.cluster.peers import Peers
 from node.daemon.run import run_dev
 from node.daemon.settings import DevSettings
 

@@ -10,7 +10,7 @@ import pytest
 import structlog
 from msgspec import structs
 
-from node.api.peers import PeerAnswer
+from node.cluster.peers import PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
 from node.monitoring.cluster_status import monitor_row

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.api.context import Token
+from node.monitoring.context import Token
 from node.push.delivery import PushReplacement
 from node.push.errors import PushError
 from node.state.model.command import PutZone

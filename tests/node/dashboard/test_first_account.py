@@ -5,7 +5,7 @@ import hashlib
 import httpx
 import pytest
 
-from node.api.context import FileSettings, Token
+from node.monitoring.context import FileSettings, Token
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser
 from tests.node.api.conftest import Api, FakeCluster

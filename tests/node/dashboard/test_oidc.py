@@ -13,7 +13,7 @@ import pytest
 from joserfc import jwk, jwt
 
 from node.api.http.problem_details import Problem
-from node.api.oidc_client import OidcClient
+from node.cluster.oidc_client import OidcClient
 from node.dashboard.oidc import REQUESTS_MAX, read_user
 from node.state.apply.settings import OIDC
 from node.state.apply.tokens import TOKEN

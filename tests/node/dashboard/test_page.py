@@ -8,10 +8,10 @@ from dataclasses import replace
 import httpx
 import pytest
 
-from node.api.context import Token
 from node.dashboard.layout import as_sentence, redirect_with_message, time_since
 from node.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
+from node.monitoring.context import Token
 from node.state.model.command import PutEndpoint
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster
 from tests.support.api.forms import fields, send

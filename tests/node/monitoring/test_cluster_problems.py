@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.api.context import Token
+from node.monitoring.context import Token
 from node.monitoring.trust_problems import EXPIRY_DAYS, find_token_problems
 from node.responses.times import DAY_MS
 from node.state.apply.tokens import TOKEN

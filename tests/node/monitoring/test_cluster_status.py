@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.api.peers import PeerAnswer
+from node.cluster.peers import PeerAnswer
 from node.metrics.counters import ProbeSummary
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import TARGET, PushProgress

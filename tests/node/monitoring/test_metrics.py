@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from node.api.context import Token
 from node.dns.server.counters import Counters, dns_metrics
 from node.dns.worker.stats import LINE_WORDS
 from node.metrics.counters import ProbeSummary
 from node.monitoring import metrics
+from node.monitoring.context import Token
 from node.monitoring.metrics import expose
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command import PutZone

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from node.api.peers import PeerAnswer, Peers
 from node.cli.status_view import headline
+from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.replica_rows import report_replicas
 from node.state.node_tags import NodeTags
 from raft.consensus.halt import Halt

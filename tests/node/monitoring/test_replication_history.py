@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from node.api.peers import PeerAnswer
 from node.api.v1.nodes import merge_histories
+from node.cluster.peers import PeerAnswer
 from node.monitoring.replication_history import (
     LEADERS_MAX,
     STEP_S,

@@ -5,7 +5,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from node.api.peers import PeerAnswer
+from node.cluster.peers import PeerAnswer
 from node.monitoring.cluster_status import local_row
 from node.monitoring.node_problems import find_clock_problems
 from node.monitoring.trust_problems import find_trust_problems

@@ -12,13 +12,14 @@ import pytest
 import requests
 from msgspec.structs import replace
 
+from node.cluster.cluster_tables import token_key
 from node.push.clients import create_client
 from node.push.delivery import DeliveryOptions, DeliveryResult, PushReplacement, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.providers import hetzner, http_client
 from node.push.providers.route53 import AwsSignature
-from node.push.settings import PusherSettings, token_key
+from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text

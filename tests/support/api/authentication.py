@@ -3,7 +3,7 @@
 import hashlib
 from typing import Any
 
-from node.api.context import Token
+from node.monitoring.context import Token
 from tests.node.api.conftest import Api, FakeCluster
 
 SECRET = "qdns_ci_0123456789"

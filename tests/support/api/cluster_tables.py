@@ -4,8 +4,9 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
-from node.api.cluster_tables import ClusterTables
+from node.cluster.cluster_tables import ClusterTables
 from node.daemon.settings import DevSettings, dev_settings
+from node.daemon.table_follower import TableFollower
 from node.push.settings import PusherSettings
 from node.zone.dnssec.keys import Keyring
 from tests.node.api.conftest import KEYRING, Api, FakeCluster
@@ -23,11 +24,12 @@ class Node:
             each.reload = lambda settings, each=each: setattr(each, "settings", settings)
         shared: Any = SimpleNamespace(keyring=keyring)
         parts: Any = (self.dns, self.pusher, self.notifier)
-        self.tables = ClusterTables(own, shared, *parts)
+        self.tables = ClusterTables()
+        follower = TableFollower(own, self.tables, shared, *parts)
 
         def follow(*_: object) -> None:
             shared.state = cluster.state
-            self.tables.state_changed()
+            follower.state_changed()
 
         cluster.subscribe(follow)
         follow()

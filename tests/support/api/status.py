@@ -6,7 +6,7 @@ from typing import Any
 
 from node.api.context import ApiContext
 from node.api.http.json_encoding import encode
-from node.api.peers import PeerAnswer
+from node.cluster.peers import PeerAnswer
 from node.monitoring.cluster_status import build_status, local_row
 from tests.node.api.conftest import FakeCluster
 

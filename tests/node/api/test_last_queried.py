@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.monitoring import last_queried
-from node.monitoring.last_queried import _find_references, _find_sources
+from node.api import last_queried
+from node.api.last_queried import _find_references, _find_sources
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.zone.name import Name, from_text

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from node.api.context import Token
 from node.api.http.http_types import Request
 from node.api.http.routes import find_route
-from node.monitoring.cluster_status import linked_origins, node_links, origin_of
+from node.api.node_links import linked_origins, node_links, origin_of
+from node.monitoring.context import Token
 from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.tokens import SECRET, digest_of
 

@@ -13,9 +13,9 @@ from functools import lru_cache
 from itertools import chain, islice
 
 from node.api.context import ApiContext
+from node.api.last_query_cache import References
+from node.api.traffic import Traffic, ask_nodes
 from node.dns.tree_walk import NAME_STARTS, NameStatus, locate, targets_of
-from node.monitoring.last_query_cache import References
-from node.monitoring.traffic import Traffic, ask_nodes
 from node.responses.stats import LastQueried
 from node.state.state import State
 from node.stats.database import NAME_DAYS

@@ -6,7 +6,7 @@ from node.api.context import ApiContext
 from node.api.http.problem_details import Problem
 from node.certificates.client import client_context
 from node.responses.tsig import TsigTestResult
-from node.state.state import State
+from node.state.state import State, iter_publishers
 from node.zone.name import ROOT, Name
 
 TESTED_SERVERS_MAX = 64
@@ -48,6 +48,6 @@ def _servers_with_key(state: State, name: str) -> dict[tuple[str, str], Name]:
     for row in state.targets.values():
         target = row.spec
         if target.server and target.tsig.lower().rstrip(".") == name:
-            zones = target.zones or [stored.service.zone for stored in state.services.values()] or state.zones
+            zones = target.zones or [publisher.zone for _, publisher in iter_publishers(state)] or state.zones
             servers[target.server, ""] = min(zones, default=ROOT)
     return servers

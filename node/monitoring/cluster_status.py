@@ -28,7 +28,12 @@ from node.responses.times import DAY_MS, format_time
 from node.responses.zones import ZoneSummary
 from node.state.model.command import Member
 from node.state.node_tags import decode
-from node.state.state import State, ZoneView, count_rrsets, is_served, listed_services
+from node.state.state import (
+    State,
+    ZoneView,
+    count_rrsets,
+    is_served,
+)
 from node.util.cancellation import until_cancelled
 from node.util.faults import faults
 from node.zone.name import plain
@@ -179,9 +184,7 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     zones = (state.zones[name] for name in sort_names(state.zones))
     pushes = target_rows(state, context.pushes())
-    services = {
-        fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(listed_services(state)))
-    }
+    services = {fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))}
     problems = find_problems(context, state, replica, nodes, pushes, services)
     return ClusterStatus(
         cluster=context.cluster_name,

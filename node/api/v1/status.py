@@ -14,6 +14,7 @@ from node.monitoring.cluster_status import build_status, local_row, monitor_row,
 from node.monitoring.metrics import CONTENT_TYPE, expose
 from node.responses.node_status import NodeStatus
 from node.responses.status import ClusterStatus
+from node.state.state import count_publishers
 from node.util.text import DIVERGED_TEXT, describe_halt
 
 
@@ -161,5 +162,5 @@ async def compute_with_status(
         context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
     )
     state, context = context.state(), context.for_thread()
-    rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
+    rows = ROWS_PER_OBJECT * (count_publishers(state) + len(state.zones))
     return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))

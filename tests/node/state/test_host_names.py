@@ -7,7 +7,7 @@ from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, canonical_endpoin
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
 from node.state import backup, snapshot
 from node.state.apply.health_evaluation import names_without_records
-from node.state.apply.overrides import due_services
+from node.state.apply.overrides import due_publishers
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
 from node.state.apply.secondary_zones import SECONDARY_ZONE
@@ -34,7 +34,7 @@ from node.state.model.command import (
 from node.state.model.command_types import LeaseRequest, PutRRset, SetMaintenance, SignZone, Target
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
-from node.state.state import State, ZoneView, answering_service, lookup_name, published_addresses
+from node.state.state import State, ZoneView, answering_publisher, published_addresses
 from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
@@ -104,7 +104,7 @@ def test_first_addresses_stay_until_a_majority_reports(cluster):
 def test_the_same_report_changes_nothing(aliased):
     report = ReportAddresses("ns1", (AddressReport(from_text(APEX), LB, (ONE,)),))
     assert not aliased.do(report).result.changed
-    assert not due_services(aliased.state, aliased.now_ms + 10**9)
+    assert not due_publishers(aliased.state, aliased.now_ms + 10**9)
 
 
 @pytest.mark.parametrize("lie", [LIE, f"{ONE} {LIE}", f"{ONE} 2001:db8::66", ""])
@@ -154,7 +154,7 @@ def test_voters_that_differ_on_a_new_name_wait_for_a_silent_one(cluster):
     cluster.report(APEX, ns2=TWO, ns3=THREE)
     cluster.wait(29)
     assert cluster.answer(APEX) == ONE
-    assert due_services(cluster.state, cluster.now_ms + 1000)
+    assert due_publishers(cluster.state, cluster.now_ms + 1000)
     cluster.wait(1)
     assert cluster.answer(APEX) == TWO
 
@@ -219,11 +219,11 @@ def test_an_unresolved_name_keeps_its_addresses_for_an_hour(cluster):
     assert cluster.kinds.count("endpoint.unresolved") == 1
     cluster.wait(3599)
     assert cluster.answer(WWW) == ONE
-    assert due_services(cluster.state, cluster.now_ms + 1000)
+    assert due_publishers(cluster.state, cluster.now_ms + 1000)
     cluster.wait(1)
     assert cluster.answer(WWW) == ""
     assert names_without_records(cluster.state) == {ORG: {from_text(WWW)}}
-    assert not due_services(cluster.state, cluster.now_ms + 10**9)
+    assert not due_publishers(cluster.state, cluster.now_ms + 10**9)
     cluster.agree(WWW, TWO)
     assert cluster.answer(WWW) == TWO
     assert cluster.kinds.count("endpoint.resolved") == 1
@@ -293,10 +293,12 @@ def test_maintenance_freezes_the_endpoints_but_not_their_addresses(cluster):
     assert cluster.answer(WWW) == TWO
 
 
-def test_kept_records_are_the_addresses(aliased):
-    aliased.do(DeleteService(ORG, keep_records=True))
-    assert aliased.answer(APEX) == ONE
-    assert not aliased.state.watchers
+def test_kept_records_are_the_addresses(cluster):
+    cluster.do(unchecked(APEX, LB))
+    cluster.agree(APEX, ONE)
+    cluster.do(DeleteService(ORG, keep_records=True))
+    assert cluster.answer(APEX) == ONE
+    assert not cluster.state.watchers
 
 
 def test_endpoints_without_a_check_are_up_whatever_nodes_vote(cluster):
@@ -328,14 +330,14 @@ def test_pushes_remove_all_former_addresses(aliased):
 def test_records_of_our_zones_are_followed_in_the_same_entry(cluster):
     cluster.do(record(ORIGIN, "A", ONE))
     cluster.do(alias(APEX, ORIGIN))
-    assert (cluster.answer(APEX), lookup_name(cluster.state.services[ORG], ORIGIN)) == (ONE, None)
+    assert (cluster.answer(APEX), cluster.host(APEX, ORIGIN).lookup) == (ONE, "")
     cluster.do(record(ORIGIN, "AAAA", "2001:db8::1"))
     assert cluster.answer(APEX) == f"{ONE} 2001:db8::1"
     cluster.do(StageImport("id", COM, 0, record(ORIGIN, "A", TWO).changes))
     cluster.do(CommitImport(COM, "id", 1))
     assert cluster.answer(APEX) == f"{TWO} 2001:db8::1"
     cluster.do(DeleteZone(COM))
-    assert lookup_name(cluster.state.services[ORG], ORIGIN) == ORIGIN
+    assert cluster.host(APEX, ORIGIN).lookup == ORIGIN
     assert cluster.answer(APEX) == f"{TWO} 2001:db8::1"
 
 
@@ -366,7 +368,7 @@ def test_a_secondary_zone_is_followed_once_it_is_loaded(cluster):
 
 def test_a_cname_of_ours_says_which_name_to_look_up(cluster):
     cluster.do(record(ORIGIN, "CNAME", f"{LB}."))
-    assert names_to_look_up(cluster.state, alias(APEX, ORIGIN).service, None) == (LB,)
+    assert names_to_look_up(cluster.state, unchecked(APEX, ORIGIN).service, None) == (LB,)
     cluster.do(alias(APEX, ORIGIN))
     cluster.agree(APEX, ONE)
     cluster.do(record(ORIGIN, "CNAME", f"{CDN_A}."))
@@ -412,7 +414,7 @@ def test_other_writes_cost_as_much_as_without_host_names(cluster):
         cluster.do(alias(f"a{number}.example.org", WWW))
     write = record(ORIGIN, "A", ONE)
     assert cluster.do(write).steps == other.do(write).steps
-    assert not cluster.do(record("other.example.org", "A", ONE)).changed.services
+    assert not cluster.do(record("other.example.org", "A", ONE)).changed.publishers
 
 
 # --- services as endpoints ------------------------------------------------------------------------
@@ -422,7 +424,7 @@ def test_a_service_is_down_as_an_endpoint_when_all_its_endpoints_are(cluster):
     cluster.do(pool(ORIGIN, ONE, TWO))
     cluster.do(alias(APEX, ORIGIN))
     cluster.do(unchecked(WWW, APEX, THREE, mode="active-standby"))
-    assert answering_service(cluster.state, cluster.state.services[ORG]).service.fqdn == from_text(ORIGIN)
+    assert answering_publisher(cluster.state, cluster.state.aliases[ORG]).definition.fqdn == from_text(ORIGIN)
     cluster.vote(ORIGIN, ONE, up=False)
     assert (cluster.answer(APEX), cluster.answer(WWW)) == (TWO, TWO)
     cluster.vote(ORIGIN, TWO, up=False)
@@ -436,7 +438,7 @@ def test_an_alias_is_changed_when_only_the_weights_of_its_service_are(cluster):
     cluster.do(alias(APEX, ORIGIN))
     cluster.do(alias(WWW, APEX))
     changed = cluster.do(pool(ORIGIN, ONE, TWO, selection="weighted")).changed
-    assert set(changed.services) == set(map(from_text, (ORIGIN, APEX, WWW)))
+    assert set(changed.publishers) == set(map(from_text, (ORIGIN, APEX, WWW)))
 
 
 def test_loops_and_long_chains_are_refused(cluster):
@@ -459,7 +461,7 @@ def test_a_loop_that_a_record_closes_is_reported_and_ends_with_it(cluster):
     cluster.do(record(ORIGIN, "CNAME", f"{WWW}."))
     assert "loop" in cluster.host(APEX, ORIGIN).problem
     assert (cluster.answer(APEX), cluster.kinds.count("endpoint.unresolved")) == (ONE, 2)
-    assert not cluster.state.stale_services
+    assert not cluster.state.stale_publishers
     cluster.do(BatchCommand((record(ORIGIN, "CNAME"), record(ORIGIN, "A", TWO))))
     assert (cluster.answer(WWW), cluster.kinds.count("endpoint.resolved")) == (TWO, 2)
 
@@ -516,7 +518,7 @@ def test_a_cname_service_has_no_other_records_also_while_it_publishes_nothing(cl
         (pool(WWW, LB, family="ipv4", answer="cname"), "remove family"),
         (pool(WWW, "192.0.2.300"), "not an IPv4 or IPv6 address"),
         (pool(WWW, "LB.cloud.example."), "must be written lb.cloud.example"),
-        (alias(ORIGIN, LB), "already has a record of type A"),
+        (unchecked(ORIGIN, LB), "already has a record of type A"),
     ],
 )
 def test_refusals_give_the_reason(cluster, command, reason):
@@ -542,7 +544,7 @@ def test_a_tenant_reads_only_its_own_zones_from_the_state(cluster):
     cluster.do(alias(WWW, "hop.example.org"), tenant=(ORG,))
     for host in (cluster.host(APEX, ORIGIN), cluster.host(WWW, "hop.example.org")):
         assert (host.addresses, host.lookup, host.is_limited) == ((), ORIGIN, True)
-    assert not cluster.do(record(ORIGIN, "A", "10.0.0.2"), tenant=(COM,)).changed.services
+    assert not cluster.do(record(ORIGIN, "A", "10.0.0.2"), tenant=(COM,)).changed.publishers
     cluster.do(alias("both.example.org", ORIGIN), tenant=(COM, ORG))
     assert cluster.answer("both.example.org") == "10.0.0.2"
 
@@ -565,7 +567,7 @@ def test_services_of_others_neither_block_a_tenant_nor_appear_in_its_audit_entry
     cluster.do(BatchCommand(tuple(alias(name, ORIGIN) for name in names)))
     cluster.do(QUOTA.put(Quota("zone", "example.org", (("records", 1),))))
     applied = cluster.do(record(ORIGIN, "A", ONE), tenant=(COM,))
-    assert 0 < len(cluster.state.stale_services) < len(names)
+    assert 0 < len(cluster.state.stale_publishers) < len(names)
     assert applied.steps < 200_000
     assert {event.actor for event in applied.changed.events if event.zone == "example.org."} == {""}
     entry = find_readable_entry(
@@ -573,10 +575,10 @@ def test_services_of_others_neither_block_a_tenant_nor_appear_in_its_audit_entry
     )
     assert entry is not None
     assert "example.org" not in str(entry.events)
-    assert snapshot.load(snapshot.dump(cluster.state)).stale_services == cluster.state.stale_services
+    assert snapshot.load(snapshot.dump(cluster.state)).stale_publishers == cluster.state.stale_publishers
     for _ in range(5):
         cluster.wait(1)
-    assert not cluster.state.stale_services
+    assert not cluster.state.stale_publishers
     assert {cluster.answer(name) for name in names} == {ONE}
 
 

@@ -22,6 +22,7 @@ class Node:
         )
         for each in (self.dns, self.pusher, self.notifier):
             each.reload = lambda settings, each=each: setattr(each, "settings", settings)
+        self.keyring = keyring
         shared: Any = SimpleNamespace(keyring=keyring)
         parts: Any = (self.dns, self.pusher, self.notifier)
         self.tables = ClusterTables()
@@ -35,4 +36,4 @@ class Node:
         follow()
 
     def api(self, cluster: FakeCluster, **fields: Any) -> Api:
-        return Api(cluster, tables=self.tables, **fields)
+        return Api(cluster, tables=self.tables, cluster__keyring=self.keyring, **fields)

@@ -21,7 +21,7 @@ COMMAND_LIST = "node/cli/outer_commands.py"
 IMPORT_ALL = """
 import importlib, pkgutil, node
 for module in pkgutil.walk_packages(node.__path__, "node."):
-    if not module.name.endswith("__main__"):
+    if not module.name.endswith(("__main__", "libnative")):  # the compiled reader is a library for ctypes
         importlib.import_module(module.name)
 print(node.__file__)
 """
@@ -63,7 +63,7 @@ def test_node_serves_without_them(inner_tree: Path) -> None:
     with Process(inner_tree, '[dns]\nlisten = ["127.0.0.1:{port}"]\n') as process:
         api = f"http://127.0.0.1:{process.api}"
         body = {"ttl": 60, "rdatas": ["192.0.2.1"]}
-        written = requests.put(f"{api}/v1/zones/example.org/rrsets/www/A", json=body, timeout=30)
+        written = requests.put(f"{api}/v1/zones/example.org/rrsets/www.example.org/A", json=body, timeout=30)
         assert written.ok, written.text
 
         def read_addresses() -> list[str]:

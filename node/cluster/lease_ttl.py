@@ -23,13 +23,7 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.state.apply.leases import names_below
 from node.state.model.command import ExpireLeases, LeasePeriod
-from node.state.state import (
-    Changed,
-    State,
-    find_publisher,
-    has_publisher,
-    record_values,
-)
+from node.state.state import Changed, State, find_publisher, has_publisher, record_values
 from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer
 from node.zone.lease import SUBTREE, LeaseKey, without_record

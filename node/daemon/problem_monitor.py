@@ -24,9 +24,7 @@ from node.push.pusher import desired_index
 from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import ReportNode
-from node.state.state import (
-    has_publisher,
-)
+from node.state.state import has_publisher
 from node.util.tasks import start_task
 from node.util.timers import next_period
 from node.zone.name import BadName, from_text

@@ -26,11 +26,7 @@ from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.sentences import activity_lines
 from node.dashboard.service_texts import describe_policy, describe_probes, format_uptime, summarize_endpoint
 from node.health import combinations
-from node.health.service import (
-    Endpoint,
-    IpAddress,
-    Service,
-)
+from node.health.service import Endpoint, IpAddress, Service
 from node.health.verdict import quorum
 from node.probe.history import LATENCY_SPANS, Bar
 from node.responses.builders.push import iter_target_statuses

@@ -11,14 +11,7 @@ import msgspec
 
 from node.health.flap_damping import Hold
 from node.health.hosts import pack_address
-from node.health.service import (
-    Alias,
-    Endpoint,
-    HostName,
-    Override,
-    RecordValue,
-    Service,
-)
+from node.health.service import Alias, Endpoint, HostName, Override, RecordValue, Service
 from node.health.verdict import HealthVerdict
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset

@@ -12,11 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from node.health.check import describe_check
-from node.health.service import (
-    HostName,
-    Service,
-    host_names,
-)
+from node.health.service import HostName, Service, host_names
 from node.imports.conflicts import MARK, iter_service_conflicts
 from node.imports.errors import ImportRefused
 from node.state import kinds

@@ -28,12 +28,7 @@ from node.responses.times import DAY_MS, format_time
 from node.responses.zones import ZoneSummary
 from node.state.model.command import Member
 from node.state.node_tags import decode
-from node.state.state import (
-    State,
-    ZoneView,
-    count_rrsets,
-    is_served,
-)
+from node.state.state import State, ZoneView, count_rrsets, is_served
 from node.util.cancellation import until_cancelled
 from node.util.faults import faults
 from node.zone.name import plain

@@ -8,14 +8,7 @@ from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.responses.times import format_time
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
-from node.state.state import (
-    Publisher,
-    ServiceState,
-    State,
-    entry_time_ms,
-    iter_publishers,
-    published_addresses,
-)
+from node.state.state import Publisher, ServiceState, State, entry_time_ms, iter_publishers, published_addresses
 from node.util.times import is_in_future
 from node.zone.name import plain
 

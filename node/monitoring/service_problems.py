@@ -10,12 +10,7 @@ from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
-from node.state.state import (
-    EndpointState,
-    ServiceState,
-    State,
-    entry_time_ms,
-)
+from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
 from node.zone.zone import sort_names

@@ -8,12 +8,7 @@ from itertools import count
 from typing import NamedTuple
 
 from node.health.check import Check
-from node.health.service import (
-    Endpoint,
-    EndpointAddress,
-    HostName,
-    Service,
-)
+from node.health.service import Endpoint, EndpointAddress, HostName, Service
 from node.health.verdict import ProbeStreak
 from node.probe.protocols.tls import RESUMED_S_MAX
 from node.probe.result import ProbeResult

@@ -6,11 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from node.health.check import Check
-from node.health.service import (
-    HostName,
-    IpAddress,
-    Service,
-)
+from node.health.service import HostName, IpAddress, Service
 from node.probe.endpoint_probe import EndpointProbe, ProbeConfig, config_of
 from node.probe.isolation import IsolationDetector
 from node.state.state import EndpointState, ServiceState, State

@@ -22,10 +22,7 @@ import msgspec
 from node.push.desired_rrsets import RRSETS_MAX, DesiredRRset, Key, ZonePlan, desired_rrsets, too_large
 from node.push.errors import PushError
 from node.state.model.command_types import Target
-from node.state.state import (
-    State,
-    count_publishers,
-)
+from node.state.state import State, count_publishers
 from node.zone.name import BadName, Name, from_labels, iter_ancestors, iter_labels, to_text
 from node.zone.rrset import CNAME, DNAME, NS, TXT, A, RRset, lowercase_names, make_rrset, type_to_text
 from node.zone.zone import Zone

@@ -8,13 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from node.state.model.command_types import Target
-from node.state.state import (
-    Delivery,
-    Publisher,
-    State,
-    find_publisher,
-    has_publisher,
-)
+from node.state.state import Delivery, Publisher, State, find_publisher, has_publisher
 from node.zone.name import Name
 
 WINDOW_S = 60.0

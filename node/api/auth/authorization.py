@@ -30,10 +30,7 @@ from node.state.model.command_types import (
     RevokeUserTokens,
 )
 from node.state.model.token_scopes import Need, allows
-from node.state.state import (
-    State,
-    find_publisher,
-)
+from node.state.state import State, find_publisher
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import KEY_TYPES

@@ -24,12 +24,7 @@ from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
-from node.state.state import (
-    ServiceState,
-    State,
-    addresses_of,
-    has_publisher,
-)
+from node.state.state import ServiceState, State, addresses_of, has_publisher
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX

@@ -41,12 +41,7 @@ from node.state.auto_hints import iter_hint_findings
 from node.state.model.command import Purpose
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
-from node.state.state import (
-    Accepted,
-    Refused,
-    State,
-    is_served,
-)
+from node.state.state import Accepted, Refused, State, is_served
 from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
 from node.zone.dnssec.signatures import Finding
 from node.zone.files.zone_file import iter_lines

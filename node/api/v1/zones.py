@@ -26,11 +26,7 @@ from node.responses.zones import ZoneDetails, ZoneRow, ZoneWritten
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.state import (
-    Accepted,
-    State,
-    has_publisher,
-)
+from node.state.state import Accepted, State, has_publisher
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.lease import without_record
 from node.zone.name import BadName, Name, from_text, plain, relative_text

@@ -16,12 +16,7 @@ from node.compat.etcd.keys import plain_comment
 from node.compat.powerdns.bodies import RRsetChange
 from node.compat.powerdns.contents import keeps_text
 from node.compat.powerdns.rows import is_of, join_comments, service_comment, shows_endpoints
-from node.health.service import (
-    Endpoint,
-    IpAddress,
-    Service,
-    canonical_address,
-)
+from node.health.service import Endpoint, IpAddress, Service, canonical_address
 from node.state.apply.signing import find_own_rrset
 from node.state.model.command import ChangeZone, Command, PutService
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas

@@ -10,11 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from node.health.hosts import FAMILY_ADDRESSES_MAX
-from node.health.service import (
-    HostName,
-    endpoint_key,
-    parse_endpoint,
-)
+from node.health.service import HostName, endpoint_key, parse_endpoint
 from node.migrate.sources import geography, providers
 from node.migrate.sources.source import Loss, SourceService, SourceZoneBuilder, plain_name
 

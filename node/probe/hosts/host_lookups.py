@@ -17,12 +17,7 @@ from node.health.hosts import Family, HostState, in_family, limit_addresses
 from node.probe.hosts.resolver import AddressAnswer, Resolver
 from node.probe.hosts.rotation import RotationFilter
 from node.state.host_targets import find_target
-from node.state.state import (
-    State,
-    find_publisher,
-    get_publisher,
-    has_publisher,
-)
+from node.state.state import State, find_publisher, get_publisher, has_publisher
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
 from node.zone.name import Name, from_text, plain

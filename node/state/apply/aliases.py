@@ -11,12 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from node.health.service import (
-    TTL_MAX,
-    Alias,
-    HostName,
-    parse_endpoint,
-)
+from node.health.service import TTL_MAX, Alias, HostName, parse_endpoint
 from node.state.apply import hosts, quotas, services
 from node.state.apply.health_evaluation import (
     list_values,

@@ -17,12 +17,7 @@ from node.health import flap_damping
 from node.health.check import Check, describe_check
 from node.health.flap_damping import Hold
 from node.health.selection import Selection, address_rrsets, managed_types, record_of, select
-from node.health.service import (
-    Alias,
-    Endpoint,
-    RecordValue,
-    Service,
-)
+from node.health.service import Alias, Endpoint, RecordValue, Service
 from node.health.verdict import HealthVerdict, Rule, evaluate_votes, write_rule
 from node.state.draft import Draft
 from node.state.state import (

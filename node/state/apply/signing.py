@@ -38,15 +38,7 @@ from node.state.apply.zones import zone_not_found
 from node.state.draft import DELEGATED, KEY_TTL, Draft
 from node.state.model.command_base import applies
 from node.state.model.command_types import KeepSignatures, NoteDs, RollKey, SignZone, UnsignZone
-from node.state.state import (
-    Refused,
-    Result,
-    State,
-    ZoneSigning,
-    is_automatic,
-    is_read_only,
-    parent_zone,
-)
+from node.state.state import Refused, Result, State, ZoneSigning, is_automatic, is_read_only, parent_zone
 from node.state.terms import SigningStep
 from node.zone.budget import charge, scan
 from node.zone.dnssec.key_algorithms import RSASHA1, BadKey

@@ -44,11 +44,7 @@ from node.state.model.command_types import (
     PutRRset,
 )
 from node.state.model.zone_settings import apex_rrsets, settings_of, zone_settings
-from node.state.state import (
-    State,
-    has_publisher,
-    is_signed_elsewhere,
-)
+from node.state.state import State, has_publisher, is_signed_elsewhere
 from node.util.text import pluralize
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key

@@ -15,11 +15,7 @@ from node.api.http.watchers import Watchers
 from node.cluster.cluster import Listener
 from node.cluster.peers import Peers
 from node.health.check import Check
-from node.health.service import (
-    Endpoint,
-    Service,
-    parse_endpoint,
-)
+from node.health.service import Endpoint, Service, parse_endpoint
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.machine import apply
 from node.state.model.command import (

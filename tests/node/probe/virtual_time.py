@@ -6,11 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.health.service import (
-    Endpoint,
-    Service,
-    parse_endpoint,
-)
+from node.health.service import Endpoint, Service, parse_endpoint
 from node.probe import checks
 from node.probe.prober import Prober
 from node.probe.result import ProbeResult

@@ -3,12 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.health.service import (
-    ENDPOINTS_MAX,
-    HOST_NAMES_MAX,
-    HostName,
-    endpoint_key,
-)
+from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, HostName, endpoint_key
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
 from node.state import backup, snapshot
 from node.state.apply.health_evaluation import names_without_records

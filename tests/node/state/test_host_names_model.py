@@ -13,11 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.dns.lookup import AnswerKind, lookup
-from node.health.service import (
-    HostName,
-    host_names,
-    parse_endpoint,
-)
+from node.health.service import HostName, host_names, parse_endpoint
 from node.state import snapshot
 from node.state.model.command import (
     BatchCommand,

@@ -5,11 +5,7 @@ from typing import Any
 
 from node.health.check import NO_CHECK, Check
 from node.health.hosts import HostState
-from node.health.service import (
-    Endpoint,
-    Service,
-    parse_endpoint,
-)
+from node.health.service import Endpoint, EndpointAddress, HostName, IpAddress, Service
 from node.state.machine import apply
 from node.state.model.command import (
     AddressReport,
@@ -53,10 +49,15 @@ def alias(name: str, target: str, **fields: Any) -> ChangeZone:
     return put_alias(from_text(name), zone_of(name), target, **fields)
 
 
+def _unvalidated(text: str) -> EndpointAddress:
+    """Return a text as the type that it looks like, so that tests can also propose invalid ones."""
+    return IpAddress(text) if ":" in text or text[-1].isdigit() else HostName(text)
+
+
 def pool(name: str, *addresses: str, check: Check = Check("tcp", 80), **fields: Any) -> PutService:  # noqa: B008  # it is immutable
     """Return a service whose endpoints have the priorities 1, 2 and so on."""
     endpoints = tuple(
-        Endpoint(parse_endpoint(address), priority=number) for number, address in enumerate(addresses, 1)
+        Endpoint(_unvalidated(address), priority=number) for number, address in enumerate(addresses, 1)
     )
     return PutService(Service(from_text(name), zone_of(name), check, endpoints, **fields))
 

@@ -10,11 +10,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import accumulate
 
-from node.health.service import (
-    HostName,
-    endpoint_key,
-    parse_endpoint,
-)
+from node.health.service import HostName, endpoint_key, parse_endpoint
 from node.migrate.sources.gdnsd.maps import ClientClasses, GeoMap, read_map, without_first
 from node.migrate.sources.gdnsd.monitors import Monitor, read_monitor
 from node.migrate.sources.gdnsd.syntax import BadConfiguration, ConfigurationFiles, Value

@@ -5,10 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from node.health.hosts import FAMILY_ADDRESSES_MAX
-from node.health.service import (
-    HostName,
-    parse_endpoint,
-)
+from node.health.service import HostName, parse_endpoint
 from node.migrate.sources.gdnsd.maps import CLASS_PREFIX
 from node.migrate.sources.gdnsd.resources import Plugins, Pool, UnknownPlugin, family_of
 from node.migrate.sources.gdnsd.syntax import BadConfiguration

@@ -21,6 +21,7 @@ from node.state.draft import Draft
 from node.state.kinds import BaseKind, Change
 from node.state.model.class_types import ClassRRsetKey
 from node.state.model.command import (
+    ChangeZone,
     PutZone,
     RestorePieces,
 )
@@ -199,17 +200,11 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
     for _, was, now in changes.records[:RRSETS_MAX]:
         if rrset := was or now:
             rrsets += ((rrset.name, rrset.type),)
-    return AuditEntry(
-        changed.events[0].index,
-        entry.at_ms,
-        entry.actor,
-        entry.reason,
-        find_request(draft, asked),
-        events,
-        encoded,
-        own,
-        rrsets,
-    )
+    # Most writes change records, and their only event is the request.
+    is_plain = len(events) == 1 and entry.purpose is None and isinstance(entry.command, ChangeZone)
+    request = events[0] if is_plain else find_request(draft, asked)
+    index = changed.events[0].index
+    return AuditEntry(index, entry.at_ms, entry.actor, entry.reason, request, events, encoded, own, rrsets)
 
 
 def _find_changes(draft: Draft, changed: Changed) -> AuditedChanges:

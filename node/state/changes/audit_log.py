@@ -35,7 +35,8 @@ _ENTRY_BYTES = 500
 def entry_size(entry: AuditEntry) -> int:
     """Return about how many bytes an entry takes without its undo data."""
     size = _ENTRY_BYTES + len(entry.actor) + len(entry.reason) + sum(map(len, entry.zones))
-    for event in (entry.request, *entry.events):
+    # The request often equals the first event, and then shares its values.
+    for event in entry.events if entry.request in entry.events[:1] else (entry.request, *entry.events):
         size += len(event.kind) + len(event.subject) + sum(map(len, event.data.values()))
     for name, _ in entry.rrsets:
         size += len(name)

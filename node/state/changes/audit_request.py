@@ -71,8 +71,6 @@ def find_request(draft: Draft, events: Sequence[Event]) -> EventValues:
     A request that changed several objects is that of the first one, with the number of the others in ``more``.
     """
     entry = draft.entry
-    if len(events) == 1 and entry.purpose is None and type(entry.command) is ChangeZone:
-        return EventValues(events[0].kind, events[0].subject, events[0].data)  # most writes, so it is quick
     by_subject: dict[str, EventValues] = {}
     for command, own_events in draft.step_events or [(entry.command, list(events))]:
         for request in _requests_of(command, own_events):

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 from urllib.parse import unquote, urlencode, urlsplit
 
+import msgspec
 import requests
 from requests import PreparedRequest
 from requests.adapters import HTTPAdapter
@@ -26,6 +27,7 @@ from urllib3.connectionpool import HTTPConnectionPool
 from node.cli import api_errors
 from node.cli.api_address import UNIX_SCHEME
 from node.cli.api_errors import WRITE_METHODS, RetryLater, value_of
+from node.cli.decoding import decode
 from node.cli.errors import BusyFailure, DryRunResult, ExitCode, Failure, PreconditionFailure
 from node.cli.output import Json
 from node.cli.stored_login import Login
@@ -176,6 +178,13 @@ class NodeReply:
     """Log index of the value; 0 if unknown."""
 
 
+class _Page(msgspec.Struct):
+    """One page of a list."""
+
+    items: list[Json]
+    next: str | None = None
+
+
 class Client:
     """Sends requests to the first reachable node of a list."""
 
@@ -248,6 +257,19 @@ class Client:
         """Return the JSON value at a path. Raises ``Failure``."""
         return self.request("GET", path, params=_query(params)).value
 
+    def read(self, shape: type[T], path: str, /, **params: object) -> T:
+        """Return the response at a path as a struct of ``node.responses``. Raises ``Failure``."""
+        return decode(shape, self.get(path, **params))
+
+    def read_optional(self, shape: type[T], path: str) -> T | None:
+        """Like ``read``, but return None if there is nothing at the path."""
+        value = self.find(path)
+        return None if value is None else decode(shape, value)
+
+    def read_items(self, shape: type[T], path: str, /, **params: object) -> Iterator[T]:
+        """Yield all items of a list as structs of ``node.responses``. Raises ``Failure``."""
+        return (decode(shape, item) for item in self.items(path, **params))
+
     def get_slow(self, path: str) -> Any:
         """Like ``get``, for a value that takes the node long to compute."""
         return self._first(
@@ -267,12 +289,9 @@ class Client:
         """Yield all items of a list. Raises ``Failure``."""
         after: str | None = None
         while True:
-            page = self.get(path, limit=PAGE_ITEMS, after=after, **params)
-            if isinstance(page, list):
-                yield from page
-                return
-            yield from page["items"]
-            after = page.get("next")
+            page = self.read(_Page, path, limit=PAGE_ITEMS, after=after, **params)
+            yield from page.items
+            after = page.next
             if not after:
                 return
 

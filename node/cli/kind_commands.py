@@ -7,11 +7,12 @@ The ``Kind`` gives the words, the path in the API and the options. Add further c
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, get_args
+from typing import Any, Literal, TypeVar, get_args
 
 import click
 
 from node.cli.api_address import segment
+from node.cli.decoding import as_sent
 from node.cli.errors import usage
 from node.cli.main import Group
 from node.cli.options import client_options, make_completer
@@ -23,32 +24,33 @@ from node.state.kinds import Kind
 from node.util import fields
 
 Verb = Literal["list", "show", "create", "set", "delete"]
-Writer = Callable[[Json, Printer], None]
+T = TypeVar("T")
 
 
-def _write_fields(row: Json, out: Printer) -> None:
-    out.fields([(key, or_dash(value)) for key, value in row.items()])
+def _write_fields(row: object, out: Printer) -> None:
+    out.fields([(key, or_dash(value)) for key, value in as_sent(row).items()])
 
 
 def command_group(
     kind: Kind[Any],
-    columns: Sequence[Column],
+    columns: Sequence[Column[T]],
     *,
+    shape: type[T] | None = None,
     about: str,
     example: str,
     verbs: Sequence[Verb] = get_args(Verb),
     notes: Mapping[Verb, str] | None = None,
-    write: Writer = _write_fields,
+    write: Callable[[T, Printer], None] = _write_fields,
 ) -> Group:
     """Return the group with the commands in ``verbs``.
 
     The title of the first column stands for the name in usage lines. ``about`` is the help of the group, and ``notes`` has
     a second paragraph for the help of some commands. ``example`` is a name, followed by options for ``create`` and ``set``.
-    ``write`` prints an object for ``show``.
+    ``write`` prints an object for ``show``. It and the columns get a struct of ``shape``; without that, a dictionary.
     """
     _, group_name, _ = kind.list_command.split()
     group = Group(group_name, help=about, example=kind.list_command)
-    builder = _GroupBuilder(group, kind, columns, example, notes or {})
+    builder = _GroupBuilder(group, kind, shape or dict, columns, example, notes or {})
     for verb in verbs:
         match verb:
             case "list":
@@ -70,7 +72,8 @@ class _GroupBuilder:
 
     group: Group
     kind: Kind[Any]
-    columns: Sequence[Column]
+    shape: type[Any]
+    columns: Sequence[Column[Any]]
     example: str
     notes: Mapping[Verb, str]
 
@@ -78,13 +81,13 @@ class _GroupBuilder:
         @self._command("list", f"List {self.kind.plural}.", "", [])
         @client_options
         def list_objects(session: Session) -> None:
-            session.show_list(self.kind.path, self.columns, "name")
+            session.show_list(self.shape, self.kind.path, self.columns, lambda row: str(as_sent(row)["name"]))
 
-    def add_show(self, write: Writer) -> None:
+    def add_show(self, write: Callable[[Any, Printer], None]) -> None:
         @self._command("show", f"Show {self._one()}.", self._example_name(), [self._name_argument()])
         @client_options
         def show_object(session: Session, name: str) -> None:
-            session.out.show(session.client.get(object_path(self.kind, name)), write)
+            session.out.show(session.client.read(self.shape, object_path(self.kind, name)), write)
 
     def add_create(self) -> None:
         kind = self.kind

@@ -4,7 +4,6 @@ In a pipe, columns are never cut and have no colour. On a terminal that is too n
 then columns are dropped from the right. Lines of text are wrapped.
 """
 
-import csv
 import io
 import json
 import os
@@ -12,12 +11,20 @@ import re
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import click
 
 from node.cli.terminal import Terminal, columns_of, detect, printable
 from node.cli.times import ago
+
+if TYPE_CHECKING:
+    import typing_extensions  # only for the default; it is slow to import
+
+    RowT = typing_extensions.TypeVar("RowT", default=dict[str, Any])
+else:
+    RowT = TypeVar("RowT")
+T = TypeVar("T")
 
 FORMATS = ("table", "wide", "json", "jsonl", "csv", "name")
 GAP = 2
@@ -25,16 +32,16 @@ FLEXIBLE_COLUMNS_MIN = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Column:
-    """A column of a table."""
+class Column(Generic[RowT]):
+    """A column of a table whose rows are structs, or dictionaries by default."""
 
     title: str
-    cell: Callable[[Any], object] | str
-    """A function of the row, or a key of it."""
+    cell: Callable[[RowT], object] | str
+    """A function of the row, or a key of a dictionary."""
     right: bool = False
     wide: bool = False
     """Shown by ``-o wide`` and ``-o csv`` only."""
-    raw: Callable[[Any], object] | None = None
+    raw: Callable[[RowT], object] | None = None
     """Value for CSV instead of symbols or ages."""
     flexible: bool = False
     """Cut on a narrow terminal before other columns are dropped."""
@@ -51,18 +58,25 @@ def or_dash(value: object) -> str:
     return "-" if value is None or value == "" else str(value)
 
 
-def age_column(title: str, key: str) -> Column:
+def field_column(
+    title: str, value: Callable[[T], object], *, right: bool = False, wide: bool = False, flexible: bool = False
+) -> Column[T]:
+    """Return a column that shows a value as ``or_dash`` does."""
+    return Column(title, lambda row: or_dash(value(row)), right=right, wide=wide, flexible=flexible)
+
+
+def age_column(title: str, time: Callable[[T], str | None]) -> Column[T]:
     """Return a column with the age of a time; in CSV it has the time."""
-    return Column(title, lambda row: ago(row.get(key)), raw=lambda row: row.get(key))
+    return Column(title, lambda row: ago(time(row)), raw=time)
 
 
-def state_column(words: Mapping[str, str]) -> Column:
+def state_column(words: Mapping[str, str], state: Callable[[T], str]) -> Column[T]:
     """Return the column of states; ``words`` has the text of each. A state of a later version is shown unchanged."""
-    return Column("STATE", lambda row: words.get(row["state"], row["state"]), raw=lambda row: row["state"])
+    return Column("STATE", lambda row: words.get(state(row), state(row)), raw=state)
 
 
 def table_lines(
-    rows: Sequence[Any], columns: Sequence[Column], terminal: Terminal, *, headers: bool = True
+    rows: Sequence[T], columns: Sequence[Column[T]], terminal: Terminal, *, headers: bool = True
 ) -> list[str]:
     """Return the lines of a table."""
     texts = [[printable(terminal.symbols(str(column.text(row)))) for column in columns] for row in rows]
@@ -73,7 +87,7 @@ def table_lines(
     return head + [_line(cells, widths, columns, terminal) for cells in texts]
 
 
-def _fitted(widths: list[int], columns: Sequence[Column], limit: int | None) -> list[int]:
+def _fitted(widths: list[int], columns: Sequence[Column[Any]], limit: int | None) -> list[int]:
     """Return the widths of the columns that fit."""
     if limit is None:
         return widths
@@ -93,7 +107,9 @@ def _total(widths: Sequence[int]) -> int:
     return sum(widths) + GAP * (len(widths) - 1)
 
 
-def _line(cells: Sequence[str], widths: Sequence[int], columns: Sequence[Column], terminal: Terminal) -> str:
+def _line(
+    cells: Sequence[str], widths: Sequence[int], columns: Sequence[Column[Any]], terminal: Terminal
+) -> str:
     parts = []
     for text, width, column in zip(cells, widths, columns, strict=False):
         cut = _cut(text, width, terminal)
@@ -174,23 +190,23 @@ class Printer:
         sys.stdout.flush()
 
     def document(self, value: object) -> None:
-        """Write a value as one JSON document, or on one line for ``jsonl``."""
+        """Write a value as one JSON document, or on one line for ``jsonl``. Structs are written as the node sent them."""
         indent = None if self.format == "jsonl" else 2
-        text = json.dumps(value, indent=indent, ensure_ascii=False)
+        text = json.dumps(value, indent=indent, ensure_ascii=False, default=_struct_as_sent)
         self.write(_UNSAFE_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
 
     def result(self, value: object, line: str) -> None:
         """Write a line for people, or the value for programs."""
         self.show(value, lambda _value, out: out.line(out.commands(line)))
 
-    def show(self, value: Any, write: Callable[[Any, "Printer"], object]) -> None:
+    def show(self, value: T, write: Callable[[T, "Printer"], object]) -> None:
         """Call ``write`` to write a value for people, or write it as JSON."""
         if self.is_for_people:
             write(value, self)
         else:
             self.document(value)
 
-    def table(self, rows: Sequence[Any], columns: Sequence[Column]) -> None:
+    def table(self, rows: Sequence[T], columns: Sequence[Column[T]]) -> None:
         """Write a table."""
         visible = [column for column in columns if self.format == "wide" or not column.wide]
         for line in table_lines(rows, visible, self.terminal, headers=self.headers):
@@ -203,7 +219,7 @@ class Printer:
         for name, value in shown:
             self.line(f"{name.ljust(width)}  {value}")
 
-    def rows(self, rows: Sequence[Any], columns: Sequence[Column], name: Callable[[Any], str]) -> None:
+    def rows(self, rows: Sequence[T], columns: Sequence[Column[T]], name: Callable[[T], str]) -> None:
         """Write rows in whatever format was asked for; ``name`` is what ``-o name`` shows."""
         if self.format == "json":
             self.document(list(rows))
@@ -219,8 +235,16 @@ class Printer:
             self.table(rows, columns)
 
 
-def _csv(rows: Iterable[Any], columns: Sequence[Column], *, headers: bool) -> str:
+def _struct_as_sent(struct: object) -> Any:
+    from node.cli.decoding import as_sent  # it imports msgspec, which --help does not need
+
+    return as_sent(struct)
+
+
+def _csv(rows: Iterable[T], columns: Sequence[Column[T]], *, headers: bool) -> str:
     """Return rows as CSV (RFC 4180), but with LF at the end of a line."""
+    import csv
+
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     if headers:

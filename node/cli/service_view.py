@@ -1,84 +1,89 @@
 """Services, endpoints and overrides as text."""
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
 
 from node.cli import status_view
-from node.cli.output import Column, Printer, age_column
+from node.cli.decoding import as_sent, decode
+from node.cli.output import Column, Json, Printer, age_column, field_column
 from node.cli.times import age_s, clock
+from node.health.endpoint_texts import (
+    PREFERENCE_TEXTS,
+    SELECTION_TEXTS,
+    VERDICT_KEPT,
+    describe_author,
+    describe_hold,
+    shown_state,
+    with_symbol,
+)
+from node.health.verdict import is_verdict_kept, read_rule
+from node.responses.node_status import NodeStatus
+from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged
+from node.responses.services import EndpointRow, HoldRow, MaintenanceRow, OverrideRow, ServiceKeys, ServiceRow
+from node.responses.status import ClusterStatus
 from node.util.text import format_duration, pluralize
 
-Json = Mapping[str, Any]
+T = TypeVar("T")
 
 
-def show_overrides(out: Printer, word: str, reply: Json) -> None:
+def show_overrides(out: Printer, word: str, reply: OverridesChanged) -> None:
     """Print a line for each overridden endpoint, then the end time."""
     if not out.is_for_people:
         out.document(reply)
         return
-    endpoints = reply["endpoints"]
-    names = [f"{endpoint['service']}/{endpoint['address']}" for endpoint in endpoints]
-    verb = word if reply.get("changed", True) else f"already {word}"
+    endpoints = reply.endpoints
+    names = [f"{endpoint.service}/{endpoint.address}" for endpoint in endpoints]
+    verb = word if reply.changed else f"already {word}"
     for position, (name, endpoint) in enumerate(zip(names, endpoints, strict=True)):
-        dns_state = "in DNS" if endpoint["published"] else "out of DNS"
+        dns_state = "in DNS" if endpoint.published else "out of DNS"
         line = f"Endpoint {name} {verb}: {dns_state}"
-        if position == 0 and endpoint.get("ttl") is not None:
-            line += f"; clients notice within about {endpoint['ttl']} s (TTL)"
+        if position == 0 and endpoint.ttl is not None:
+            line += f"; clients notice within about {endpoint.ttl} s (TTL)"
         out.line(line)
     until = _override_end(endpoints)
     if until:
         out.line(f"ends {clock(until)}")
 
 
-def _override_end(endpoints: Sequence[Json]) -> str | None:
+def _override_end(endpoints: Sequence[ChangedEndpoint]) -> str | None:
     """Return when the first override of these endpoints ends; one command gives all the same time."""
-    return next((row["override"]["until_at"] for row in endpoints if row.get("override")), None)
+    return next((row.override.until_at for row in endpoints if row.override), None)
 
 
-def maintenance_line(reply: Json) -> str:
+def maintenance_line(reply: MaintenanceChanged) -> str:
     """Return the result of a maintenance command."""
-    maintenance, service = reply["maintenance"], reply["service"]
-    dns_state = f"{reply['published']} of {reply['endpoints']} in DNS"
+    maintenance, service = reply.maintenance, reply.service
+    dns_state = f"{reply.published} of {reply.endpoints} in DNS"
     if maintenance is None:
         return f"{service}: maintenance ended ({dns_state})"
     until = _until(maintenance)
-    if not maintenance["active"]:
-        return f"{service}: maintenance scheduled from {clock(maintenance['from_at'])}{until}"
+    if not maintenance.active:
+        return f"{service}: maintenance scheduled from {clock(maintenance.from_at)}{until}"
     frozen = f"frozen in DNS ({dns_state}){until}"
     return f"{service}: {frozen}; probes continue, no alerts, no pushes"
 
 
-def failover_line(reply: Json, fqdn: str, *, is_auto: bool) -> str:
+def failover_line(reply: OverridesChanged, fqdn: str, *, is_auto: bool) -> str:
     """Return the result of a failover command."""
-    endpoints = reply["endpoints"]
+    endpoints = reply.endpoints
     if is_auto:
         word = "failover ended" if endpoints else "no failover was active"
         return f"{fqdn}: {word}"
-    published = ", ".join(row["address"] for row in endpoints if row["published"]) or "nothing"
-    withdrawn = ", ".join(row["address"] for row in endpoints if not row["published"]) or "nothing"
+    published = ", ".join(row.address for row in endpoints if row.published) or "nothing"
+    withdrawn = ", ".join(row.address for row in endpoints if not row.published) or "nothing"
     until = _override_end(endpoints)
     ends = f" until {clock(until)}" if until else ""
     return f"{fqdn}: {published} published, {withdrawn} withdrawn{ends}"
 
 
-OVERRIDES = {"drain": "◌ drained", "up": "⚑ forced up", "down": "⚑ forced down"}
-SELECTIONS = {
-    "weighted": "one endpoint, chosen at random by weight",
-    "sticky": "one endpoint, always the same for a client network",
-}
-PREFERENCES = {
-    "site": "endpoints at the node's site, if there are any",
-    "nearest": "endpoints at the first healthy site of the client's class",
-}
-KEPT = "kept = no majority for a change: the last verdict stays"
-
-
-def show_list(status: Json, out: Printer) -> None:
+def show_list(status: ClusterStatus, out: Printer) -> None:
     """Print the services of a status document."""
-    out.table(status["services"], status_view.service_columns(status["pushes"]))
+    out.table(status.services, status_view.service_columns(status_view.read_pushes(status)))
 
 
-def parts(status: Json) -> dict[str, str]:
+def parts(status: ClusterStatus) -> dict[str, str]:
     """Return the status of each service, to detect changes."""
     return {key: text for key, text in status_view.parts(status).items() if key.startswith("service ")}
 
@@ -88,27 +93,28 @@ def is_about(event: Json, fqdn: str) -> bool:
     return str(event.get("data", {}).get("service", "")).rstrip(".") == fqdn.rstrip(".").lower()
 
 
-def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Printer) -> None:
+def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[Json], out: Printer) -> None:
     """Print a service with its endpoints, votes and recent events."""
-    out.heading("   ".join(_head(service)))
-    definition = service["definition"]
-    if service.get("checked", True):
+    definition = decode(ServiceKeys, service.definition)
+    out.heading("   ".join(_head(service, definition)))
+    if service.checked:
         out.line(
-            f"check  {service['check_text']}   every {definition['interval']}   timeout {definition['timeout']}   "
-            f"rise {definition['rise']}   fall {definition['fall']}"
+            f"check  {service.check_text}   every {definition.interval}   timeout {definition.timeout}   "
+            f"rise {definition.rise}   fall {definition.fall}"
         )
     else:
         out.line("check  none")
         nodes = ()
-    for line in map(out.commands, settings(service)):
+    for line in map(out.commands, settings(service, definition)):
         out.line(line)
     out.line()
-    out.table(service["endpoints"], endpoint_columns(nodes))
-    if any("(kept)" in verdict(endpoint, nodes) for endpoint in service["endpoints"]):
-        out.line(KEPT)
+    is_kept = partial(_is_kept, service, definition, nodes)
+    out.table(service.endpoints, _endpoint_columns(nodes, is_kept))
+    if any(is_kept(endpoint) and not endpoint.override for endpoint in service.endpoints):
+        out.line(f"kept = {VERDICT_KEPT}")
     for line in (*override_lines(service), *withdrawn_votes(service)):
         out.line(line)
-    if service.get("hosts"):
+    if service.hosts:
         out.line()
         out.heading("Host names")
         for line in host_lines(service):
@@ -119,190 +125,195 @@ def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Prin
         out.table(events, event_columns())
 
 
-def host_lines(service: Json) -> list[str]:
+def host_lines(service: ServiceRow) -> list[str]:
     """Return the addresses of each host name, and what each node found."""
     lines = []
-    for host in service.get("hosts", ()):
-        since = f" (since {clock(host['unresolved_at'])})" if host["unresolved_at"] else ""
-        lines.append(f"{host['name']}  {' '.join(host['addresses']) or 'no address'}")
-        lines.append(f"  {host['text']}{since}")
-        for lookup in host["lookups"]:
-            unlike = "  (differs from the majority)" if lookup["outvoted"] else ""
-            lines.append(f"  {lookup['node']}  {lookup['text']}{unlike}")
+    for host in service.hosts:
+        since = f" (since {clock(host.unresolved_at)})" if host.unresolved_at else ""
+        lines.append(f"{host.name}  {' '.join(host.addresses) or 'no address'}")
+        lines.append(f"  {host.text}{since}")
+        for lookup in host.lookups:
+            unlike = "  (differs from the majority)" if lookup.outvoted else ""
+            lines.append(f"  {lookup.node}  {lookup.text}{unlike}")
     return lines
 
 
-def settings(service: Json) -> list[str]:
+def settings(service: ServiceRow, definition: ServiceKeys) -> list[str]:
     """Return the settings that differ from the defaults."""
     lines = []
-    definition = service["definition"]
-    limit, failback = definition["flap_limit"], definition["failback"]
-    if limit:
-        times = f"{pluralize(limit['changes'], 'change')} within {limit['per']}"
-        lines.append(f"flapping  {times}: on hold until stable for {limit['hold']}")
-    if definition["prefer"] != "none":
-        lines.append(f"prefers  {PREFERENCES[definition['prefer']]}")
-    if definition["selection"] != "all":
-        lines.append(f"answers  {SELECTIONS[definition['selection']]}")
-    if definition["when_down"] != "auto":
-        lines.append(f"all down  {' '.join(definition['fallback']) or definition['when_down']}")
-    if definition["separate_families"]:
+    limit, failback = definition.flap_limit, definition.failback
+    if not isinstance(limit, bool):
+        times = f"{pluralize(limit.changes, 'change')} within {limit.per}"
+        lines.append(f"flapping  {times}: on hold until stable for {limit.hold}")
+    if definition.prefer != "none":
+        lines.append(f"prefers  {PREFERENCE_TEXTS.get(definition.prefer, definition.prefer)}")
+    if definition.selection != "all":
+        lines.append(f"answers  {SELECTION_TEXTS.get(definition.selection, definition.selection)}")
+    if definition.when_down != "auto":
+        lines.append(f"all down  {' '.join(definition.fallback) or definition.when_down}")
+    if definition.separate_families:
         lines.append("families  separate decisions for A and AAAA")
-    if definition["family"] != "both":
-        lines.append(f"family  only {definition['family']} addresses of host names")
+    if definition.family != "both":
+        lines.append(f"family  only {definition.family} addresses of host names")
     if failback == "manual":
-        lines.append(f"failback  manual: qdns endpoint failback '{service['fqdn']}/*'")
+        lines.append(f"failback  manual: qdns endpoint failback '{service.fqdn}/*'")
     elif failback != "auto":
         lines.append(f"failback  after being up for {failback}")
     return lines
 
 
-def _head(service: Json) -> tuple[str, ...]:
-    minimum = str(service["definition"]["fail_open"]).replace("%", " %")
+def _head(service: ServiceRow, definition: ServiceKeys) -> tuple[str, ...]:
+    minimum = str(definition.fail_open).replace("%", " %")
     fail_open = "no fail-open" if minimum == "0 %" else f"fail-open below {minimum} up"
-    if service["fail_open"]:
+    if service.fail_open:
         fail_open += ": active"
-    types = " ".join(service["types"])
-    words = (service["fqdn"], f"zone {service['zone']}", types, _ttl(service), service["mode"])
+    types = " ".join(service.types)
+    words = (service.fqdn, f"zone {service.zone}", types, _ttl(service, definition), service.mode)
     return tuple(word for word in (*words, fail_open) if word)
 
 
-def _ttl(service: Json) -> str:
-    if not service["definition"]["ttl_min"]:
-        return f"ttl {service['ttl']}"
-    return f"ttl {service['ttl_now']} ({service['definition']['ttl_min']} to {service['ttl']})"
+def _ttl(service: ServiceRow, definition: ServiceKeys) -> str:
+    if not definition.ttl_min:
+        return f"ttl {service.ttl}"
+    return f"ttl {service.ttl_now} ({definition.ttl_min} to {service.ttl})"
 
 
-_WIDE_COLUMNS = (
-    Column("PRIORITY", lambda row: row.get("priority", 1), right=True, wide=True),
-    Column("WEIGHT", lambda row: row.get("weight", 1), right=True, wide=True),
-    Column("REASON", "reason", wide=True),
-)
-
-
-def endpoint_columns(nodes: Sequence[Json]) -> tuple[Column, ...]:
-    """Return the columns of endpoints, with one for each node's vote."""
+def _wide_columns(endpoint_of: Callable[[T], EndpointRow]) -> tuple[Column[T], ...]:
     return (
-        Column("ENDPOINT", lambda row: f"{row['address']} {row['name']}".strip()),
-        Column("IN DNS", lambda row: "yes" if row["published"] else "no"),
-        Column("VERDICT", lambda row: verdict(row, nodes)),
-        *(_vote_column(node) for node in nodes),
-        *_WIDE_COLUMNS,
+        Column("PRIORITY", lambda row: endpoint_of(row).priority, right=True, wide=True),
+        Column("WEIGHT", lambda row: endpoint_of(row).weight, right=True, wide=True),
+        field_column("REASON", lambda row: endpoint_of(row).reason, wide=True),
     )
 
 
-def verdict(endpoint: Json, nodes: Sequence[Json]) -> str:
-    """Return the verdict, with its age if down, and ``(kept)`` without a majority for it."""
-    word = endpoint["verdict"]
-    override = endpoint.get("override")
-    if override:
-        return f"{OVERRIDES[override['kind']]}{_until(override)}"
-    text = f"{status_view.VERDICTS.get(word, '◐')} {word}"
-    if endpoint.get("hold"):
-        text += f" ({waiting(endpoint['hold'])})"
-    since_s = age_s(endpoint.get("since_at"))
-    if word == "down" and since_s is not None:
+def _endpoint_columns(
+    nodes: Sequence[NodeStatus], is_kept: Callable[[EndpointRow], bool]
+) -> tuple[Column[EndpointRow], ...]:
+    """Return the columns of endpoints, with one for each node's vote."""
+    wide_columns: Sequence[Column[EndpointRow]] = _wide_columns(lambda row: row)
+    return (
+        Column("ENDPOINT", lambda row: f"{row.address} {row.name}".strip()),
+        Column("IN DNS", lambda row: "yes" if row.published else "no"),
+        Column("VERDICT", lambda row: verdict(row, is_kept)),
+        *(_vote_column(node) for node in nodes),
+        *wide_columns,
+    )
+
+
+def verdict(endpoint: EndpointRow, is_kept: Callable[[EndpointRow], bool]) -> str:
+    """Return the verdict, with its age if down, and ``(kept)`` if the votes decide nothing."""
+    if endpoint.override:
+        return f"{_override_or_verdict(endpoint)}{_until(endpoint.override)}"
+    text = with_symbol(endpoint.verdict)
+    if endpoint.hold:
+        text += f" ({describe_hold(endpoint.hold.kind, _until(endpoint.hold).lstrip())})"
+    since_s = age_s(endpoint.since_at)
+    if endpoint.verdict == "down" and since_s is not None:
         text += f" {format_duration(since_s, units=1)}"
-    return f"{text} (kept)" if _is_kept(endpoint, nodes) else text
+    return f"{text} (kept)" if is_kept(endpoint) else text
 
 
-def waiting(hold: Json) -> str:
-    """Return why an endpoint is on hold, and until when."""
-    if hold["kind"] == "flapping":
-        return f"held{_until(hold)}"
-    if hold.get("until_at"):
-        return f"waits{_until(hold)}"
-    return "waiting for failback"
+def _override_or_verdict(endpoint: EndpointRow) -> str:
+    return with_symbol(shown_state(endpoint.verdict, "", endpoint.override.kind if endpoint.override else None))
 
 
-def _until(row: Json) -> str:
-    return f" until {clock(row['until_at'])}" if row.get("until_at") else ""
+def _until(row: OverrideRow | HoldRow | MaintenanceRow) -> str:
+    return f" until {clock(row.until_at)}" if row.until_at else ""
 
 
-def override_lines(service: Json) -> list[str]:
+def override_lines(service: ServiceRow) -> list[str]:
     """Return the maintenance and the overrides of a service."""
     lines = []
-    maintenance = service.get("maintenance")
+    maintenance = service.maintenance
     if maintenance:
-        what = "frozen in DNS" if maintenance["active"] else f"from {clock(maintenance['from_at'])}"
+        what = "frozen in DNS" if maintenance.active else f"from {clock(maintenance.from_at)}"
         lines.append(f"maintenance: {what}{_until(maintenance)}{_author_and_reason(maintenance)}")
-    for endpoint in service["endpoints"]:
-        override = endpoint.get("override")
+    for endpoint in service.endpoints:
+        override = endpoint.override
         if override:
-            words = f"{OVERRIDES[override['kind']]}{_until(override)}{_author_and_reason(override)}"
-            lines.append(f"{endpoint['address']}: {words}; verdict by votes: {endpoint['verdict']}")
+            words = f"{_override_or_verdict(endpoint)}{_until(override)}{_author_and_reason(override)}"
+            lines.append(f"{endpoint.address}: {words}; verdict by votes: {endpoint.verdict}")
     return lines
 
 
-def withdrawn_votes(service: Json) -> list[str]:
+def withdrawn_votes(service: ServiceRow) -> list[str]:
     """Return the nodes that cannot check endpoints, with the reason."""
     by_cause: dict[tuple[str, str], list[str]] = {}
-    for endpoint in service["endpoints"]:
-        for vote in endpoint.get("withdrawn_votes", ()):
-            by_cause.setdefault((vote["node"], vote["evidence"]), []).append(endpoint["address"])
+    for endpoint in service.endpoints:
+        for vote in endpoint.withdrawn_votes:
+            by_cause.setdefault((vote.node, vote.evidence), []).append(endpoint.address)
     return [
         f"{node} cannot check {', '.join(addresses)}: {evidence}"
         for (node, evidence), addresses in by_cause.items()
     ]
 
 
-def _author_and_reason(row: Json) -> str:
-    by = f", by {row['author']}" if row.get("author") else ""
-    return f"{by}: {row['reason']}" if row.get("reason") else by
+def _author_and_reason(row: OverrideRow | MaintenanceRow) -> str:
+    return ("," if row.author else "") + describe_author(row.author, row.reason)
 
 
-def _is_kept(endpoint: Json, nodes: Sequence[Json]) -> bool:
-    """Check whether the present votes have no majority for the verdict."""
-    if endpoint["verdict"] == "undecided" or not nodes:
+def _is_kept(
+    service: ServiceRow, keys: ServiceKeys, nodes: Sequence[NodeStatus], endpoint: EndpointRow
+) -> bool:
+    """Check whether the present votes decide nothing under the rule of the service."""
+    try:
+        rule = read_rule(keys.rule, keys.min_voters)
+    except ValueError:  # a rule of a newer version
         return False
-    voters = endpoint.get("probe_from") or [node["name"] for node in nodes]
-    is_up = endpoint["verdict"] == "up"
-    agreeing = sum(vote["up"] == is_up for vote in endpoint["votes"] if vote["node"] in voters)
-    return bool(2 * agreeing <= len(voters))
+    sites = {
+        node.name: node.site
+        for node in nodes
+        if node.member_role == "voter" and (not endpoint.probe_from or node.name in endpoint.probe_from)
+    }
+    votes = {vote.node: vote.up for vote in endpoint.votes}
+    is_push = service.check_text.startswith("push")
+    return bool(sites) and is_verdict_kept(rule, votes, sites, endpoint.verdict, is_push=is_push)
 
 
-def _vote_column(node: Json) -> Column:
-    name = node["name"]
-    title = f"{name} {node['site']}" if node.get("site") else name
+def _vote_column(node: NodeStatus) -> Column[EndpointRow]:
+    name = node.name
+    title = f"{name} {node.site}" if node.site else name
     return Column(title, lambda row: _vote(row, name))
 
 
-def _vote(endpoint: Json, node: str) -> str:
-    vote = next((vote for vote in endpoint["votes"] if vote["node"] == node), None)
+def _vote(endpoint: EndpointRow, node: str) -> str:
+    vote = next((vote for vote in endpoint.votes if vote.node == node), None)
     if vote is None:
         return "· no vote"
-    if vote["up"]:
+    if vote.up:
         return "▲ up"
-    return f"▼ {vote['evidence'] or 'down'}"
+    return f"▼ {vote.evidence or 'down'}"
 
 
-def votes_summary(endpoint: Json) -> str:
+def votes_summary(endpoint: EndpointRow) -> str:
     """Return all votes as ``▲ns1 ▲ns2 ▼ns3``."""
-    return " ".join(f"{'▲' if vote['up'] else '▼'}{vote['node']}" for vote in endpoint["votes"]) or "-"
+    return " ".join(f"{'▲' if vote.up else '▼'}{vote.node}" for vote in endpoint.votes) or "-"
 
 
-def _listed_verdict(row: Json) -> str:
-    override = row.get("override")
-    if override:
-        return OVERRIDES[override["kind"]]
-    return f"{status_view.VERDICTS.get(row['verdict'], '◐')} {row['verdict']}"
+@dataclass(frozen=True, slots=True)
+class ListedEndpoint:
+    """An endpoint with the name of its service."""
+
+    service: str
+    endpoint: EndpointRow
+
+    def to_json(self) -> Json:
+        """Return the endpoint as the node sent it, with the key ``service``."""
+        return {"service": self.service, **as_sent(self.endpoint)}
 
 
-def listed_columns() -> tuple[Column, ...]:
+def listed_columns() -> tuple[Column[ListedEndpoint], ...]:
     """Return the columns of endpoints across services."""
+    wide_columns: Sequence[Column[ListedEndpoint]] = _wide_columns(lambda row: row.endpoint)
     return (
-        Column("SERVICE", "service"),
-        Column("ENDPOINT", "address"),
-        Column("IN DNS", lambda row: "yes" if row["published"] else "no"),
-        Column(
-            "VERDICT",
-            _listed_verdict,
-            raw=lambda row: row["verdict"],
-        ),
-        Column("VOTES", votes_summary),
-        age_column("SINCE", "since_at"),
-        Column("NAME", "name", wide=True),
-        *_WIDE_COLUMNS,
+        Column("SERVICE", lambda row: row.service),
+        Column("ENDPOINT", lambda row: row.endpoint.address),
+        Column("IN DNS", lambda row: "yes" if row.endpoint.published else "no"),
+        Column("VERDICT", lambda row: _override_or_verdict(row.endpoint), raw=lambda row: row.endpoint.verdict),
+        Column("VOTES", lambda row: votes_summary(row.endpoint)),
+        age_column("SINCE", lambda row: row.endpoint.since_at),
+        field_column("NAME", lambda row: row.endpoint.name, wide=True),
+        *wide_columns,
     )
 
 

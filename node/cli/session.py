@@ -3,11 +3,11 @@
 import os
 import shlex
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from node.cli.client import Client
     from node.cli.watch import EventFollower
 
+T = TypeVar("T")
 TIMEOUT_S = 5.0
 
 
@@ -156,9 +157,11 @@ class Session:
         if typed.strip().rstrip(".").lower() != name.rstrip(".").lower():
             raise usage("the name does not match")
 
-    def show_list(self, path: str, columns: Sequence[Column], name: str) -> None:
-        """Show the items of a list; ``name`` is the key of their names. Raises ``Failure``."""
-        self.out.rows(list(self.client.items(path)), columns, lambda row: str(row[name]))
+    def show_list(
+        self, shape: type[T], path: str, columns: Sequence[Column[T]], name: Callable[[T], str]
+    ) -> None:
+        """Show the items of a list, which are structs of ``shape``; ``name`` is for ``-o name``. Raises ``Failure``."""
+        self.out.rows(list(self.client.read_items(shape, path)), columns, name)
 
     def follow_events(self) -> "EventFollower":
         """Return a new follower of committed events."""

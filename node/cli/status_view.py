@@ -2,14 +2,18 @@
 
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
 
-from node.cli.output import Column, Printer, age_column, or_dash, state_column
+from node.cli.decoding import decode
+from node.cli.output import Column, Printer, age_column, field_column, or_dash, state_column
 from node.cli.times import age_s, grouped
+from node.health.endpoint_texts import STATES, shown_state, words_of
+from node.responses.node_status import NodeStatus
+from node.responses.problems import StatusProblem
+from node.responses.push import TargetRow
+from node.responses.services import ServiceSummary
+from node.responses.status import ClusterStatus
 from node.util.text import format_duration, pluralize
-
-Json = Mapping[str, Any]
 
 NODE_STATES: dict[str, str] = {
     "ready": "● ready",
@@ -24,7 +28,6 @@ NODE_STATES: dict[str, str] = {
 }
 REPLICA_ROWS_MAX = 5
 """With more replicas, the status has one line for all of them."""
-VERDICTS = {"up": "●", "down": "✕", "undecided": "◐"}
 PUSH_STATES: dict[str, str] = {
     "synced": "● synced",
     "partial": "! partial",
@@ -38,187 +41,173 @@ _PUSH_ORDER = ("held", "failing", "paused", "behind", "synced")
 """The states of a push target, the worst first."""
 
 
-def _uptime(node: Json) -> str:
-    seconds = age_s(node.get("started_at"))
+def read_pushes(status: ClusterStatus) -> list[TargetRow]:
+    """Return the push targets of a status. Raises ``Failure``."""
+    return decode(list[TargetRow], status.pushes)
+
+
+def _uptime(node: NodeStatus) -> str:
+    seconds = age_s(node.started_at)
     return "-" if seconds is None else format_duration(seconds)
 
 
-def _lag(node: Json) -> str:
-    if node.get("role") == "leader":
+def _lag(node: NodeStatus) -> str:
+    if node.role == "leader":
         return "-"
-    away_s = age_s(node.get("since_at"))
-    text = or_dash(node.get("lag_entries"))
+    away_s = age_s(node.since_at)
+    text = or_dash(node.lag_entries)
     return text if away_s is None else f"{text} ({format_duration(away_s)})"
 
 
-def _role(row: Json) -> str:
+def _role(row: NodeStatus) -> str:
     """Return leader, follower or candidate, or the member role of a node that does not vote."""
-    member_role = row.get("member_role", "voter")
-    return or_dash(row.get("role")) if member_role == "voter" else str(member_role)
+    member_role = row.member_role
+    return or_dash(row.role) if member_role == "voter" else member_role
 
 
-def count_running(nodes: Iterable[Json]) -> int:
+def count_running(nodes: Iterable[NodeStatus]) -> int:
     """Count the nodes that are ready, answer without a leader, or are connected with an unknown status."""
-    return sum(node["state"] in ("ready", "outdated", "connected") for node in nodes)
+    return sum(node.state in ("ready", "outdated", "connected") for node in nodes)
 
 
-def split_replicas(nodes: Sequence[Json]) -> tuple[list[Json], list[Json]]:
+def split_replicas(nodes: Sequence[NodeStatus]) -> tuple[list[NodeStatus], list[NodeStatus]]:
     """Return the voters and learners, and the replicas."""
-    replicas = [node for node in nodes if node.get("member_role") == "replica"]
-    return [node for node in nodes if node.get("member_role") != "replica"], replicas
+    replicas = [node for node in nodes if node.member_role == "replica"]
+    return [node for node in nodes if node.member_role != "replica"], replicas
 
 
-def running_text(nodes: Sequence[Json]) -> str:
+def running_text(nodes: Sequence[NodeStatus]) -> str:
     """Return ``1 node``, ``3 of 3 nodes``, or ``3 of 3 nodes, 29 of 30 replicas``."""
     others, replicas = split_replicas(nodes)
     text = _running_share(others, "node")
     return f"{text}, {_running_share(replicas, 'replica')}" if replicas else text
 
 
-def _running_share(nodes: Sequence[Json], noun: str) -> str:
+def _running_share(nodes: Sequence[NodeStatus], noun: str) -> str:
     running, total = count_running(nodes), pluralize(len(nodes), noun)
     return total if running == len(nodes) == 1 else f"{running} of {total}"
 
 
-def _replica_summary(replicas: Sequence[Json]) -> str:
+def _replica_summary(replicas: Sequence[NodeStatus]) -> str:
     """Return ``30 replicas: ● 29 connected  ✕ 1 unreachable, largest lag 12``."""
-    counts = Counter(node["state"] for node in replicas)
+    counts = Counter[str](node.state for node in replicas)
     states = [text.replace(" ", f" {counts[state]} ") for state, text in NODE_STATES.items() if counts[state]]
-    lag = max((node["lag_entries"] for node in replicas if node["lag_entries"] is not None), default=None)
+    lag = max((node.lag_entries for node in replicas if node.lag_entries is not None), default=None)
     return f"{pluralize(len(replicas), 'replica')}: {'  '.join(states)}, largest lag {or_dash(lag)}"
 
 
-def _number(title: str, key: str) -> Column:
-    return Column(title, key, right=True, raw=lambda row: row.get(key))
+def _number(title: str, number: Callable[[NodeStatus], int | None]) -> Column[NodeStatus]:
+    return Column(title, lambda row: or_dash(number(row)), right=True, raw=number)
 
 
-def _milliseconds(title: str, key: str) -> Column:
-    def text(row: Json) -> str:
-        return "-" if row.get(key) is None else f"{row[key]} ms"
+def _milliseconds(title: str, duration_ms: Callable[[NodeStatus], float | None]) -> Column[NodeStatus]:
+    def text(row: NodeStatus) -> str:
+        return "-" if duration_ms(row) is None else f"{duration_ms(row)} ms"
 
-    return Column(title, text, right=True, raw=lambda row: row.get(key))
+    return Column(title, text, right=True, raw=duration_ms)
 
 
-def node_columns(own: str) -> tuple[Column, ...]:
+def node_columns(own: str) -> tuple[Column[NodeStatus], ...]:
     """Return the columns of the nodes; the node that answered, ``own``, gets a star."""
     return (
-        Column("NODE", lambda row: f"{row['name']} *" if row["name"] == own else row["name"]),
-        Column("SITE", "site"),
-        Column("ROLE", _role, raw=lambda row: row.get("role")),
-        state_column(NODE_STATES),
-        _number("TERM", "term"),
-        _number("COMMIT", "commit_index"),
-        _number("APPLIED", "applied_index"),
-        Column("LAG", _lag, right=True, raw=lambda row: row.get("lag_entries")),
-        Column("VERSION", "version"),
-        _milliseconds("RTT", "round_trip_ms"),
-        _milliseconds("TIMEOUT", "election_timeout_ms"),
-        Column("FORMAT", "reads_format", right=True, wide=True),
-        Column("UPTIME", _uptime, wide=True, raw=lambda row: row.get("started_at")),
-        Column("DIGEST", lambda row: or_dash(row.get("state_digest"))[:12], wide=True),
-        Column("DNS", "dns", wide=True),
-        Column("API", "api", wide=True),
-        Column("ERROR", "error", wide=True),
+        Column("NODE", lambda row: f"{row.name} *" if row.name == own else row.name),
+        field_column("SITE", lambda row: row.site),
+        Column("ROLE", _role, raw=lambda row: row.role),
+        state_column(NODE_STATES, lambda row: row.state),
+        _number("TERM", lambda row: row.term),
+        _number("COMMIT", lambda row: row.commit_index),
+        _number("APPLIED", lambda row: row.applied_index),
+        Column("LAG", _lag, right=True, raw=lambda row: row.lag_entries),
+        field_column("VERSION", lambda row: row.version),
+        _milliseconds("RTT", lambda row: row.round_trip_ms),
+        _milliseconds("TIMEOUT", lambda row: row.election_timeout_ms),
+        field_column("FORMAT", lambda row: row.reads_format, right=True, wide=True),
+        Column("UPTIME", _uptime, wide=True, raw=lambda row: row.started_at),
+        Column("DIGEST", lambda row: or_dash(row.state_digest)[:12], wide=True),
+        field_column("DNS", lambda row: row.dns, wide=True),
+        field_column("API", lambda row: row.api, wide=True),
+        field_column("ERROR", lambda row: row.error, wide=True),
     )
 
 
-def verdict_summary(service: Json) -> str:
+def verdict_summary(service: ServiceSummary) -> str:
     """Count the endpoints of a service by state: ``● 2 up  ✕ 1 down  ◌ 1 standby``."""
-    counts = Counter(_endpoint_state(service, endpoint) for endpoint in service["endpoints"])
-    order = (
-        "up",
-        "down",
-        "undecided",
-        "unresolved",
-        "standby",
-        "flapping",
-        "waiting",
-        "drained",
-        "forced up",
-        "forced down",
+    # An unresolved name keeps its last addresses for an hour, and the reason of its endpoint does not tell.
+    unresolved = {host.name for host in service.hosts if host.state == "unresolved"}
+    counts = Counter(
+        shown_state(
+            endpoint.verdict,
+            "unresolved" if endpoint.address in unresolved else endpoint.reason,
+            endpoint.override.kind if endpoint.override else None,
+        )
+        for endpoint in service.endpoints
     )
-    symbols = VERDICTS | {"unresolved": "✕", "forced up": "⚑", "forced down": "⚑"}
-    return "  ".join(f"{symbols.get(word, '◌')} {counts[word]} {word}" for word in order if counts[word])
+    # States of a newer node come last.
+    states = [state for state in dict.fromkeys((*STATES, *counts)) if counts[state]]
+    return "  ".join(f"{words_of(state).symbol} {counts[state]} {state}" for state in states)
 
 
-def _endpoint_state(service: Json, endpoint: Json) -> str:
-    override = endpoint.get("override")
-    if override:
-        return {"drain": "drained", "up": "forced up", "down": "forced down"}[override["kind"]]
-    if endpoint.get("reason") in ("flapping", "waiting"):
-        return str(endpoint["reason"])
-    if any(
-        host["name"] == endpoint["address"] and host["state"] == "unresolved"
-        for host in service.get("hosts", ())
-    ):
-        return "unresolved"
-    # The mode is not the only cause of standbys: a CNAME, a limit on addresses and weight 0 also leave endpoints out.
-    may_be_standby = service.get("mode") == "active-standby" or endpoint.get("reason") == "standby"
-    is_held_back = may_be_standby and not endpoint["published"]
-    return "standby" if endpoint["verdict"] == "up" and is_held_back else str(endpoint["verdict"])
-
-
-def in_dns(service: Json) -> str:
+def in_dns(service: ServiceSummary) -> str:
     """Return the number of published endpoints."""
-    text = f"{len(service['published'])} of {len(service['endpoints'])}"
-    maintenance = service.get("maintenance")
-    if maintenance and maintenance["active"]:
+    text = f"{len(service.published)} of {len(service.endpoints)}"
+    maintenance = service.maintenance
+    if maintenance and maintenance.active:
         return f"{text} (maintenance)"
-    return f"{text} (fail-open)" if service.get("fail_open") else text
+    return f"{text} (fail-open)" if service.fail_open else text
 
 
-def push_state(service: Json, pushes: Iterable[Json]) -> str:
+def push_state(service: ServiceSummary, pushes: Iterable[TargetRow]) -> str:
     """Return the worst push state of a service's records."""
     states = {
         _state_there(service, push)
         for push in pushes
         # A target without a list of zones gets all of them.
-        if service["zone"] in (push["zones"] or [service["zone"]])
+        if service.zone in (push.zones or [service.zone])
     }
     return next((word for word in _PUSH_ORDER if word in states), "idle")
 
 
-def _state_there(service: Json, push: Json) -> str:
+def _state_there(service: ServiceSummary, push: TargetRow) -> str:
     """Return the push state of a service on a target that may refuse some records."""
-    if push["state"] != "partial":
-        return str(push["state"])
+    if push.state != "partial":
+        return push.state
     # A failure without a type counts for every service.
-    refused = {failure["name"] if failure["type"] else service["fqdn"] for failure in push["failures"]}
-    return "failing" if service["fqdn"] in refused else "synced"
+    refused = {failure.name if failure.type else service.fqdn for failure in push.failures}
+    return "failing" if service.fqdn in refused else "synced"
 
 
-def service_columns(pushes: Iterable[Json]) -> tuple[Column, ...]:
+def service_columns(pushes: Iterable[TargetRow]) -> tuple[Column[ServiceSummary], ...]:
     """Return the columns of the services."""
     targets = list(pushes)
     return (
-        Column("SERVICE", "fqdn"),
-        Column("TYPE", lambda row: " ".join(row["types"]) or "-"),
+        field_column("SERVICE", lambda row: row.fqdn),
+        Column("TYPE", lambda row: " ".join(row.types) or "-"),
         Column("IN DNS", in_dns),
         Column("VERDICTS", lambda row: verdict_summary(row) or "-"),
         Column(
             "PUSH", lambda row: PUSH_STATES[push_state(row, targets)], raw=lambda row: push_state(row, targets)
         ),
-        age_column("CHANGED", "changed_at"),
-        Column("TTL", "ttl", right=True, wide=True),
-        Column("MODE", "mode", wide=True),
-        Column("ZONE", "zone", wide=True),
+        age_column("CHANGED", lambda row: row.changed_at),
+        field_column("TTL", lambda row: row.ttl, right=True, wide=True),
+        field_column("MODE", lambda row: row.mode, wide=True),
+        field_column("ZONE", lambda row: row.zone, wide=True),
     )
 
 
-def headline(status: Json) -> str:
+def headline(status: ClusterStatus) -> str:
     """Return the state of the cluster in one sentence."""
-    cluster, nodes = status["cluster"], running_text(status["nodes"])
-    if any(node["name"] == status["node"] and node["state"] == "halted" for node in status["nodes"]):
-        answers = "answers DNS queries from old data" if status["zones"] else "has no zones to answer from"
-        return f"This node ({status['node']}) has halted and {answers}."
-    if not status["quorum"]:
+    cluster, nodes = status.cluster, running_text(status.nodes)
+    if any(node.name == status.node and node.state == "halted" for node in status.nodes):
+        answers = "answers DNS queries from old data" if status.zones else "has no zones to answer from"
+        return f"This node ({status.node}) has halted and {answers}."
+    if not status.quorum:
         return f"Cluster {cluster} has no quorum and refuses changes: {nodes} running."
-    return f"Cluster {cluster} is {status['health']}: {nodes} running."
+    return f"Cluster {cluster} is {status.health}: {nodes} running."
 
 
-def problem_lines(problems: Iterable[Json], out: Printer) -> list[str]:
+def problem_lines(problems: Iterable[StatusProblem], out: Printer) -> list[str]:
     """Return the problems with their next commands, in the same line if the terminal is wide enough."""
-    rows = [(str(problem["text"]), out.commands(shlex.join(problem.get("next") or ()))) for problem in problems]
+    rows = [(problem.text, out.commands(shlex.join(problem.next))) for problem in problems]
     width_max = out.terminal.width
     width = max((len(text) for text, command in rows if command), default=0)
     longest = max((width + len(command) for _, command in rows), default=0) + len("#    -> ")
@@ -234,65 +223,65 @@ def problem_lines(problems: Iterable[Json], out: Printer) -> list[str]:
     return lines
 
 
-def show(status: Json, out: Printer, *, has_details: bool = True) -> None:
+def show(status: ClusterStatus, out: Printer, *, has_details: bool = True) -> None:
     """Print one sentence and the problems; the details are the tables of nodes and services."""
     out.heading(headline(status))
     if has_details:
         _show_details(status, out)
-    if status["problems"]:
+    if status.problems:
         out.line()
         out.heading("# Problems")
-        for line in problem_lines(status["problems"], out):
+        for line in problem_lines(status.problems, out):
             out.line(line)
 
 
-def _show_details(status: Json, out: Printer) -> None:
-    leader = f"Leader {status['leader']}" if status["leader"] else "No leader"
-    out.line(f"{leader}, term {status['term']}, commit index {grouped(status['commit_index'])}")
+def _show_details(status: ClusterStatus, out: Printer) -> None:
+    leader = f"Leader {status.leader}" if status.leader else "No leader"
+    out.line(f"{leader}, term {status.term}, commit index {grouped(status.commit_index)}")
     out.line()
-    others, replicas = split_replicas(status["nodes"])
+    others, replicas = split_replicas(status.nodes)
     if len(replicas) <= REPLICA_ROWS_MAX:
-        out.table(status["nodes"], node_columns(status["node"]))
+        out.table(status.nodes, node_columns(status.node))
     else:
-        own = [node for node in replicas if node["name"] == status["node"]]
-        out.table([*others, *own], node_columns(status["node"]))
+        own = [node for node in replicas if node.name == status.node]
+        out.table([*others, *own], node_columns(status.node))
         out.line(f"{_replica_summary(replicas)}  -> {out.commands('qdns node list')}")
-    if len(status["nodes"]) > 1:
-        out.line(f"* as seen by {status['node']}; --api URL asks another node")
-    if status["services"]:
+    if len(status.nodes) > 1:
+        out.line(f"* as seen by {status.node}; --api URL asks another node")
+    if status.services:
         out.line()
-        out.table(status["services"], service_columns(status["pushes"]))
+        out.table(status.services, service_columns(read_pushes(status)))
 
 
-def parts(status: Json) -> dict[str, str]:
+def parts(status: ClusterStatus) -> dict[str, str]:
     """Return the state of each object, to detect changes."""
-    states = {"cluster": f"{status['health']}  leader {status['leader'] or '-'}  term {status['term']}"}
-    for node in status["nodes"]:
-        states[f"node {node['name']}"] = NODE_STATES.get(node["state"], node["state"])
-    for service in status["services"]:
-        states[f"service {service['fqdn']}"] = f"{in_dns(service)} in DNS  {verdict_summary(service)}"
-    for push in status["pushes"]:
-        states[f"push {push['name']}"] = PUSH_STATES.get(push["state"], push["state"])
+    states = {"cluster": f"{status.health}  leader {status.leader or '-'}  term {status.term}"}
+    for node in status.nodes:
+        states[f"node {node.name}"] = NODE_STATES.get(node.state, node.state)
+    for service in status.services:
+        states[f"service {service.fqdn}"] = f"{in_dns(service)} in DNS  {verdict_summary(service)}"
+    for push in read_pushes(status):
+        states[f"push {push.name}"] = PUSH_STATES.get(push.state, push.state)
     return states
 
 
-def nagios(status: Json) -> tuple[str, int]:
+def nagios(status: ClusterStatus) -> tuple[str, int]:
     """Return the line of a monitoring plug-in with its performance data, and the plug-in's exit code."""
     words = {"healthy": ("OK", 0), "degraded": ("WARNING", 1), "critical": ("CRITICAL", 2)}
-    word, code = words.get(status["health"], ("UNKNOWN", 3))
-    nodes = status["nodes"]
+    word, code = words.get(status.health, ("UNKNOWN", 3))
+    nodes = status.nodes
     ready = count_running(nodes)
     endpoints = []
-    for service in status["services"]:
-        endpoints += service["endpoints"]
-    down = sum(endpoint["verdict"] == "down" for endpoint in endpoints)
-    behind = sum(push["state"] in ("partial", "behind", "failing", "held") for push in status["pushes"])
-    lag = max((node.get("lag_entries") or 0 for node in nodes), default=0)
-    summary = f"{status['cluster']} {status['health']}, leader {status['leader'] or 'none'}, {ready}/{len(nodes)} nodes"
-    first_problem = f", {status['problems'][0]['text']}" if status["problems"] else ""
+    for service in status.services:
+        endpoints += service.endpoints
+    down = sum(endpoint.verdict == "down" for endpoint in endpoints)
+    behind = sum(push.state in ("partial", "behind", "failing", "held") for push in read_pushes(status))
+    lag = max((node.lag_entries or 0 for node in nodes), default=0)
+    summary = f"{status.cluster} {status.health}, leader {status.leader or 'none'}, {ready}/{len(nodes)} nodes"
+    first_problem = f", {status.problems[0].text}" if status.problems else ""
     # The format of performance data is label=value;warning;critical;minimum;maximum.
     data = (
         f"nodes_ready={ready};;;0;{len(nodes)} endpoints_down={down};;;0;{len(endpoints)} "
-        f"pushes_behind={behind};;;0;{len(status['pushes'])} lag_entries={lag};;;0"
+        f"pushes_behind={behind};;;0;{len(status.pushes)} lag_entries={lag};;;0"
     )
     return f"QDNS {word} - {summary}{first_problem} | {data}".replace("\n", " "), code

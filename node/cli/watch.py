@@ -5,13 +5,14 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, TypeVar
 
 from node.cli.client import Client
 from node.cli.errors import ExitCode, Failure
 from node.cli.output import Printer
 from node.cli.times import clock, utc_now
 
+T = TypeVar("T")
 RECONNECT_S = 2.0
 SETTLE_S = 0.1
 """Seconds to wait after an event, so that a burst of events causes one refresh."""
@@ -60,9 +61,9 @@ _CLEAR_REST = "\x1b[K"
 def watch(
     out: Printer,
     interval_s: float,
-    fetch: Callable[[], Any],
-    show: Callable[[Any, Printer], None],
-    parts: Callable[[Any], Mapping[str, str]],
+    fetch: Callable[[], T],
+    show: Callable[[T, Printer], None],
+    parts: Callable[[T], Mapping[str, str]],
     events: "EventFollower | None" = None,
 ) -> None:
     """Show a value every ``interval_s`` and after each event, until interrupted. Unreachable nodes are retried."""

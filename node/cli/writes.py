@@ -5,9 +5,11 @@ write. In a dry run, the first write raises ``DryRunResult``, so the rest of the
 the node says whether ``qdns undo`` can reverse it; a command with another way back sets ``session.undo_command``.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable
 from functools import wraps
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -15,6 +17,10 @@ from node.cli.errors import DryRunResult, ExitCode
 from node.cli.options import client_options, setting_option
 from node.cli.output import Json, Printer
 from node.cli.session import Session
+
+if TYPE_CHECKING:
+    from node.responses.plans import DryRun, PlanChange
+
 
 CHANGES_SHOWN_MAX = 60
 _SIGNS = {"added": "+", "removed": "-", "changed": "~", "left": "!"}
@@ -48,25 +54,32 @@ def _as_write(function: Callable[..., Any]) -> Callable[..., Any]:
         try:
             return function(session, **values)
         except DryRunResult as result:
-            session.out.show(result.reply, _show_dry_run)
-            return ExitCode.DIFFERENT if result.reply["changed"] else ExitCode.DONE
+            return _report_dry_run(session, result.reply)
         finally:  # also after an error: a command can fail after its write, such as the transfer of a new zone
             _show_undo(session)
 
     return run
 
 
-def _show_dry_run(reply: Json, out: Printer) -> None:
-    if not reply["changed"]:
+def _report_dry_run(session: Session, reply: Json) -> ExitCode:
+    # Imported here, because --help does not need msgspec.
+    from node.cli.decoding import decode
+    from node.responses.plans import DryRun
+
+    dry_run = decode(DryRun, reply)
+    session.out.show(dry_run, _show_dry_run)
+    return ExitCode.DIFFERENT if dry_run.changed else ExitCode.DONE
+
+
+def _show_dry_run(reply: DryRun, out: Printer) -> None:
+    if not reply.changed:
         out.line("dry run: nothing would change")
         return
-    show_changes(out, reply["changes"])
-    if not reply["changes"]:
-        for event in reply["events"]:
-            out.line(f"  ~ {event['subject']}   {event['text'] or event['kind']}")
-    out.line(
-        "dry run: nothing was changed" + ("" if reply["can_undo"] else "; qdns undo could not reverse this")
-    )
+    show_changes(out, reply.changes)
+    if not reply.changes:
+        for event in reply.events:
+            out.line(f"  ~ {event.subject}   {event.text or event.kind}")
+    out.line("dry run: nothing was changed" + ("" if reply.can_undo else "; qdns undo could not reverse this"))
 
 
 def _show_undo(session: Session) -> None:
@@ -81,7 +94,7 @@ def _show_undo(session: Session) -> None:
         session.remark(line)
 
 
-def show_changes(out: Printer, changes: list[Json]) -> None:
+def show_changes(out: Printer, changes: list[PlanChange]) -> None:
     """Print the first changes of a plan or dry run."""
     for change in changes[:CHANGES_SHOWN_MAX]:
         out.line(change_line(change))
@@ -89,6 +102,6 @@ def show_changes(out: Printer, changes: list[Json]) -> None:
         out.line(f"  ... and {len(changes) - CHANGES_SHOWN_MAX} more")
 
 
-def change_line(change: Json) -> str:
+def change_line(change: PlanChange) -> str:
     """Return a difference on one line."""
-    return f"  {_SIGNS[change['change']]} {change['kind']} {change['name']}   {change['text']}".rstrip()
+    return f"  {_SIGNS.get(change.change, '?')} {change.kind} {change.name}   {change.text}".rstrip()

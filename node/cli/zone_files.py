@@ -4,14 +4,16 @@ import functools
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from node.cli.api_address import segment
+from node.cli.decoding import decode, decode_result
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.output import Json, report, write_stderr
 from node.cli.session import Session
+from node.responses.imports import ImportReport
 from node.util.progress import show_progress
 from node.util.text import pluralize
 
@@ -134,12 +136,13 @@ def import_text(session: Session, zone: str, path: Path, text: str) -> None:
         session.settings.yes and not session.settings.dry_run
     ):  # without a question the node reads the file only once
         reply = _put(session, zone, path, content, {})
+        imported = decode_result(ImportReport, reply)
         if session.out.is_for_people:
-            _show(session, zone, reply)
-        report(session.out, "imported", f"zone {zone}", reply, detail=pluralize(reply["records"], "record"))
+            _show(session, zone, imported)
+        report(session.out, "imported", f"zone {zone}", reply, detail=pluralize(imported.records, "record"))
         return
-    plan = _put(session, zone, path, content, {"dry_run": "true"})
-    changes = plan["rrsets_added"] + plan["rrsets_changed"] + plan["rrsets_removed"]
+    plan = decode(ImportReport, _put(session, zone, path, content, {"dry_run": "true"}))
+    changes = plan.rrsets_added + plan.rrsets_changed + plan.rrsets_removed
     is_for_people = session.out.is_for_people
     if is_for_people:
         _show(session, zone, plan)
@@ -149,12 +152,12 @@ def import_text(session: Session, zone: str, path: Path, text: str) -> None:
         if changes:
             raise click.exceptions.Exit(ExitCode.DIFFERENT)
         return
-    if changes or plan["is_new"]:
+    if changes or plan.is_new:
         _ask(zone)
     # With the serial of the preview, the node refuses the import if the zone has changed since.
-    condition = {} if plan["base_serial"] is None else {"if_serial": str(plan["base_serial"])}
+    condition = {} if plan.base_serial is None else {"if_serial": str(plan.base_serial)}
     reply = _put(session, zone, path, content, condition)
-    report(session.out, "imported", f"zone {zone}", reply, detail=pluralize(plan["records"], "record"))
+    report(session.out, "imported", f"zone {zone}", reply, detail=pluralize(plan.records, "record"))
 
 
 def _ask(zone: str) -> None:
@@ -167,20 +170,25 @@ def _ask(zone: str) -> None:
         raise usage(f"{zone} was not changed")
 
 
-def _show(session: Session, zone: str, plan: Json) -> None:
-    lines = plan["diff"]
+def describe_counts(plan: ImportReport) -> str:
+    """Return how many RRsets an import adds, changes and removes."""
+    return f"{plan.rrsets_added} added, {plan.rrsets_changed} changed, {plan.rrsets_removed} removed"
+
+
+def _show(session: Session, zone: str, plan: ImportReport) -> None:
+    lines = plan.diff
     for line in lines[:DIFF_SHOWN_MAX]:
         session.out.line(line)
-    if len(lines) > DIFF_SHOWN_MAX or plan["diff_is_cut"]:
+    if len(lines) > DIFF_SHOWN_MAX or plan.diff_is_cut:
         session.out.line(f"... and more: -o json shows {len(lines)} lines")
-    for finding in plan["findings"]:
+    for finding in plan.findings:
         session.out.line(f"# {finding}")
-    state = "new" if plan["is_new"] else f"serial {plan['base_serial']}"
-    counts = ", ".join(f"{plan[f'rrsets_{what}']} {what}" for what in ("added", "changed", "removed"))
-    session.out.line(f"{zone}   {state}   {pluralize(plan['records'], 'record')} in the file; RRsets: {counts}")
+    state = "new" if plan.is_new else f"serial {plan.base_serial}"
+    counts = describe_counts(plan)
+    session.out.line(f"{zone}   {state}   {pluralize(plan.records, 'record')} in the file; RRsets: {counts}")
 
 
-def _put(session: Session, zone: str, path: Path, content: bytes, params: dict[str, str]) -> dict[str, Any]:
+def _put(session: Session, zone: str, path: Path, content: bytes, params: dict[str, str]) -> Json:
     try:
         with show_progress(f"{'Comparing' if 'dry_run' in params else 'Importing'} {zone}") as progress:
             return session.client.upload(

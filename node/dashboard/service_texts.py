@@ -6,24 +6,11 @@ from math import floor
 from typing import NamedTuple
 
 from node.health.check import describe_check, write_check
+from node.health.endpoint_texts import STATES, describe_author, shown_state, words_of
 from node.health.service import Service
 from node.probe.history import Bar, uptime_percent
 from node.responses.services import EndpointRow
 from node.util.text import pluralize
-
-_BADGES = {
-    "up": ("Up", "ok"),
-    "undecided": ("Checking", ""),
-    "down": ("Down", "bad"),
-    "standby": ("Standby", "info"),
-    "flapping": ("Flapping", "warn"),
-    "waiting": ("On hold", "warn"),
-    "drained": ("Drained", "info"),
-    "forced up": ("Forced up", "warn"),
-    "forced down": ("Forced down", "warn"),
-    "unresolved": ("Unresolved", "bad"),
-}
-"""Text and tone for the ``Reason`` of an endpoint."""
 
 
 class EndpointSummary(NamedTuple):
@@ -38,20 +25,23 @@ class EndpointSummary(NamedTuple):
 
 def summarize_endpoint(endpoint: EndpointRow, *, is_checked: bool) -> EndpointSummary:
     """Return a summary such as "Down", "HTTP 503", since when, and "kept in DNS"."""
-    badge, tone = _BADGES.get(endpoint.reason) or _BADGES[endpoint.verdict]
+    state = shown_state(
+        endpoint.verdict, endpoint.reason, endpoint.override.kind if endpoint.override else None
+    )
+    _, badge, tone, _ = words_of(state)
     failures = [vote for vote in endpoint.votes if not vote.up]
     cause = Counter(vote.evidence for vote in failures).most_common(1)[0][0] if failures else ""
     if endpoint.override is not None:
         note = f"down: {cause}" if endpoint.verdict == "down" and cause else ""
-        by_whom = f"by {endpoint.override.author}" if endpoint.override.author else ""
+        by_whom = describe_author(endpoint.override.author, "").lstrip()
         return EndpointSummary(badge, tone, by_whom, endpoint.override.since_at, note)
-    if endpoint.reason == "unresolved":
+    if state == "unresolved":
         return EndpointSummary(badge, tone, "the name has no address", None, "")
     if not is_checked:
         return EndpointSummary("Not checked" if endpoint.published else badge, "", "", None, "")
     if endpoint.verdict == "down":
         note = "kept in DNS" if endpoint.published else ""
-        return EndpointSummary("Down", "bad", cause, endpoint.since_at, note)
+        return EndpointSummary(STATES["down"].badge, STATES["down"].tone, cause, endpoint.since_at, note)
     if failures:
         nodes = ", ".join(vote.node for vote in failures)
         return EndpointSummary(badge, tone, f"{cause} from {nodes} only", None, "")

@@ -5,30 +5,16 @@ The result depends on the verdicts alone, not on the order in which endpoints fa
 
 from collections.abc import Collection, Mapping
 from types import MappingProxyType
-from typing import Final, Literal
+from typing import Final
 
 import msgspec
 
 from node.health.flap_damping import Hold
 from node.health.hosts import pack_address
 from node.health.service import Endpoint, Override, Service, is_host_name
-from node.health.verdict import HealthVerdict
+from node.health.terms import HealthVerdict, Reason
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
-
-Reason = Literal[
-    "up",
-    "undecided",
-    "down",
-    "kept",
-    "standby",
-    "flapping",
-    "waiting",
-    "drained",
-    "forced up",
-    "forced down",
-    "unresolved",
-]
 
 SERVICE_TYPES = (A, AAAA, CNAME)
 """At the name of a service, all records of these types are its own."""

@@ -9,3 +9,21 @@ Mode = Literal["active-active", "active-standby"]
 
 
 HostStatus = Literal["resolved", "pending", "unresolved"]
+
+
+Reason = Literal[
+    "up",
+    "undecided",
+    "down",
+    "kept",
+    "standby",
+    "flapping",
+    "waiting",
+    "drained",
+    "forced up",
+    "forced down",
+    "unresolved",
+]
+
+
+HealthVerdict = Literal["up", "down", "undecided"]

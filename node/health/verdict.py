@@ -9,9 +9,8 @@ from typing import Literal, get_args
 
 import msgspec
 
+from node.health.terms import HealthVerdict
 from node.util.text import pluralize
-
-HealthVerdict = Literal["up", "down", "undecided"]
 
 
 def quorum(voters: int) -> int:
@@ -140,6 +139,16 @@ def evaluate_votes(
         return "down"
     # With fewer votes for down than the rule needs, one vote for up is enough. If all say down, the verdict stays.
     return "up" if down < len(counted) else last
+
+
+def is_verdict_kept(
+    rule: Rule, votes: Mapping[str, bool], voters: Mapping[str, str], verdict: str, *, is_push: bool
+) -> bool:
+    """Return whether a verdict only stays because the votes decide nothing. The arguments are those of ``evaluate_votes``."""
+    return (
+        verdict != "undecided"
+        and evaluate_votes(rule, votes, voters, "undecided", is_push=is_push) == "undecided"
+    )
 
 
 def _needed_voters(rule: Rule, voters: int) -> int:

@@ -20,6 +20,7 @@ import dns.tsig
 
 from node.cli.api_address import segment
 from node.cli.commands.node import dns_server, find_node
+from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import client_options
@@ -30,6 +31,9 @@ from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
 from node.migrate.sources.transfer import Address, iter_transfer, read_address, read_key, transfer_error
+from node.responses.services import ServiceKeys, ServiceRow
+from node.responses.status import ClusterStatus
+from node.responses.zones import ZoneRow
 from node.util.progress import show_progress
 from node.util.text import pluralize
 from node.zone.files.zone_file import open_text, parse
@@ -180,15 +184,15 @@ def compare(
     if address is None:
         raise usage(f"{server} is not a server address", "qdns compare 192.0.2.53")
     zone_names = zones or tuple(
-        row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"]
+        row.zone or "." for row in session.client.read_items(ZoneRow, "/v1/zones") if row.is_served
     )
     if not zone_names:
         hint = "import them first: qdns import SOURCE"
         raise Failure("the cluster has no zones to compare", ExitCode.NOT_FOUND, hint=hint)
-    status = session.client.get("/v1/status")
-    own = find_node(status, status["node"])
-    if not own.get("dns"):
-        raise Failure(f"{own['name']} does not answer DNS", ExitCode.NOT_FOUND, hint="set [dns] listen")
+    status = session.client.read(ClusterStatus, "/v1/status")
+    own = find_node(status, status.node)
+    if not own.dns:
+        raise Failure(f"{own.name} does not answer DNS", ExitCode.NOT_FOUND, hint="set [dns] listen")
     ours = read_address(dns_server(own))
     assert ours is not None
     other, node = _Server(address), _Server(ours)
@@ -240,11 +244,11 @@ def _type(text: str) -> int:
 
 def _read_variations(session: Session) -> Variations:
     variations = {}
-    for row in session.client.items("/v1/services"):
-        definition = row["definition"]
-        types = (CNAME,) if definition.get("answer") == "cname" else (A, AAAA)
-        variation = _Variation(definition.get("selection") == "weighted", types, definition.get("ttl_min", 0))
-        variations[dns.name.from_text(row["fqdn"])] = variation
+    for row in session.client.read_items(ServiceRow, "/v1/services"):
+        definition = decode(ServiceKeys, row.definition)
+        types = (CNAME,) if definition.answer == "cname" else (A, AAAA)
+        variation = _Variation(definition.selection == "weighted", types, definition.ttl_min)
+        variations[dns.name.from_text(row.fqdn)] = variation
     return variations
 
 

@@ -14,6 +14,7 @@ from node.cli.errors import ExitCode, Failure, usage
 from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
 from node.compat.etcd.keys import EtcdKey, EtcdProblem, key_text, read_key, read_value, srv_order_problem
+from node.responses.zones import ZoneRow
 from node.util.http_client import HttpError, Limits, fetch
 from node.zone.files.zone_file import format_zone_file, parse
 from node.zone.name import Name, from_text, iter_ancestors, to_text
@@ -142,7 +143,7 @@ def import_tree(session: Session, source: str, zone: str | None) -> None:
         tree = read_tree(_fetch(source))
     except (ValueError, RecursionError) as error:
         raise Failure(f"cannot import {source}: {error}", ExitCode.CONFIG) from None
-    existing = {from_text(row["zone"] or ".") for row in session.client.items("/v1/zones")}
+    existing = {from_text(row.zone or ".") for row in session.client.read_items(ZoneRow, "/v1/zones")}
     candidates = {*existing, *apexes(tree)}
     if zone:
         candidates.add(from_text(zone))

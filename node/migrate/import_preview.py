@@ -9,6 +9,7 @@ from node.cli.zone_files import FILE_BYTES_MAX
 from node.health.service import Service, service_problem
 from node.migrate.sources.providers import is_private_soa, is_provider_server
 from node.migrate.sources.source import RESTRICTED, SIGNED, Loss, Skipped, SourceZone
+from node.responses.imports import ImportReport
 from node.util import validation
 from node.zone.files.zone_file import (
     BadZoneFile,
@@ -52,7 +53,7 @@ class Preview:
     """What cannot be imported exactly, by zone."""
     refused: list[str] = field(default_factory=list)
     """The zones that are not imported because of their losses."""
-    rows: list[Json] = field(default_factory=list)
+    rows: list[ImportReport] = field(default_factory=list)
     commands: list[str] = field(default_factory=list)
     """The commands that load the networks of locations."""
     missing_maps: list[str] = field(default_factory=list)
@@ -66,7 +67,7 @@ class Preview:
     def refuse_zones_with_losses(self) -> None:
         self.refused += [zone for zone in self.files if zone in self.losses]
         self.files = {zone: text for zone, text in self.files.items() if zone not in self.losses}
-        self.rows = [row for row in self.rows if row["zone"] not in self.losses]
+        self.rows = [row for row in self.rows if row.zone not in self.losses]
 
 
 def read_zones(zones: Iterable[SourceZone | Skipped], nameservers: tuple[str, ...]) -> Preview:

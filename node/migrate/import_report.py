@@ -1,12 +1,14 @@
 """Prints the preview of ``qdns import``."""
 
+from collections.abc import Sequence
 from dataclasses import asdict
 
-from node.cli.output import Column, Json
+from node.cli.output import Column, Json, field_column
 from node.cli.session import Session
 from node.cli.times import grouped
-from node.cli.zone_files import DIFF_SHOWN_MAX
+from node.cli.zone_files import DIFF_SHOWN_MAX, describe_counts
 from node.migrate.import_preview import Preview
+from node.responses.imports import ImportReport
 from node.util.text import pluralize
 
 ZONES_SHOWN_MAX = 20
@@ -17,24 +19,23 @@ _RELOAD_MAPS = "the cluster has these maps; load them again if the locations hav
 _DATABASES = "replace the .mmdb files with your own; a city database also works for countries"
 
 
-def change_of(row: Json) -> str:
-    if row["is_new"]:
+def change_of(row: ImportReport) -> str:
+    if row.is_new:
         return "new"
-    changes = sum(row[f"rrsets_{what}"] for what in ("added", "changed", "removed"))
-    return "changed" if changes or row["service_diff"] else "unchanged"
+    changes = row.rrsets_added + row.rrsets_changed + row.rrsets_removed
+    return "changed" if changes or row.service_diff else "unchanged"
 
 
-def _details(row: Json) -> str:
+def _details(row: ImportReport) -> str:
     if change_of(row) != "changed":
         return ""
-    counts = (f"{row[f'rrsets_{what}']} {what}" for what in ("added", "changed", "removed"))
-    return f"RRsets: {', '.join(counts)}"
+    return f"RRsets: {describe_counts(row)}"
 
 
-COLUMNS = (
-    Column("ZONE", "zone"),
+COLUMNS: Sequence[Column[ImportReport]] = (
+    field_column("ZONE", lambda row: row.zone),
     Column("CHANGE", change_of),
-    Column("RECORDS", "records", right=True),
+    field_column("RECORDS", lambda row: row.records, right=True),
     Column("DETAILS", _details),
 )
 
@@ -52,7 +53,7 @@ def show_preview(session: Session, preview: Preview) -> None:
         out.table(rows, COLUMNS)
     lines = []
     for row in preview.rows:
-        lines += [f"{row['zone']}: {line}" for line in (*row["service_diff"], *row["diff"])]
+        lines += [f"{row.zone}: {line}" for line in (*(row.service_diff or ()), *row.diff)]
     for line in lines[:DIFF_SHOWN_MAX]:
         out.line(f"  {line}")
     if len(lines) > DIFF_SHOWN_MAX:
@@ -73,7 +74,7 @@ def show_preview(session: Session, preview: Preview) -> None:
     _show_losses(session, preview)
     changes = [change_of(row) for row in preview.rows]
     counts = [f"{changes.count(what)} {what}" for what in ("new", "changed", "unchanged") if what in changes]
-    records = sum(row["records"] for row in preview.rows)
+    records = sum(row.records for row in preview.rows)
     if preview.refused:
         counts.append(f"{len(preview.refused)} refused")
     if skipped:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from node.cli.decoding import decode, decode_result
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.output import Json
@@ -19,6 +20,11 @@ from node.migrate.sources import detect, geography
 from node.migrate.sources.route53_checks import read_health_checks
 from node.migrate.sources.source import SIGNED, Loss, Skipped, SourceOptions, plain_name
 from node.migrate.sources.transfer import read_address
+from node.responses.classes import ClassMapRow, ClassRow
+from node.responses.dnssec import SignedZone
+from node.responses.imports import ImportReports
+from node.responses.writes import MissingAddresses
+from node.responses.zones import ZoneRow
 from node.util.progress import show_progress
 from node.util.text import pluralize
 from node.zone.name import BadName, from_text
@@ -97,7 +103,7 @@ def import_(
     _add_needed_maps(session, preview)
     show_preview(session, preview)
     changed = [row for row in preview.rows if change_of(row) != "unchanged"]
-    missing: list[Json] = []
+    missing: list[MissingAddresses] = []
     if preview.rows and not session.settings.dry_run:
         if changed and not session.settings.yes:
             _confirm(len(changed))
@@ -118,7 +124,9 @@ def _choose_zones(session: Session, source: str, zones: tuple[str, ...]) -> tupl
     """Return the zones to read; none for all. A server cannot list its zones, so it is asked for the cluster's."""
     if zones or not read_address(source) or Path(source).exists():
         return tuple(map(plain_name, zones))
-    return tuple(row["zone"] or "." for row in session.client.items("/v1/zones") if row["kind"] == "primary")
+    return tuple(
+        row.zone or "." for row in session.client.read_items(ZoneRow, "/v1/zones") if row.kind == "primary"
+    )
 
 
 def _check_nameservers(nameservers: tuple[str, ...]) -> None:
@@ -143,8 +151,8 @@ def _add_missing_zones(preview: Preview, zones: tuple[str, ...]) -> None:
             preview.skipped.append(Skipped(zone, "it is not in the source"))
 
 
-def _raise_if_lookups_failed(missing: list[Json]) -> None:
-    names = {row["fqdn"] for row in missing if row["is_failure"]}
+def _raise_if_lookups_failed(missing: list[MissingAddresses]) -> None:
+    names = {row.fqdn for row in missing if row.is_failure}
     if names:
         raise Failure(
             f"the zones are imported, but lookups failed for {pluralize(len(names), 'name')}: do not switch yet",
@@ -172,10 +180,10 @@ def _compare(session: Session, preview: Preview, *, accept_loss: bool) -> None:
     while preview.files:
         zone_count = len(preview.files)
         reply = _send(session, preview, {"dry_run": "true"}, None)
-        preview.rows = reply["zones"]
-        for zone, reason in reply["refused"].items():
+        preview.rows = reply.zones
+        for zone, reason in reply.refused.items():
             preview.skipped.append(Skipped(zone, reason))
-        preview.files = {row["zone"]: preview.files[row["zone"]] for row in preview.rows}
+        preview.files = {row.zone: preview.files[row.zone] for row in preview.rows}
         if not accept_loss:
             _add_conflicts(preview)
             preview.refuse_zones_with_losses()
@@ -191,22 +199,22 @@ def _compare(session: Session, preview: Preview, *, accept_loss: bool) -> None:
 def _add_conflicts(preview: Preview) -> None:
 
     for row in preview.rows:
-        if row["shadowed"]:
-            add_shadowed(preview, row["zone"], row["shadowed"])
-        for conflict in row["conflicts"]:
-            preview.losses.setdefault(row["zone"], []).append(Loss(_CONFLICT, "the cluster", conflict))
+        if row.shadowed:
+            add_shadowed(preview, row.zone, row.shadowed)
+        for conflict in row.conflicts or ():
+            preview.losses.setdefault(row.zone, []).append(Loss(_CONFLICT, "the cluster", conflict))
 
 
 def _add_findings(session: Session, preview: Preview) -> None:
 
     for row in preview.rows:
-        for finding in row["findings"]:
+        for finding in row.findings:
             # Without its names, a finding is a kind: "warning: CNAME: NAME does not exist". Its owner is listed behind it.
-            subject = next(iter(_FULL_NAME.findall(finding)), row["zone"])
+            subject = next(iter(_FULL_NAME.findall(finding)), row.zone)
             kind = _FULL_NAME.sub("NAME", finding.replace(f": {subject} ", ": ", 1))
             preview.add_note(subject.removesuffix(".") or ".", kind)
     if preview.rows and SIGNED in preview.notes:
-        moved = {row["zone"] for row in session.client.items("/v1/dnssec")}
+        moved = {row.zone for row in session.client.read_items(SignedZone, "/v1/dnssec")}
         signed = [zone for zone in preview.notes.pop(SIGNED) if plain_name(zone) not in moved]
         if signed:  # first, because it matters most
             preview.notes = {SIGNED: signed} | preview.notes
@@ -215,7 +223,7 @@ def _add_findings(session: Session, preview: Preview) -> None:
 def _add_routing_advice(preview: Preview) -> None:
     """Add what the operator must do for the services of the zones that are imported."""
     for row in preview.rows:
-        for service in preview.sources[row["zone"]].services:
+        for service in preview.sources[row.zone].services:
             check = service.table["healthcheck"]
             if check != "none":
                 preview.add_note(service.table["fqdn"], _FIREWALLS)
@@ -228,44 +236,44 @@ def _add_needed_maps(session: Session, preview: Preview) -> None:
     class_names: set[str] = set()
     needed_maps: dict[str, geography.NeededMap] = {}
     for row in preview.rows:
-        zone = preview.sources[row["zone"]]
+        zone = preview.sources[row.zone]
         class_names.update(table["name"] for table in zone.classes)
         needed_maps |= {needed.name: needed for needed in zone.needed_maps}
     if geography.ELSEWHERE in class_names:
         # The commands replace the maps, which must still have the locations of earlier imports.
-        for row in session.client.items("/v1/classes"):
-            if geography.ELSEWHERE in row["sites"]:
-                class_names.add(row["name"])
+        for client_class in session.client.read_items(ClassRow, "/v1/classes"):
+            if geography.ELSEWHERE in client_class.sites:
+                class_names.add(client_class.name)
         needed_maps |= {needed.name: needed for needed in geography.iter_needed_maps(class_names)}
     if not needed_maps:
         return
-    loaded_classes = {row["name"]: row["classes"] for row in session.client.items("/v1/class-maps")}
+    loaded_classes = {row.name: row.classes for row in session.client.read_items(ClassMapRow, "/v1/class-maps")}
     for name, needed in needed_maps.items():
         preview.commands += needed.commands
         if not needed.classes.issubset(loaded_classes.get(name, ())):
             preview.missing_maps.append(name)
 
 
-def _commit(session: Session, preview: Preview, changed_count: int) -> list[Json]:
+def _commit(session: Session, preview: Preview, changed_count: int) -> list[MissingAddresses]:
     """Import the zones of the preview, and return the names that lack addresses. Raises ``Failure``."""
     conditions = {}
     for row in preview.rows:
-        zone = preview.sources[row["zone"]]
+        zone = preview.sources[row.zone]
         # With host names, a repeated import reports those without addresses. With classes, the zone would
         # otherwise count as another user of them, and so as a conflict.
-        is_always_sent = zone.services or zone.classes or " IN ALIAS " in preview.files[row["zone"]]
+        is_always_sent = zone.services or zone.classes or " IN ALIAS " in preview.files[row.zone]
         if is_always_sent or change_of(row) != "unchanged":
             # The node refuses the import if a zone has changed since the preview, or has a new conflict.
-            accepted = row["conflicts"] + row["shadowed"]
-            conditions[row["zone"]] = {"if_serial": row["base_serial"], "accepted_conflicts": accepted}
+            accepted = [*(row.conflicts or ()), *(row.shadowed or ())]
+            conditions[row.zone] = {"if_serial": row.base_serial, "accepted_conflicts": accepted}
     if not conditions:
         return []
     reply = _send(session, preview, {}, conditions)
-    if reply["changed"] and session.out.is_for_people:
+    if reply.changed and session.out.is_for_people:
         session.out.line(f"{pluralize(changed_count, 'zone')} imported")
-    missing: list[Json] = reply["missing_addresses"]
+    missing = reply.missing_addresses
     if missing:
-        lines = "".join(f"\n  {row['fqdn']}: {row['text']}" for row in missing)
+        lines = "".join(f"\n  {row.fqdn}: {row.text}" for row in missing)
         session.warnings.append(f"these names have no addresses; compare them with the old server:{lines}")
     return missing
 
@@ -275,7 +283,7 @@ def _send(
     preview: Preview,
     params: dict[str, str],
     conditions: dict[str, Json] | None,
-) -> Json:
+) -> ImportReports:
     """Send the zone files; with ``conditions`` only those zones, each with these fields. Raises ``Failure``."""
     lines = []
     for zone, text in preview.files.items():
@@ -288,9 +296,10 @@ def _send(
     content = b"".join(lines)
     activity = "Comparing" if conditions is None else "Importing"
     with show_progress(f"{activity} {pluralize(len(lines), 'zone')}") as progress:
-        return session.client.upload(
+        reply = session.client.upload(
             "/v1/zone-files", content, "application/jsonl", params=params, sent=progress.add_bytes
         )
+    return decode(ImportReports, reply) if conditions is None else decode_result(ImportReports, reply)
 
 
 def _confirm(count: int) -> None:

@@ -47,3 +47,11 @@ class ClassStatus(Struct):
 
     maps: list[str]
     rrsets: int
+
+
+class ClassRow(ClassStatus):
+    """A client class with those keys of its definition that ``qdns`` reads."""
+
+    name: str
+    networks: list[str]
+    sites: list[str]

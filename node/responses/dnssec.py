@@ -2,22 +2,18 @@
 
 from typing import Annotated, Literal
 
-import msgspec
 from msgspec import Struct
 
 from node.responses.field_types import Index, Timestamp, doc
 from node.responses.writes import Written
 from node.state.terms import SigningStep
-from node.zone.dnssec.key_algorithms import BY_NUMBER
 
 
 class DnssecKey(Struct):
     """A key of a signed zone."""
 
     tag: int
-    algorithm: Annotated[
-        str, msgspec.Meta(extra_json_schema={"enum": [algorithm.name for algorithm in BY_NUMBER.values()]})
-    ]
+    algorithm: str
     bits: int
     role: Annotated[Literal["csk", "ksk", "zsk"], doc("csk signs everything; ksk and zsk are an imported pair")]
     dnskey: str

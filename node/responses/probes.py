@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 from msgspec import Struct
 
-from node.health.verdict import HealthVerdict
+from node.health.terms import HealthVerdict
 from node.responses.field_types import Index, doc
 
 

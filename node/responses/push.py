@@ -45,6 +45,21 @@ class TargetStatus(msgspec.Struct):
     attempts: list[Attempt]
 
 
+class TargetRow(TargetStatus):
+    """A push target with those keys of its definition that ``qdns`` reads."""
+
+    type: str
+    server: str
+    url: str
+    zones: list[str]
+    records: str
+    apex_ns: bool
+    fence: bool
+    ownership: str
+    max_withdrawal: int | str
+    index: Index
+
+
 class Records(msgspec.Struct):
     """The records of one name and type on a push target."""
 

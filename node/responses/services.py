@@ -4,8 +4,7 @@ from typing import Annotated, Any
 
 from msgspec import Struct
 
-from node.health.terms import HostStatus, Mode, OverrideKind
-from node.health.verdict import HealthVerdict
+from node.health.terms import HealthVerdict, HostStatus, Mode, OverrideKind
 from node.responses.field_types import Index, Timestamp, doc, reference
 
 
@@ -127,3 +126,33 @@ class ServiceRow(ServiceSummary):
     definition: Annotated[dict[str, Any], reference("ServiceSpec")]
     check_text: Annotated[str, doc("the health check in one line")]
     index: Index
+
+
+class FlapLimitKeys(Struct):
+    """The key ``flap_limit`` of a definition."""
+
+    changes: int
+    per: str
+    hold: str
+
+
+class ServiceKeys(Struct):
+    """Those keys of ``ServiceRow.definition`` that ``qdns`` reads, as operators write them."""
+
+    interval: str
+    timeout: str
+    rise: int
+    fall: int
+    rule: int | str
+    min_voters: int
+    fail_open: int | str
+    flap_limit: FlapLimitKeys | bool
+    failback: str
+    prefer: str
+    selection: str
+    when_down: str
+    fallback: list[str]
+    separate_families: bool
+    family: str
+    answer: str
+    ttl_min: int

@@ -5,12 +5,21 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from node.health.endpoint_texts import (
+    OVERRIDE_TEXTS,
+    PREFERENCE_TEXTS,
+    SELECTION_TEXTS,
+    STATES,
+    VERDICT_KEPT,
+    describe_author,
+    describe_hold,
+)
 from node.health.fail_open import write_fail_open
-from node.health.selection import Reason, Selection, family_service, split_families
+from node.health.selection import Selection, family_service, split_families
 from node.health.service import Endpoint, Maintenance, Override, Service, alias_target
-from node.health.verdict import evaluate_votes
+from node.health.terms import Reason
+from node.health.verdict import is_verdict_kept
 from node.state.apply.health_evaluation import ISOLATED, current_selection
-from node.state.apply.overrides import OVERRIDE_TEXTS
 from node.state.host_explanation import describe_host, describe_report, is_outvoted
 from node.state.model.command import Member
 from node.state.model.command_types import RecordFailure
@@ -31,14 +40,6 @@ from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 _LATEST_MS = 253_402_300_799_000
 """The end of the year 9999, the last time that has a text."""
 _NAMES_MAX = 100
-_SELECTIONS = {
-    "weighted": "one endpoint, chosen at random by weight",
-    "sticky": "one endpoint, the same for all clients of a network",
-}
-_PREFERENCES = {
-    "site": "the answering node's site",
-    "nearest": "the first healthy site of the client's class",
-}
 
 
 class Line(msgspec.Struct, frozen=True):
@@ -96,7 +97,7 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     for endpoint in service_state.service.endpoints:
         published = endpoint.address in service_state.published
         reason = reasons[endpoint.address]
-        why = "DNS is frozen during maintenance" if _is_maintained(service_state) else _HEADLINES[reason]
+        why = "DNS is frozen during maintenance" if _is_maintained(service_state) else STATES[reason].why
         lines = (
             Line(0, f"{endpoint.address} is {'' if published else 'not '}published: {why}"),
             *_host_lines(state, service_state, endpoint.address),
@@ -156,21 +157,6 @@ def _is_maintained(service_state: ServiceState) -> bool:
     return service_state.maintenance is not None and service_state.maintenance.active
 
 
-_HEADLINES: Mapping[Reason, str] = {
-    "up": "it is up",
-    "undecided": "it is undecided",
-    "down": "it is down",
-    "kept": "it is down, but stays published",
-    "standby": "other endpoints come first",
-    "flapping": "its verdict changed too often",
-    "waiting": "it is up again, but on hold",
-    "drained": "it is drained",
-    "forced up": "it is forced up",
-    "forced down": "it is forced down",
-    "unresolved": "it has no address",
-}
-
-
 def _host_lines(state: State, service_state: ServiceState, name: str) -> Iterator[Line]:
     """Explain the addresses of an endpoint or fallback if it is a host name."""
     host = service_state.hosts.get(name)
@@ -213,10 +199,8 @@ def _operator_lines(service_state: ServiceState, address: str) -> Iterator[Line]
 
 def _decision_text(decision: Override | Maintenance) -> str:
     """Write who decided it, why, and until when."""
-    author = f" by {decision.author}" if decision.author else ""
-    reason = f": {decision.reason}" if decision.reason else ""
     until = format_time(decision.until_ms) if decision.until_ms else "an operator ends it"
-    return f"{author}{reason}, until {until}"
+    return f"{describe_author(decision.author, decision.reason)}, until {until}"
 
 
 # --- votes ----------------------------------------------------------------------------------------
@@ -272,8 +256,8 @@ def _verdict_lines(
         evidence = f"  {vote.evidence}" if vote.evidence else ""
         yield Line(2, f"{vote_text}{evidence}, {_since(vote.at_ms)}")
     sites = {voter.name: voter.site for voter in voters}
-    if endpoint_state.verdict != "undecided" and _decides_nothing(service, ups, sites):
-        yield Line(2, "too few votes for a change: the last verdict stays")
+    if is_verdict_kept(service.rule, ups, sites, endpoint_state.verdict, is_push=service.check.kind == "push"):
+        yield Line(2, VERDICT_KEPT)
 
 
 def _summarize_votes(up: int, down: int, voter_count: int) -> str:
@@ -298,11 +282,6 @@ def _why_silent(missing: MissingVote | None, cleared: Event | None) -> str:
     return ""
 
 
-def _decides_nothing(service: Service, votes: Mapping[str, bool], sites: Mapping[str, str]) -> bool:
-    is_push = service.check.kind == "push"
-    return evaluate_votes(service.rule, votes, sites, "undecided", is_push=is_push) == "undecided"
-
-
 def _rule_text(service: Service) -> str:
     rule = service.rule
     least = f", with at least {pluralize(rule.min_voters, 'vote')}" if rule.min_voters else ""
@@ -323,11 +302,13 @@ def _hold_lines(service: Service, endpoint_state: EndpointState) -> Iterator[Lin
     if hold.kind == "flapping" and limit is not None:
         until = until if hold.until_ms else f"for {limit.hold_ms / 1000:g} s"
         why = f"its verdict changed {limit.changes} times within {limit.per_ms / 1000:g} s"
-        yield Line(1, f"held {until}, longer if it changes again: {why} ({_since(hold.at_ms)})")
+        yield Line(
+            1, f"{describe_hold(hold.kind, until)}, longer if it changes again: {why} ({_since(hold.at_ms)})"
+        )
         return
     if not hold.until_ms and service.failback.kind == "after":
         until = f"for {service.failback.after_ms / 1000:g} s"
-    yield Line(1, f"up again {_since(hold.at_ms)}, waits {until}")
+    yield Line(1, f"up again {_since(hold.at_ms)}, {describe_hold('failback', until)}")
 
 
 # --- from verdicts to records ---------------------------------------------------------------------
@@ -431,10 +412,10 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         else:
             yield Line(0, f"push target {name} does not have it yet")
     if service_state.service.prefer != "none":
-        site = _PREFERENCES[service_state.service.prefer]
-        yield Line(0, f"answers come from the endpoints at {site}, or else from all published ones")
+        preferred = PREFERENCE_TEXTS[service_state.service.prefer]
+        yield Line(0, f"answers come from {preferred}, or else from all published ones")
     if service_state.service.selection != "all":
-        yield Line(0, f"each answer contains {_SELECTIONS[service_state.service.selection]}")
+        yield Line(0, f"each answer contains {SELECTION_TEXTS[service_state.service.selection]}")
     if service_state.service.ttl_min:
         yield Line(0, _ttl_text(service_state))
     yield Line(

@@ -16,6 +16,7 @@ from node.api.http.routes import KEY_CHARACTERS_MAX, ROUTES, Route
 from node.api.http.spec_rows import SPEC_IN_ROW
 from node.state.all_kinds import KINDS
 from node.util.fields import Spec, json_schemas, keys_of
+from node.zone.dnssec.key_algorithms import BY_NUMBER
 
 Schema = dict[str, Any]
 _REFERENCE = "#/components/schemas/{name}"
@@ -108,6 +109,10 @@ def describe(version: str) -> Schema:
         schemas |= _spec_schemas(spec)
     for row, spec in SPEC_IN_ROW.items():
         schemas[row.__name__]["properties"] |= schemas[f"{spec.__name__}Spec"]["properties"]
+    # The struct cannot list them: importing the algorithms would slow down the start of ``qdns dnssec``.
+    schemas["DnssecKey"]["properties"]["algorithm"]["enum"] = [
+        algorithm.name for algorithm in BY_NUMBER.values()
+    ]
     for kind in KINDS.values():
         if kind.force_put:
             force = {"type": "boolean", "default": False, "description": kind.force_put}

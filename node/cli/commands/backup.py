@@ -24,6 +24,7 @@ from node.cli.options import client_options, output_options
 from node.cli.output import Printer, size
 from node.cli.session import Session
 from node.cli.times import grouped
+from node.responses.status import ClusterStatus
 from node.util.progress import show_progress
 
 if TYPE_CHECKING:
@@ -180,13 +181,13 @@ def backup_fetch(session: Session, node: str | None, *, stale: bool) -> Fetch:
 def _api_url(session: Session, node: str) -> str:
     from node.cli.commands.node import find_node
 
-    row = find_node(session.client.get("/v1/status"), node)
-    if row["member_role"] == "replica":  # it announces any URL that it likes, and would get the token there
+    row = find_node(session.client.read(ClusterStatus, "/v1/status"), node)
+    if row.member_role == "replica":  # it announces any URL that it likes, and would get the token there
         raise usage(f"{node} is a replica", "choose a voter, or run this on its machine without --node")
-    url = row.get("api")
+    url = row.api
     if not url:
         raise usage(f"the API address of {node} is unknown", "use --api URL")
-    return str(url)
+    return url
 
 
 def show(out: Printer, name: str, header: "BackupHeader", survey: "SnapshotSummary", size_bytes: int) -> None:

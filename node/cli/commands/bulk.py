@@ -1,6 +1,9 @@
 """The commands of ``qdns record`` that change many records at once, and ``qdns undo``."""
 
+from __future__ import annotations
+
 import sys
+from typing import TYPE_CHECKING
 
 import click
 
@@ -11,6 +14,10 @@ from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.writes import CHANGES_SHOWN_MAX, change_line, show_changes, write_options
 from node.util.text import pluralize
+
+if TYPE_CHECKING:
+    from node.responses.plans import PlanRow
+
 
 _zone_option = click.option(
     "--zone", default="", metavar="ZONE", shell_complete=complete_zones, help="Only this zone (all zones)."
@@ -88,24 +95,32 @@ def undo(session: Session, indexes: tuple[int, ...]) -> int:
 
 def _undo(session: Session, index: int) -> int:
     path = f"/v1/audit/{index}/undo"
-    plan = session.client.get(path)
-    left = [change_line(change).strip() for change in plan["changes"] if change["change"] == "left"]
-    if left and len(left) == len(plan["changes"]):
+    plan = _decode_plan(session.client.get(path))
+    left = [change_line(change).strip() for change in plan.changes if change.change == "left"]
+    if left and len(left) == len(plan.changes):
         raise Failure(f"change {index} cannot be undone", ExitCode.CONFLICT, facts=left[:CHANGES_SHOWN_MAX])
     return _make_changes(session, plan, path, {})
 
 
 def _change(session: Session, body: Json) -> int:
-    plan = session.client.preview("POST", "/v1/records/plan", body)
+    plan = _decode_plan(session.client.preview("POST", "/v1/records/plan", body))
     return _make_changes(session, plan, "/v1/records/apply", body)
 
 
-def _make_changes(session: Session, plan: Json, path: str, body: Json) -> int:
+def _decode_plan(sent: Json) -> PlanRow:
+    # Imported here, because --help does not need msgspec.
+    from node.cli.decoding import decode
+    from node.responses.plans import PlanRow
+
+    return decode(PlanRow, sent)
+
+
+def _make_changes(session: Session, plan: PlanRow, path: str, body: Json) -> int:
     """Show a plan, ask for confirmation, and make its changes. Raises ``Failure``."""
     out = session.out
-    count = len(plan["changes"]) - plan["counts"]["left"]
+    count = len(plan.changes) - plan.counts.left
     if out.is_for_people:
-        show_changes(out, plan["changes"])
+        show_changes(out, plan.changes)
         out.line(f"{pluralize(count, 'change')} to apply" if count else "no changes")
     elif session.settings.dry_run or not count:
         out.document(plan)
@@ -114,7 +129,7 @@ def _make_changes(session: Session, plan: Json, path: str, body: Json) -> int:
     if not session.settings.yes:
         _confirm(count)
     # "plan" identifies the changes that were shown. The node refuses the write if they would differ now.
-    reply = session.client.write("POST", path, body | {"plan": plan["plan"]})
+    reply = session.client.write("POST", path, body | {"plan": plan.plan})
     out.result(reply, f"{pluralize(count, 'change')} applied")
     return ExitCode.DONE
 

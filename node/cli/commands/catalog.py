@@ -4,19 +4,24 @@ import base64
 import re
 import shlex
 import zlib
+from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import click
 
 from node.cli.api_address import segment
+from node.cli.decoding import as_sent
 from node.cli.errors import usage
 from node.cli.kind_commands import changed_spec, command_group, object_path
 from node.cli.options import client_options, complete_zones
-from node.cli.output import Column, Json, Printer, report, write_stderr
+from node.cli.output import Column, Json, Printer, field_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
 from node.cli.writes import write_options
+from node.responses.secondaries import CatalogRow
+from node.responses.status import ClusterStatus
+from node.responses.zones import ZoneRow
 from node.state.apply.catalogs import CATALOG
 from node.util.addresses import is_any, is_loopback, join, parse_endpoint
 from node.util.text import pluralize
@@ -28,26 +33,26 @@ DIRECTORIES = {
     "nsd": "/var/lib/nsd",
     "powerdns": "/var/lib/powerdns",
 }
-COLUMNS = (
-    Column("CATALOG", "name"),
-    Column("SERIAL", "serial", right=True),
-    Column("MEMBERS", lambda row: len(row["members"]), right=True),
-    Column("ZONES", "zones"),
-    Column("SECONDARIES", "secondaries", flexible=True),
+COLUMNS: Sequence[Column[CatalogRow]] = (
+    field_column("CATALOG", lambda row: row.name),
+    field_column("SERIAL", lambda row: row.serial, right=True),
+    Column("MEMBERS", lambda row: len(row.members), right=True),
+    field_column("ZONES", lambda row: row.zones),
+    field_column("SECONDARIES", lambda row: row.secondaries, flexible=True),
 )
 _ABOUT = """Manage catalog zones for secondaries.
 
 A catalog lists zones (RFC 9432). Secondaries that follow it add and delete these zones automatically."""
 
 
-def _show(row: Json, out: Printer) -> None:
-    out.heading(f"{row['name']}   serial {row['serial']}   {pluralize(len(row['members']), 'member')}")
-    first, *others = row["members"] or ["none: no zone matches the patterns"]
+def _show(row: CatalogRow, out: Printer) -> None:
+    out.heading(f"{row.name}   serial {row.serial}   {pluralize(len(row.members), 'member')}")
+    first, *others = row.members or ["none: no zone matches the patterns"]
     out.fields(
         (
-            ("zones", " ".join(row["zones"])),
-            ("groups", " ".join(map("=".join, row["group"].items())) or None),
-            ("secondaries", " ".join(row["secondaries"]) or "only the servers in also_notify"),
+            ("zones", " ".join(row.zones)),
+            ("groups", " ".join(map("=".join, row.group.items())) or None),
+            ("secondaries", " ".join(row.secondaries) or "only the servers in also_notify"),
             ("members", first),
             *(("", member) for member in others),
         )
@@ -57,6 +62,7 @@ def _show(row: Json, out: Printer) -> None:
 catalog = command_group(
     CATALOG,
     COLUMNS,
+    shape=CatalogRow,
     about=_ABOUT,
     example="catalog.invalid --secondary 203.0.113.53",
     notes={
@@ -77,21 +83,21 @@ def move_zone(session: Session, zone: str, name: str) -> None:
 
     The old catalog names the new one (coo) until you run qdns catalog set on it.
     """
-    member = session.client.get(f"/v1/zones/{segment(zone)}")
-    new = session.client.get(object_path(CATALOG, name))
-    zone = member["zone"]
+    member = session.client.read(ZoneRow, f"/v1/zones/{segment(zone)}")
+    new = session.client.read(CatalogRow, object_path(CATALOG, name))
+    zone = member.zone
     steps = [(new, zone)]
-    if member["catalog"] not in (None, new["name"]):
-        steps.insert(0, (session.client.get(object_path(CATALOG, member["catalog"])), f"!{zone}"))
+    if member.catalog is not None and member.catalog != new.name:
+        steps.insert(0, (session.client.read(CatalogRow, object_path(CATALOG, member.catalog)), f"!{zone}"))
     operations = []
     for row, pattern in steps:
-        others = [present for present in row["zones"] if present.lstrip("!") != zone]
-        body = changed_spec(CATALOG, row, {"zones": [*others, pattern], "force": True})
+        others = [present for present in row.zones if present.lstrip("!") != zone]
+        body = changed_spec(CATALOG, as_sent(row), {"zones": [*others, pattern], "force": True})
         operations.append(
             {
                 "method": "PUT",
-                "path": object_path(CATALOG, row["name"]),
-                "if_match": f'"{row["index"]}"',
+                "path": object_path(CATALOG, row.name),
+                "if_match": f'"{row.index}"',
                 "body": body,
             }
         )
@@ -131,14 +137,14 @@ def print_config(
         raise usage(f"--tls is for bind and nsd, not for {server}")
     if static and server != "nsd":
         raise usage(f"--static is for nsd; {server} follows the catalog")
-    row = session.client.get(object_path(CATALOG, name))
+    row = session.client.read(CatalogRow, object_path(CATALOG, name))
     primaries = [_read_address(text, 853 if tls else 53) for text in primary]
     primaries = primaries or [(host, 853 if tls else port) for host, port in _node_addresses(session)]
     first = zlib.crc32((listen or "").encode()) % len(primaries)  # secondaries prefer different nodes
     values = {
-        "catalog": _plain_name(row["name"]),
-        "members": row["members"] if static else None,
-        "groups": sorted(set(row["group"].values())),
+        "catalog": _plain_name(row.name),
+        "members": row.members if static else None,
+        "groups": sorted(set(row.group.values())),
         "primaries": primaries[first:] + primaries[:first],
         "senders": sorted({host for host, _ in primaries}),
         "listen": listen and _read_address(listen, 53),
@@ -187,17 +193,17 @@ def _read_address(text: str, port: int) -> Address:
 def _node_addresses(session: Session) -> list[Address]:
     """Return where the voters and learners answer DNS; the address of its API for a node that listens on all. Raises ``Failure``."""
     addresses: list[Address] = []
-    nodes, _ = split_replicas(session.client.get("/v1/status")["nodes"])
+    nodes, _ = split_replicas(session.client.read(ClusterStatus, "/v1/status").nodes)
     for node in nodes:
-        api = urlsplit(node["api"]).hostname or ""
+        api = urlsplit(node.api).hostname or ""
         try:
             own = [
                 parse_endpoint(api if is_any(host) else host, port)
-                for host, port in map(parse_endpoint, node["dns"])
+                for host, port in map(parse_endpoint, node.dns)
             ]
         except ValueError:
             own = []
         if not own:
-            raise usage(f"the DNS address of {node['name']} is unknown", "add --primary ADDRESS for each node")
+            raise usage(f"the DNS address of {node.name} is unknown", "add --primary ADDRESS for each node")
         addresses += [(host, port) for host, port in own if not is_loopback(host)] or own
     return list(dict.fromkeys(addresses))

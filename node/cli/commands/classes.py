@@ -1,36 +1,39 @@
 """The command ``qdns class``."""
 
 import base64
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from node.cli.api_address import segment
 from node.cli.commands.record import write_rrsets
+from node.cli.decoding import as_sent
 from node.cli.errors import os_reason, usage
 from node.cli.kind_commands import command_group, create, object_path
 from node.cli.options import client_options, combine_options, complete_classes
-from node.cli.output import Column, Json, Printer, report, write_stderr
+from node.cli.output import Column, Json, Printer, field_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.times import grouped
 from node.cli.writes import write_options
+from node.responses.classes import ClassMapRow, ClassRow, ClassRRsetRow, ClientRow
 from node.state.apply.classes import CLASS
 from node.util.progress import show_progress
 from node.util.text import split_list
 
-COLUMNS = (
-    Column("NAME", "name"),
-    Column("NETWORKS", lambda row: " ".join(row["networks"]) or "-", flexible=True),
-    Column("MAPS", lambda row: " ".join(row["maps"]) or "-"),
-    Column("SITES", lambda row: " ".join(row["sites"]) or "-"),
-    Column("RRSETS", "rrsets", right=True),
+COLUMNS: Sequence[Column[ClassRow]] = (
+    field_column("NAME", lambda row: row.name),
+    Column("NETWORKS", lambda row: " ".join(row.networks) or "-", flexible=True),
+    Column("MAPS", lambda row: " ".join(row.maps) or "-"),
+    Column("SITES", lambda row: " ".join(row.sites) or "-"),
+    field_column("RRSETS", lambda row: row.rrsets, right=True),
 )
-MAP_COLUMNS = (
-    Column("NAME", "name"),
-    Column("RANGES", lambda row: grouped(row["ranges"]), right=True),
-    Column("CLASSES", lambda row: " ".join(row["classes"]), flexible=True),
-    Column("SOURCE", "source"),
-    Column("INDEX", "index", right=True, wide=True),
+MAP_COLUMNS: Sequence[Column[ClassMapRow]] = (
+    field_column("NAME", lambda row: row.name),
+    Column("RANGES", lambda row: grouped(row.ranges), right=True),
+    Column("CLASSES", lambda row: " ".join(row.classes), flexible=True),
+    field_column("SOURCE", lambda row: row.source),
+    field_column("INDEX", lambda row: row.index, right=True, wide=True),
 )
 _SET = "qdns class set office 10.0.0.0/8 2001:db8::/32\nqdns class set eu --sites fra,nyc"
 
@@ -41,7 +44,7 @@ A class has networks. It gets its own records (qdns record set --class CLASS), a
 --prefer nearest."""
 
 # The other commands differ from the usual ones: show also takes an address, and networks are arguments.
-class_ = command_group(CLASS, COLUMNS, about=_ABOUT, example="office", verbs=("list",))
+class_ = command_group(CLASS, COLUMNS, shape=ClassRow, about=_ABOUT, example="office", verbs=("list",))
 
 
 @class_.command("show", example="qdns class show office\nqdns class show 203.0.113.9")
@@ -50,21 +53,24 @@ class_ = command_group(CLASS, COLUMNS, about=_ABOUT, example="office", verbs=("l
 def show_class(session: Session, name: str) -> None:
     """Show a class, or the class of an address."""
     if "." in name or ":" in name:
-        client = session.client.get(f"/v1/clients/{segment(name)}")
-        session.out.show(client, lambda row, out: out.line(row["text"]))
+        client = session.client.read(ClientRow, f"/v1/clients/{segment(name)}")
+        session.out.show(client, lambda row, out: out.line(row.text))
         return
-    row = session.client.get(object_path(CLASS, name))
-    records = list(session.client.items("/v1/class-rrsets", class_name=name))
-    session.out.show(row | {"records": records}, _write_class)
+    row = session.client.read(ClassRow, object_path(CLASS, name))
+    records = list(session.client.read_items(ClassRRsetRow, "/v1/class-rrsets", class_name=name))
+    if session.out.is_for_people:
+        _write_class(row, records, session.out)
+    else:
+        session.out.document(as_sent(row) | {"records": records})
 
 
-def _write_class(row: Json, out: Printer) -> None:
-    out.heading(f"class {row['name']}")
-    for key in ("networks", "maps", "sites"):
-        out.line(f"  {key:<9} {' '.join(row[key]) or '-'}")
-    if row["records"]:
+def _write_class(row: ClassRow, records: list[ClassRRsetRow], out: Printer) -> None:
+    out.heading(f"class {row.name}")
+    for title, values in (("networks", row.networks), ("maps", row.maps), ("sites", row.sites)):
+        out.line(f"  {title:<9} {' '.join(values) or '-'}")
+    if records:
         out.line()
-        write_rrsets(out, row["records"])
+        write_rrsets(out, records)
 
 
 _class_options = combine_options(
@@ -105,7 +111,8 @@ def set_class(
     if networks and no_networks:
         raise usage("--no-networks cannot be combined with a NETWORK", "use only one of them")
     path = object_path(CLASS, name)
-    before = session.client.find(path) or {"networks": [], "sites": []}
+    present = session.client.read_optional(ClassRow, path)
+    before = {"networks": present.networks if present else [], "sites": present.sites if present else []}
     body: Json = {
         "networks": list(networks) if networks or no_networks else before["networks"],
         "sites": before["sites"] if sites is None else split_list(sites),
@@ -180,7 +187,7 @@ def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str
 @client_options
 def list_maps(session: Session) -> None:
     """List maps; earlier ones win."""
-    session.show_list("/v1/class-maps", MAP_COLUMNS, "name")
+    session.show_list(ClassMapRow, "/v1/class-maps", MAP_COLUMNS, lambda row: row.name)
 
 
 @class_.command("unload", example="qdns class unload regions --yes")

@@ -2,19 +2,22 @@
 
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from node.cli.api_address import segment
+from node.cli.decoding import decode_result
 from node.cli.errors import os_reason, usage
 from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.main import Group
 from node.cli.options import client_options, complete_signed_zones, complete_zones
-from node.cli.output import Column, Json, Printer, report, write_stderr
+from node.cli.output import Column, Json, Printer, field_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.times import until, utc_minute
 from node.cli.writes import write_options, yes_option
+from node.responses.dnssec import PrivateKeys, SignedZone, ZoneSigned
 from node.util.progress import show_progress
 
 KEY_BYTES_MAX = 10_000
@@ -23,26 +26,26 @@ _PUBLIC_SUFFIX, _PRIVATE_SUFFIX = ".key", ".private"
 zone_argument = click.argument("zone", shell_complete=complete_signed_zones)
 
 
-def _tags(row: Json) -> str:
-    return " ".join(str(key["tag"]) for key in row["keys"])
+def _tags(row: SignedZone) -> str:
+    return " ".join(str(key.tag) for key in row.keys)
 
 
-COLUMNS = (
-    Column("ZONE", "zone"),
+COLUMNS: Sequence[Column[SignedZone]] = (
+    field_column("ZONE", lambda row: row.zone),
     Column("KEYS", _tags),
-    Column("STEP", "step"),
+    field_column("STEP", lambda row: row.step),
     Column(
         "NEXT",
-        lambda row: utc_minute(row["next_at"]) if row["next_at"] else "-",
-        raw=lambda row: row["next_at"],
+        lambda row: utc_minute(row.next_at) if row.next_at else "-",
+        raw=lambda row: row.next_at,
     ),
-    Column("DS SEEN", "ds_seen"),
+    field_column("DS SEEN", lambda row: row.ds_seen),
     Column(
         "SIGNATURES EXPIRE",
-        lambda row: until(row["signatures_end_at"]) if row["signatures_end_at"] else "-",
-        raw=lambda row: row["signatures_end_at"],
+        lambda row: until(row.signatures_end_at) if row.signatures_end_at else "-",
+        raw=lambda row: row.signatures_end_at,
     ),
-    Column("STATE", "text", flexible=True),
+    field_column("STATE", lambda row: row.text, flexible=True),
 )
 
 POLL_S = 0.3
@@ -77,12 +80,13 @@ def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -
 
 def _report_signed(session: Session, zone: str, reply: Json, key_files: str = "") -> None:
     """Print the result. The nodes sign in the background; only a person at a terminal waits for that."""
-    is_signing = reply.get("is_signing", False)
+    signed = decode_result(ZoneSigned, reply)
+    is_signing = signed.is_signing
     if is_signing and sys.stderr.isatty():
         is_signing = not _wait_until_signed(session, zone)
     verb = "is being signed" if is_signing else "signed"
     report(session.out, verb, f"zone {zone}", reply, note=key_files and f"with {key_files}")
-    _warn(reply)
+    _warn(signed)
 
 
 def _wait_until_signed(session: Session, zone: str) -> bool:
@@ -91,23 +95,23 @@ def _wait_until_signed(session: Session, zone: str) -> bool:
     with show_progress(f"Signing {zone} (Ctrl-C stops waiting)") as progress:
         while time.monotonic() < deadline_s:
             time.sleep(POLL_S)
-            row = session.client.get(_path(zone))
-            if row["step"] != "signing":
+            row = session.client.read(SignedZone, _path(zone))
+            if row.step != "signing":
                 return True
-            counts = row["progress"]
-            if counts and counts["signed_names"] > most_signed:
-                deadline_s, most_signed = time.monotonic() + STALL_S, counts["signed_names"]
-                progress.detail = f"{most_signed:,} of {counts['total_names']:,} names"
+            counts = row.progress
+            if counts and counts.signed_names > most_signed:
+                deadline_s, most_signed = time.monotonic() + STALL_S, counts.signed_names
+                progress.detail = f"{most_signed:,} of {counts.total_names:,} names"
     hint = session.out.commands(f"qdns dnssec status {zone}")
     write_stderr(f"warning: stopped waiting after {STALL_S} s without progress; check later with {hint}")
     return False
 
 
-def _warn(*rows: Json) -> None:
+def _warn(*rows: SignedZone | ZoneSigned) -> None:
     """Print each warning of these rows once."""
     warnings: list[str] = []
     for row in rows:
-        warnings += row.get("warnings", ())
+        warnings += row.warnings
     for text in dict.fromkeys(warnings):
         write_stderr(f"warning: {text}")
 
@@ -118,32 +122,29 @@ def _warn(*rows: Json) -> None:
 def show_status(session: Session, zone: str | None) -> None:
     """Show keys, DS records and signatures."""
     if zone is None:
-        rows = list(session.client.items("/v1/dnssec"))
-        session.out.rows(rows, COLUMNS, lambda row: str(row["zone"]))
+        rows = list(session.client.read_items(SignedZone, "/v1/dnssec"))
+        session.out.rows(rows, COLUMNS, lambda row: row.zone)
         _warn(*rows)
         return
-    signed = session.client.get(_path(zone))
+    signed = session.client.read(SignedZone, _path(zone))
     session.out.show(signed, _show)
     _warn(signed)
 
 
-def _show(row: Json, out: Printer) -> None:
-    seen = " ".join(map(str, row["ds_seen"])) or "none"
-    out.heading(f"{row['zone']}   {row['text']}")
+def _show(row: SignedZone, out: Printer) -> None:
+    seen = " ".join(map(str, row.ds_seen)) or "none"
+    out.heading(f"{row.zone}   {row.text}")
     out.fields(
         (
-            *(
-                ("key", f"{key['tag']}   {key['algorithm']}, {key['bits']} bits, {key['role'].upper()}")
-                for key in row["keys"]
-            ),
-            *(("other key", f"{tag}   from another server") for tag in row["other_keys"]),
-            ("denial", "NSEC3" if row["nsec3"] else "NSEC"),
-            ("next step", row["next_at"] and utc_minute(row["next_at"])),
-            *(("expected DS", text) for text in row["ds"]),
-            ("DS seen", f"{seen}, at {row['ds_seen_at'][:16]}Z" if row["ds_seen_at"] else "not yet"),
+            *(("key", f"{key.tag}   {key.algorithm}, {key.bits} bits, {key.role.upper()}") for key in row.keys),
+            *(("other key", f"{tag}   from another server") for tag in row.other_keys),
+            ("denial", "NSEC3" if row.nsec3 else "NSEC"),
+            ("next step", row.next_at and utc_minute(row.next_at)),
+            *(("expected DS", text) for text in row.ds),
+            ("DS seen", f"{seen}, at {row.ds_seen_at[:16]}Z" if row.ds_seen_at else "not yet"),
             (
                 "signatures",
-                row["signatures_end_at"] and f"expire {until(row['signatures_end_at'])} at the earliest",
+                row.signatures_end_at and f"expire {until(row.signatures_end_at)} at the earliest",
             ),
         )
     )
@@ -151,15 +152,17 @@ def _show(row: Json, out: Printer) -> None:
         out.line(out.commands(text))
 
 
-def _confirmation(row: Json) -> str:
+def _confirmation(row: SignedZone) -> str:
     """Return how to go on with a step that waits for the parent zone, if that has not answered yet."""
     # The API writes all times in one format and in UTC, so they can be compared as text.
-    if row["next_at"] or (row["ds_seen_at"] or "") >= row["since_at"]:
+    if row.next_at or (row.ds_seen_at or "") >= (row.since_at or ""):
         return ""
-    if row["step"] == "withdraw-ds":
-        return f"if the nodes cannot query the parent zone and it has no DS: qdns dnssec unsign {row['zone']} --force"
-    if row["step"] == "replace-ds":
-        command = f"qdns dnssec ds-seen {row['zone']} {row['keys'][-1]['tag']}"
+    if row.step == "withdraw-ds":
+        return (
+            f"if the nodes cannot query the parent zone and it has no DS: qdns dnssec unsign {row.zone} --force"
+        )
+    if row.step == "replace-ds":
+        command = f"qdns dnssec ds-seen {row.zone} {row.keys[-1].tag}"
         return f"if the nodes cannot query the parent zone and it has the expected DS: {command}"
     return ""
 
@@ -172,18 +175,18 @@ _UNSIGNED = "until then, resolvers may have cached unsigned answers and would re
 @client_options
 def show_ds(session: Session, zone: str) -> None:
     """Show the DS record for the registrar."""
-    row = session.client.get(_path(zone))
+    row = session.client.read(SignedZone, _path(zone))
     _warn(row)
     if not session.out.is_for_people:
-        session.out.document({"zone": row["zone"], "ds": row["ds"], "keys": row["keys"]})
+        session.out.document({"zone": row.zone, "ds": row.ds, "keys": row.keys})
         return
-    if not row["ds"]:
-        when = "yet" if row["step"] == "signing" else "now"
-        raise usage(f"{row['zone']} should have no DS {when}: {row['text']}", f"qdns dnssec status {zone}")
-    if row["step"] == "signed" and row["next_at"] and not row["ds_seen"]:
-        write_stderr(f"warning: {row['zone']} is {row['text']}; {_UNSIGNED}")
-    for text in row["ds"]:
-        session.out.verbatim(f"{row['zone'].removesuffix('.')}. IN DS {text}")
+    if not row.ds:
+        when = "yet" if row.step == "signing" else "now"
+        raise usage(f"{row.zone} should have no DS {when}: {row.text}", f"qdns dnssec status {zone}")
+    if row.step == "signed" and row.next_at and not row.ds_seen:
+        write_stderr(f"warning: {row.zone} is {row.text}; {_UNSIGNED}")
+    for text in row.ds:
+        session.out.verbatim(f"{row.zone.removesuffix('.')}. IN DS {text}")
 
 
 @dnssec.command("ds-seen", example="qdns dnssec ds-seen example.org 12345")
@@ -310,19 +313,19 @@ def export_keys(session: Session, zone: str, out: Path | None) -> None:
     """
     if out is None:
         session.confirm("show the private keys of", zone)
-    exported = session.client.get(f"{_path(zone)}/keys")
+    exported = session.client.read(PrivateKeys, f"{_path(zone)}/keys")
     if out is not None:
         files = {}
-        for key in exported["keys"]:
-            stem = key["name"].replace("/", "_")  # the name of a zone can have a slash (RFC 2317)
-            files[out / f"{stem}{_PUBLIC_SUFFIX}"] = NewFile(key["public_key"].encode(), PRIVATE)
-            files[out / f"{stem}{_PRIVATE_SUFFIX}"] = NewFile(key["private_key"].encode(), PRIVATE)
+        for key in exported.keys:
+            stem = key.name.replace("/", "_")  # the name of a zone can have a slash (RFC 2317)
+            files[out / f"{stem}{_PUBLIC_SUFFIX}"] = NewFile(key.public_key.encode(), PRIVATE)
+            files[out / f"{stem}{_PRIVATE_SUFFIX}"] = NewFile(key.private_key.encode(), PRIVATE)
         write_new(files)
         for path in files:
             session.out.line(f"created  {path}")
     elif not session.out.is_for_people:
         session.out.document(exported)
     else:
-        for key in exported["keys"]:
-            for line in f"; {key['name']}\n{key['public_key']}{key['private_key']}".splitlines():
+        for key in exported.keys:
+            for line in f"; {key.name}\n{key.public_key}{key.private_key}".splitlines():
                 session.out.verbatim(line)

@@ -7,7 +7,7 @@ import socket
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 import click
 
@@ -18,15 +18,19 @@ from node.cli.main import Command
 from node.cli.options import client_options
 from node.cli.output import Column
 from node.cli.session import Session
-from node.cli.status_view import running_text
+from node.cli.status_view import read_pushes, running_text
+from node.responses.node_status import NodeStatus
+from node.responses.status import ClusterStatus
+from node.responses.zones import ZoneCheck, ZoneRow
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.config.model import Config
 
-Json = dict[str, Any]
 Verdict = Literal["ok", "warning", "critical", "skipped"]
 
+_VERDICTS: Mapping[str, Verdict] = {"critical": "critical", "warning": "warning"}
+"""By the severity of a problem."""
 TIMEOUT_S = 2.0
 CLOCK_OFFSET_MAX_S = 5.0
 DESCRIPTORS_MIN = 4_096
@@ -123,19 +127,19 @@ def _data_directory(config: "Config") -> CheckResult:
     return CheckResult("data directory", "ok", text)
 
 
-def check_cluster(status: Json) -> Iterator[CheckResult]:
+def check_cluster(status: ClusterStatus) -> Iterator[CheckResult]:
     """Report the problems that the cluster knows."""
-    nodes = status["nodes"]
-    leader = status["leader"] or "none"
+    nodes = status.nodes
+    leader = status.leader or "none"
     text = f"leader {leader}, {running_text(nodes)} running"
-    if status["quorum"] and status["leader"]:
+    if status.quorum and status.leader:
         yield CheckResult("quorum", "ok", text)
     else:
         yield CheckResult("quorum", "critical", text, "qdns status")
-    for problem in status["problems"]:
-        verdict: Verdict = problem["severity"] if problem["severity"] in ("critical", "warning") else "ok"
-        yield CheckResult("cluster", verdict, problem["text"], " ".join(problem["next"]))
-    versions = {node["version"] for node in nodes if node["version"]}
+    for problem in status.problems:
+        verdict: Verdict = _VERDICTS.get(problem.severity, "ok")
+        yield CheckResult("cluster", verdict, problem.text, " ".join(problem.next))
+    versions = {node.version for node in nodes if node.version}
     if len(versions) > 1:
         yield CheckResult(
             "versions", "warning", f"the nodes run {', '.join(sorted(versions))}", "qdns nodes -o wide"
@@ -144,16 +148,16 @@ def check_cluster(status: Json) -> Iterator[CheckResult]:
         yield CheckResult("versions", "ok", f"all nodes run {versions.pop()}")
 
 
-def check_nodes(session: Session, config: "Config | None", status: Json) -> Iterator[CheckResult]:
+def check_nodes(session: Session, config: "Config | None", status: ClusterStatus) -> Iterator[CheckResult]:
     """Check the API, the clock and the Raft port of each node."""
     raft_addresses = {} if config is None else {node.name: node.raft for node in config.nodes}
-    for row in status["nodes"]:
-        name = row["name"]
-        if row["api"] and row["member_role"] == "replica":
+    for row in status.nodes:
+        name = row.name
+        if row.api and row.member_role == "replica":
             # A replica announces any URL that it likes, so a request would give it the token.
-            yield _check_port(f"API of {name}", row["api"].partition("://")[2])
-        elif row["api"]:
-            yield from _check_api(session, name, row["api"])
+            yield _check_port(f"API of {name}", row.api.partition("://")[2])
+        elif row.api:
+            yield from _check_api(session, name, row.api)
         if name in raft_addresses:
             yield _check_port(f"Raft port of {name}", raft_addresses[name])
 
@@ -161,7 +165,7 @@ def check_nodes(session: Session, config: "Config | None", status: Json) -> Iter
 def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:
     begun_s = time.time()
     try:
-        answer = session.client.at(url).get("/v1/status", scope="local")
+        answer = session.client.at(url).read(NodeStatus, "/v1/status", scope="local")
     except Failure as failure:
         # The fact about an unreachable node is "URL  reason".
         reason = failure.facts[0].partition("  ")[2] if failure.facts else failure.message
@@ -170,7 +174,7 @@ def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:
     # As in NTP, the node is assumed to have read its clock halfway through the request.
     middle_s = (begun_s + time.time()) / 2
     yield CheckResult(f"API of {name}", "ok", f"{url} answers")
-    clock_ms = answer.get("clock_ms")
+    clock_ms = answer.clock_ms
     if isinstance(clock_ms, int):
         offset_s = clock_ms / 1000 - middle_s
         direction = "ahead of" if offset_s > 0 else "behind"
@@ -195,18 +199,18 @@ def _check_port(subject: str, address: str) -> CheckResult:
         )
 
 
-def _served_zones(status: Json) -> list[str]:
-    return [row["zone"] for row in status["zones"] if row.get("is_served", True)]
+def _served_zones(status: ClusterStatus) -> list[str]:
+    return [row.zone for row in status.zones if row.is_served]
 
 
-def check_dns(status: Json) -> Iterator[CheckResult]:
+def check_dns(status: ClusterStatus) -> Iterator[CheckResult]:
     """Query all zones on all nodes over UDP and TCP, and compare the serials."""
     zones = _served_zones(status)
     serials: dict[str, dict[str, int | None]] = {zone: {} for zone in zones[:ZONES_MAX]}
-    for row in status["nodes"]:
-        if not row["dns"]:
+    for row in status.nodes:
+        if not row.dns:
             continue
-        name = row["name"]
+        name = row.name
         # A replica reports any address that it likes. That must not end the checks of the other nodes.
         try:
             yield from _check_server(name, dns_server(row), serials)
@@ -260,11 +264,11 @@ def _check_server(name: str, server: str, serials: dict[str, dict[str, int | Non
         )
 
 
-def check_zones(session: Session, status: Json) -> Iterator[CheckResult]:
+def check_zones(session: Session, status: ClusterStatus) -> Iterator[CheckResult]:
     """Check the records and the delegation of the zones."""
     for zone in _served_zones(status)[:ZONES_MAX]:
         try:
-            checked = session.client.get(f"/v1/zones/{segment(zone)}/check")
+            checked = session.client.read(ZoneCheck, f"/v1/zones/{segment(zone)}/check")
         except Failure as failure:
             yield CheckResult(f"zone {zone}", "skipped", failure.message)
             continue
@@ -272,10 +276,10 @@ def check_zones(session: Session, status: Json) -> Iterator[CheckResult]:
         yield _delegation(zone, session)
 
 
-def _zone_errors(zone: str, checked: Mapping[str, Any]) -> Iterator[CheckResult]:
-    items = checked.get("items", [])
+def _zone_errors(zone: str, checked: ZoneCheck) -> Iterator[CheckResult]:
+    items = checked.items
     for finding in items[:3]:
-        text = f"{finding['name']} {finding['type'] or ''}".rstrip() + f": {finding['text']}"
+        text = f"{finding.name} {finding.type or ''}".rstrip() + f": {finding.text}"
         yield CheckResult(f"zone {zone}", "warning", text, f"qdns zone check {zone}")
     if not items:
         yield CheckResult(f"zone {zone}", "ok", "no errors")
@@ -286,7 +290,7 @@ def _delegation(zone: str, session: Session) -> CheckResult:
 
     if zone.rpartition(".")[2] in _RESERVED:
         return CheckResult(f"delegation of {zone}", "skipped", "reserved name, not delegated (RFC 6761)")
-    own = session.client.get(f"/v1/zones/{segment(zone)}").get("nameservers", [])
+    own = session.client.read(ZoneRow, f"/v1/zones/{segment(zone)}").nameservers
     subject = f"delegation of {zone}"
     delegated = query_nameservers(zone, TIMEOUT_S)
     if delegated is None:
@@ -304,15 +308,15 @@ def _delegation(zone: str, session: Session) -> CheckResult:
     return CheckResult(subject, "ok", f"delegated to {', '.join(sorted(delegated))}")
 
 
-def check_targets(status: Json) -> Iterator[CheckResult]:
+def check_targets(status: ClusterStatus) -> Iterator[CheckResult]:
     """Check the push targets."""
-    for row in status["pushes"]:
-        subject = f"push {row['name']}"
-        text = f"{row['state']}: {row['detail']}" if row.get("detail") else row["state"]
-        if row["state"] in ("synced", "idle", "paused"):
+    for row in read_pushes(status):
+        subject = f"push {row.name}"
+        text = f"{row.state}: {row.detail}" if row.detail else row.state
+        if row.state in ("synced", "idle", "paused"):
             yield CheckResult(subject, "ok", text)
         else:
-            yield CheckResult(subject, "warning", text, f"qdns push show {row['name']}")
+            yield CheckResult(subject, "warning", text, f"qdns push show {row.name}")
 
 
 _SIGNS = {"ok": "● ok", "warning": "! warning", "critical": "✕ critical", "skipped": "- skipped"}
@@ -347,9 +351,9 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
     """Run all checks."""
     config, results = check_configuration(session)
     yield from results
-    status: Json | None = None
+    status: ClusterStatus | None = None
     try:
-        status = session.client.get("/v1/status", scope="all")
+        status = session.client.read(ClusterStatus, "/v1/status", scope="all")
     except Failure as failure:
         facts = f" ({'; '.join(failure.facts)})" if failure.facts else ""
         yield CheckResult("cluster", "critical", f"{failure.message}{facts}", failure.hint)

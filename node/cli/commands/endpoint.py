@@ -7,13 +7,18 @@ import click
 
 from node.cli import service_view
 from node.cli.api_address import segment
+from node.cli.decoding import decode_result
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.options import allow_empty_option, client_options, complete_services, for_option
 from node.cli.output import Json, or_dash, report
+from node.cli.service_view import ListedEndpoint
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, make_options, require_changes
 from node.cli.writes import write_options
+from node.responses.overrides import OverridesChanged
+from node.responses.probes import HeartbeatReceipt
+from node.responses.services import ServiceRow
 
 _CREATE = "qdns endpoint create www.example.org/192.0.2.12"
 _place_argument = click.argument("place", metavar="SERVICE/ENDPOINT")
@@ -30,11 +35,17 @@ def endpoint() -> None:
 def list_endpoints(session: Session, fqdn: str | None) -> None:
     """List endpoints."""
     client = session.client
-    services = [client.get(f"/v1/services/{segment(fqdn)}")] if fqdn else list(client.items("/v1/services"))
-    rows = []
-    for service in services:
-        rows += [{"service": service["fqdn"], **row} for row in service["endpoints"]]
-    session.out.rows(rows, service_view.listed_columns(), lambda row: f"{row['service']}/{row['address']}")
+    if fqdn:
+        services = [client.read(ServiceRow, f"/v1/services/{segment(fqdn)}")]
+    else:
+        services = list(client.read_items(ServiceRow, "/v1/services"))
+    rows = [ListedEndpoint(service.fqdn, row) for service in services for row in service.endpoints]
+    if session.out.format in ("json", "jsonl"):
+        session.out.rows([row.to_json() for row in rows], (), str)
+    else:
+        session.out.rows(
+            rows, service_view.listed_columns(), lambda row: f"{row.service}/{row.endpoint.address}"
+        )
 
 
 def _endpoint_options(*, is_change: bool = False) -> list[click.Option]:
@@ -53,7 +64,7 @@ def _split(place: str) -> tuple[str, str]:
     return fqdn, address
 
 
-def _find(service: Json, word: str) -> Json | None:
+def _find(service: ServiceRow, word: str) -> Json | None:
     """Return the settings of the endpoint with this address or name. Raises ``Failure`` if several have the name."""
     from node.health.service import canonical_endpoint
 
@@ -61,7 +72,7 @@ def _find(service: Json, word: str) -> Json | None:
         address = canonical_endpoint(word.strip("[]"))
     except ValueError:
         address = word
-    endpoints = service["definition"]["endpoints"]
+    endpoints = service.definition["endpoints"]
     matches = [row for row in endpoints if row["address"] == address]
     matches = matches or [row for row in endpoints if row.get("name") == word]
     if len(matches) > 1:
@@ -69,10 +80,10 @@ def _find(service: Json, word: str) -> Json | None:
     return dict(matches[0]) if matches else None
 
 
-def _get(session: Session, place: str) -> tuple[Json, Json]:
+def _get(session: Session, place: str) -> tuple[ServiceRow, Json]:
     """Return a service, and the settings of one of its endpoints. Raises ``Failure``."""
     fqdn, word = _split(place)
-    service = session.client.get(f"/v1/services/{segment(fqdn)}")
+    service = session.client.read(ServiceRow, f"/v1/services/{segment(fqdn)}")
     settings = _find(service, word)
     if settings is None:
         raise Failure(f"{fqdn} has no endpoint {word}", ExitCode.NOT_FOUND, hint=f"qdns endpoint list {fqdn}")
@@ -86,12 +97,10 @@ def show_endpoint(session: Session, place: str) -> None:
     """Show the state and settings of an endpoint."""
     service, settings = _get(session, place)
     rows = [
-        {"service": service["fqdn"], **row}
-        for row in service["endpoints"]
-        if row["address"] == settings["address"]
+        ListedEndpoint(service.fqdn, row) for row in service.endpoints if row.address == settings["address"]
     ]
     if not session.out.is_for_people:
-        session.out.document({"definition": settings, "states": rows})
+        session.out.document({"definition": settings, "states": [row.to_json() for row in rows]})
         return
     session.out.table(rows, service_view.listed_columns())
     session.out.line()
@@ -108,7 +117,8 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
     endpoint without --priority is the last standby.
     """
     fqdn, address = _split(place)
-    service = session.client.find(f"/v1/services/{segment(fqdn)}")  # without one, the API explains the error
+    # Without the service, the API explains the error.
+    service = session.client.read_optional(ServiceRow, f"/v1/services/{segment(fqdn)}")
     if service and _find(service, address):
         hint = f"qdns endpoint set {place}"
         raise Failure(f"{fqdn} already has the endpoint {address}", ExitCode.CONFLICT, hint=hint)
@@ -131,9 +141,9 @@ def set_endpoint(session: Session, /, place: str, **options: object) -> None:
     """
     changes = require_changes(given_keys(options))
     service, settings = _get(session, place)
-    path = _path(service["fqdn"], settings["address"])
-    reply = session.client.write("PUT", path, settings | changes, unchanged_since=service["index"])
-    report(session.out, "changed", f"endpoint {service['fqdn']}/{settings['address']}", reply)
+    path = _path(service.fqdn, settings["address"])
+    reply = session.client.write("PUT", path, settings | changes, unchanged_since=service.index)
+    report(session.out, "changed", f"endpoint {service.fqdn}/{settings['address']}", reply)
 
 
 @endpoint.command("delete", example="qdns endpoint delete www.example.org/192.0.2.12")
@@ -145,8 +155,8 @@ def delete_endpoint(session: Session, place: str) -> None:
     ENDPOINT is its address or name.
     """
     service, settings = _get(session, place)
-    reply = session.client.write("DELETE", _path(service["fqdn"], settings["address"]))
-    report(session.out, "removed", f"endpoint {service['fqdn']}/{settings['address']}", reply)
+    reply = session.client.write("DELETE", _path(service.fqdn, settings["address"]))
+    report(session.out, "removed", f"endpoint {service.fqdn}/{settings['address']}", reply)
 
 
 _DRAIN = "qdns endpoint drain 'www.example.org/192.0.2.1*' --for 30m --reason 'kernel update'"
@@ -219,12 +229,10 @@ def heartbeat(session: Session, place: str) -> None:
     ENDPOINT is its address. Its service must have a push:// check.
     """
     fqdn, address = _split(place)
-    reply = session.client.write("POST", f"{_path(fqdn, address)}/heartbeat")
-    dns_state = "in DNS" if reply["published"] else "out of DNS"
-    accepted = f"heartbeat accepted by {reply['node']} for {reply['lease_s']} s"
-    session.out.result(
-        reply, f"{reply['service']} {reply['address']}: {accepted}; {reply['verdict']}, {dns_state}"
-    )
+    reply = decode_result(HeartbeatReceipt, session.client.write("POST", f"{_path(fqdn, address)}/heartbeat"))
+    dns_state = "in DNS" if reply.published else "out of DNS"
+    accepted = f"heartbeat accepted by {reply.node} for {reply.lease_s} s"
+    session.out.result(reply, f"{reply.service} {reply.address}: {accepted}; {reply.verdict}, {dns_state}")
 
 
 @endpoint.command("failback", example="qdns endpoint failback 'api.example.org/*'")
@@ -243,13 +251,13 @@ def _override(
     for_s: float | None,
     *,
     allow_empty: bool = False,
-) -> Json:
+) -> OverridesChanged:
     body: Json = {"endpoints": list(places), "action": action}
     if for_s is not None:
         body["for_s"] = for_s
     if allow_empty:
         body["allow_empty"] = True
-    return session.client.write("POST", "/v1/overrides", body)
+    return decode_result(OverridesChanged, session.client.write("POST", "/v1/overrides", body))
 
 
 def _path(fqdn: str, address: str) -> str:

@@ -23,6 +23,7 @@ from urllib3.exceptions import InsecureRequestWarning
 from node.certificates.client import peer_role, refused_certificate
 from node.certificates.issuing import create_key, signing_request
 from node.cli.api_errors import EXIT_CODES
+from node.cli.decoding import decode, decode_result
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.machine.atomic_files import PRIVATE, PUBLIC, NewFile, remove_files, write_new
 from node.cli.machine.installation import (
@@ -44,6 +45,8 @@ from node.cli.session import Session
 from node.config.machine import LocalMachine, for_machine
 from node.config.nodes import API_PORT, is_own_host
 from node.config.secret import SecretError
+from node.responses.nodes import Admission, JoinInfo
+from node.responses.status import ClusterStatus
 from node.util.addresses import host_of, is_host_name, parse_node_address, port_of
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import pluralize
@@ -88,8 +91,8 @@ class ContactVoter:
         self._tls.verify_mode = ssl.CERT_NONE
         try:
             with warnings.catch_warnings(action="ignore", category=InsecureRequestWarning):
-                certificates = ca_certificates(self.request("GET", "/v1/join")["ca"])
-        except (KeyError, TypeError, ValueError):
+                certificates = ca_certificates(self._read_info().ca)
+        except ValueError:
             raise self._not_a_node() from None
         if pin_of(certificates) != token.pin:
             raise Failure(
@@ -100,7 +103,7 @@ class ContactVoter:
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._tls.load_verify_locations(cadata=certificates)
         self._tls.sslsocket_class = _VoterSocket
-        self.dns_port = int(self.request("GET", "/v1/join")["dns_port"])
+        self.dns_port = self._read_info().dns_port
 
     def request(self, method: str, path: str, body: Json | None = None) -> Json:
         """Return the JSON object of a successful response. Raises ``Failure``."""
@@ -137,6 +140,14 @@ class ContactVoter:
         if not is_host_name(host) and ip_address(host).is_global and not ip_address(address).is_global:
             raise private_address_failure(address)
         return address
+
+    def _read_info(self) -> JoinInfo:
+        """Raises ``Failure``. Its text has nothing of the response, which may not be authenticated."""
+        reply = self.request("GET", "/v1/join")
+        try:
+            return decode(JoinInfo, reply)
+        except Failure:
+            raise self._not_a_node() from None
 
     def _not_a_node(self) -> Failure:
         return Failure(
@@ -216,7 +227,7 @@ def _join(
         "api_request": signing_request(api_key, machine.name).decode(),
     }
     try:
-        admission = voter.request("POST", "/v1/join", credentials | requests | _describe(machine))
+        reply = voter.request("POST", "/v1/join", credentials | requests | _describe(machine))
     except JoinRefused:
         if not is_repeated:
             attempt_path.unlink()
@@ -225,6 +236,7 @@ def _join(
     written: dict[Path, NewFile] = {}
     try:
         try:
+            admission = decode_result(Admission, reply)
             files = _files(installation, machine, dns_port, admission, key_pem(raft_key), key_pem(api_key))
         except (AttributeError, KeyError, TypeError, ValueError, SecretError) as error:
             message = f"the cluster sent settings that this machine cannot use: {_printable(error)}"
@@ -258,25 +270,23 @@ def _files(
     installation: Installation,
     machine: LocalMachine,
     dns_port: int,
-    admission: Json,
+    admission: Admission,
     raft_key: bytes,
     api_key: bytes,
 ) -> dict[Path, NewFile]:
     """Return the files of the new node, with the configuration as the last. Raises ``Failure``."""
-    machine = dataclasses.replace(machine, site=admission["site"])
-    text = for_machine(
-        tomli.loads(admission["configuration"]), machine, dns_port, admission["role"], admission["nodes"]
-    )
+    machine = dataclasses.replace(machine, site=admission.site)
+    text = for_machine(tomli.loads(admission.configuration), machine, dns_port, admission.role, admission.nodes)
     config = check_config(text, installation.directory)
     if config.cluster.tls is None or config.api.tls is None:
         raise ValueError("[cluster] or [api] has no tls")
     files = {}
-    for name, content in admission["files"].items():
+    for name, content in admission.files.items():
         path = installation.directory / name
         is_public = path in (config.cluster.tls.ca, config.cluster.tls.revoked)
         files[path] = NewFile(base64.b64decode(content), PUBLIC if is_public else PRIVATE)
-    raft_pair = admission["raft_certificate"].encode(), raft_key
-    api_pair = admission["api_certificate"].encode(), api_key
+    raft_pair = admission.raft_certificate.encode(), raft_key
+    api_pair = admission.api_certificate.encode(), api_key
     files |= own_certificate_files(config, raft_pair, api_pair)
     for path in files:
         _require_inside(installation, path)
@@ -324,18 +334,18 @@ def _cancel(
 def _show_joined(session: Session, installation: Installation, name: str) -> None:
     """Print the result, with the problems that the cluster still has after it had time to settle."""
     client, deadline_s = installation.client(name), time.monotonic() + HEALTHY_TIMEOUT_S
-    status = client.get("/v1/status")
-    while status["health"] != "healthy" and time.monotonic() < deadline_s:
+    status = client.read(ClusterStatus, "/v1/status")
+    while status.health != "healthy" and time.monotonic() < deadline_s:
         time.sleep(0.5)
-        status = client.get("/v1/status")
-    roles = {row["name"]: row["member_role"] for row in status["nodes"]}
+        status = client.read(ClusterStatus, "/v1/status")
+    roles = {row.name: row.member_role for row in status.nodes}
     voters = list(roles.values()).count("voter")
     session.out.line(
-        f"{name} has joined the cluster {status['cluster']} as a {roles[name]}. "
-        f"The cluster has {pluralize(voters, 'voter')} and is {status['health']}."
+        f"{name} has joined the cluster {status.cluster} as a {roles[name]}. "
+        f"The cluster has {pluralize(voters, 'voter')} and is {status.health}."
     )
     installation.show_control(session.out)
     if voters == 2:
         session.out.line("Join a third machine next: while one of two voters is down, nothing can be changed.")
-    if status["health"] != "healthy":
+    if status.health != "healthy":
         session.out.line(f"See why: qdns status{installation.config_option}")

@@ -3,21 +3,27 @@
 import os
 import socket
 import time
+from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 import click
 
 from node.cli.api_address import load_config, segment
 from node.cli.commands.node_move import move_node
+from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.options import CONFIG, Duration, client_options, combine_options, complete_nodes
-from node.cli.output import Column, Json, age_column, report, write_stderr
+from node.cli.output import Column, Json, age_column, field_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import given_keys, require_changes
 from node.cli.status_view import NODE_STATES, node_columns
 from node.cli.times import age_s, clock
 from node.cli.writes import dry_run_option, member_write_options, yes_option
+from node.responses.access import JoinTokenStatus
+from node.responses.node_status import NodeStatus, ProberStatus
+from node.responses.nodes import LogLevel
+from node.responses.status import ClusterStatus
 from node.util.text import format_duration, pluralize
 
 LEVELS = ("debug", "info", "warning", "error")
@@ -38,7 +44,8 @@ def log_level(session: Session, level: str | None) -> None:
     """
     client = session.client
     reply = client.get("/v1/log") if level is None else client.write("PUT", "/v1/log", {"level": level})
-    session.out.result(reply, f"{reply['node']} log level: {reply['level']}")
+    logged = decode(LogLevel, reply)
+    session.out.result(reply, f"{logged.node} log level: {logged.level}")
 
 
 TRANSFER_TIMEOUT_S = 5.0
@@ -57,8 +64,8 @@ node.add_command(move_node)
 @client_options
 def list_nodes(session: Session) -> None:
     """List nodes."""
-    status = session.client.get("/v1/status")
-    session.out.rows(status["nodes"], node_columns(status["node"]), lambda row: str(row["name"]))
+    status = session.client.read(ClusterStatus, "/v1/status")
+    session.out.rows(status.nodes, node_columns(status.node), lambda row: row.name)
 
 
 @node.command("show", example="qdns node show ns3")
@@ -66,13 +73,13 @@ def list_nodes(session: Session) -> None:
 @client_options
 def show_node(session: Session, name: str) -> None:
     """Show the details of a node."""
-    status = session.client.get("/v1/status")
+    status = session.client.read(ClusterStatus, "/v1/status")
     row = ask_node(session, status, name)
     if session.out.is_for_people:
-        role = "replica" if row.get("member_role") == "replica" else row.get("role")
-        session.out.heading("   ".join(part for part in (row["name"], row.get("site"), role) if part))
+        role = "replica" if row.member_role == "replica" else row.role
+        session.out.heading("   ".join(part for part in (row.name, row.site, role) if part))
         session.out.fields(_fields(row, status))
-        if row["state"] == "unreachable":
+        if row.state == "unreachable":
             session.out.line(f"next: start {name}; if it runs, read its log and check the firewall for Raft")
             session.out.line(session.out.commands(f"if it is gone for good: qdns node delete {name}"))
     else:
@@ -151,13 +158,13 @@ def replace_node(session: Session, name: str, raft: str | None, url: str | None)
     report(session.out, "replaced", f"node {name}", reply, note=note)
 
 
-JOIN_TOKEN_COLUMNS = (
-    Column("NAME", "name"),
-    Column("FOR", lambda row: f"replacing {row['replaces']}" if row["replaces"] else f"a {row['role']}"),
-    Column("STATE", lambda row: f"used by {row['used_by']}" if row["used_by"] else row["state"]),
-    age_column("CREATED", "created_at"),
-    Column("BY", "created_by"),
-    Column("EXPIRES", lambda row: clock(row["expires_at"]), raw=lambda row: row["expires_at"]),
+JOIN_TOKEN_COLUMNS: Sequence[Column[JoinTokenStatus]] = (
+    field_column("NAME", lambda row: row.name),
+    Column("FOR", lambda row: f"replacing {row.replaces}" if row.replaces else f"a {row.role}"),
+    Column("STATE", lambda row: f"used by {row.used_by}" if row.used_by else row.state),
+    age_column("CREATED", lambda row: row.created_at),
+    field_column("BY", lambda row: row.created_by),
+    Column("EXPIRES", lambda row: clock(row.expires_at), raw=lambda row: row.expires_at),
 )
 
 
@@ -190,7 +197,7 @@ def join_token(
     if len(given) > 1:
         raise usage(f"{' and '.join(given)} cannot be combined")
     if is_list:
-        session.show_list("/v1/join-tokens", JOIN_TOKEN_COLUMNS, "name")
+        session.show_list(JoinTokenStatus, "/v1/join-tokens", JOIN_TOKEN_COLUMNS, lambda row: row.name)
         return
     if revoke:
         reply = session.client.write("DELETE", f"/v1/join-tokens/{segment(revoke)}")
@@ -199,9 +206,9 @@ def join_token(
     options: Json = {"role": "replica" if replica else "voter", "replaces": replaces}
     if for_s is not None:
         options["expires_in_s"] = max(1, round(for_s))
-    own_status = session.client.get("/v1/status", scope="local")
+    own_status = session.client.read(NodeStatus, "/v1/status", scope="local")
     token, reply = create_join_token(session.client, options)
-    command = join_command(own_status["api"], token) + (f" --name {replaces}" if replaces else "")
+    command = join_command(own_status.api, token) + (f" --name {replaces}" if replaces else "")
     if not session.out.is_for_people:
         session.out.document({"name": token.name, "token": token.text, "command": command, **reply})
         return
@@ -219,20 +226,20 @@ def transfer_leader(session: Session, name: str) -> None:
 
     Use it before you stop the leader's machine.
     """
-    before = session.client.get("/v1/status")
+    before = session.client.read(ClusterStatus, "/v1/status")
     find_node(before, name)
     session.client.write_once("POST", f"{_path(name)}/transfer-leader", {})
-    session.undo_command = f"qdns node transfer-leader {before['leader']}"
+    session.undo_command = f"qdns node transfer-leader {before.leader}"
     deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
-    while (status := session.client.get("/v1/status"))["leader"] != name:
+    while (status := session.client.read(ClusterStatus, "/v1/status")).leader != name:
         if time.monotonic() > deadline_s:
             raise Failure(
-                f"{name} did not become leader; the leader is {status['leader'] or 'unknown'}",
+                f"{name} did not become leader; the leader is {status.leader or 'unknown'}",
                 ExitCode.CONFLICT,
                 hint=f"qdns node show {name}",
             )
         time.sleep(POLL_S)
-    session.out.line(f"{name} is the leader (term {status['term']})")
+    session.out.line(f"{name} is the leader (term {status.term})")
 
 
 @node.command("force-new-cluster", example="qdns node force-new-cluster -c cluster.toml --node ns1")
@@ -285,86 +292,83 @@ def _api_url(text: str | None) -> str | None:
         raise usage(f"--url: {error}") from None
 
 
-def find_node(status: Json, name: str) -> Json:
+def find_node(status: ClusterStatus, name: str) -> NodeStatus:
     """Return the row of a node. Raises ``Failure``."""
-    for row in status["nodes"]:
-        if row["name"] == name:
-            return dict(row)
-    names = ", ".join(row["name"] for row in status["nodes"])
+    for row in status.nodes:
+        if row.name == name:
+            return row
+    names = ", ".join(row.name for row in status.nodes)
     raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
 
 
-def ask_node(session: Session, status: Json, name: str) -> Json:
+def ask_node(session: Session, status: ClusterStatus, name: str) -> NodeStatus:
     """Return the row of a node with all details, which the status lacks for a replica. Raises ``Failure``."""
     row = find_node(status, name)
-    if row.get("member_role") != "replica" or name == status["node"]:
+    if row.member_role != "replica" or name == status.node:
         return row
-    return dict(session.client.get(_path(name)))
+    return session.client.read(NodeStatus, _path(name))
 
 
-def dns_server(node: Json) -> str:
+def dns_server(node: NodeStatus) -> str:
     """Return where a node answers DNS. One that listens on all addresses does so on that of its API, too."""
-    server = str(node["dns"][0])
+    server = node.dns[0]
     host, _, port = server.rpartition(":")
     if host not in ("0.0.0.0", "[::]"):  # noqa: S104
         return server
-    api_host = urlsplit(node.get("api") or "").hostname or "127.0.0.1"
+    api_host = urlsplit(node.api).hostname or "127.0.0.1"
     try:
         address = socket.getaddrinfo(api_host, None, type=socket.SOCK_DGRAM)[0][4][0]
     except OSError:
-        raise Failure(f"{node['name']}: cannot resolve {api_host}", ExitCode.UNREACHABLE) from None
+        raise Failure(f"{node.name}: cannot resolve {api_host}", ExitCode.UNREACHABLE) from None
     return f"[{address}]:{port}" if ":" in str(address) else f"{address}:{port}"
 
 
-def _probes(probes: Json) -> str:
-    """Return the state of the node's probes; older versions have fewer fields."""
-    late_percent = probes.get("late_percent", 0)
-    parts = [pluralize(probes["endpoints"], "endpoint")]
-    if probes["late"]:
-        parts.append(f"{probes['late']} overdue")
+def _probes(probes: ProberStatus) -> str:
+    """Return the state of the node's probes."""
+    late_percent = probes.late_percent
+    parts = [pluralize(probes.endpoints, "endpoint")]
+    if probes.late:
+        parts.append(f"{probes.late} overdue")
     if late_percent:
         parts.append(f"{late_percent:g} % started late")
-    if not probes["late"] and not late_percent:
+    if not probes.late and not late_percent:
         parts.append("on time")
-    if "load" in probes:
-        parts.append(f"load {probes['load']:.2f}")
-    if probes.get("stale"):
-        parts.append(f"{probes['stale']} without a result")
-    if probes.get("isolated"):
+    parts.append(f"load {probes.load:.2f}")
+    if probes.stale:
+        parts.append(f"{probes.stale} without a result")
+    if probes.isolated:
         parts.append("isolated")
     return ", ".join(parts)
 
 
-def _fields(row: Json, status: Json) -> tuple[tuple[str, object], ...]:
+def _fields(row: NodeStatus, status: ClusterStatus) -> tuple[tuple[str, object], ...]:
     """Return the lines of ``qdns node show``; one whose value is None is not printed."""
-    uptime_s = age_s(row.get("started_at"))
-    started = (
-        f"{clock(row.get('started_at'))} ({format_duration(uptime_s)} ago)" if uptime_s is not None else None
-    )
-    probes = row.get("probes") or {}
-    lag = row.get("lag_entries")
-    refusals = [f"{name}, which {why}" for name, why in (row.get("refusals") or {}).items()]
+    uptime_s = age_s(row.started_at)
+    started = f"{clock(row.started_at)} ({format_duration(uptime_s)} ago)" if uptime_s is not None else None
+    probes = row.probes
+    lag = row.lag_entries
+    refusals = [f"{name}, which {why}" for name, why in row.refusals.items()]
     return (
-        ("state", f"{NODE_STATES.get(row['state'], row['state'])}{_because(row)}"),
-        ("seen by", status["node"]),
-        ("membership", row.get("member_role")),
-        ("term", row.get("term")),
-        ("committed", row.get("commit_index")),
-        ("applied", row.get("applied_index")),
+        ("state", f"{NODE_STATES.get(row.state, row.state)}{_because(row)}"),
+        ("seen by", status.node),
+        ("membership", row.member_role),
+        ("term", row.term),
+        ("committed", row.commit_index),
+        ("applied", row.applied_index),
         ("behind", None if lag is None else pluralize(lag, "entry", "entries")),
-        ("digest", row.get("state_digest")),
-        ("leader heard", _format(row.get("stale_s"), "{:.1f} s ago")),
-        ("round trip", _format(row.get("round_trip_ms"), "{} ms")),
+        ("digest", row.state_digest),
+        ("leader heard", _format(row.stale_s, "{:.1f} s ago")),
+        ("round trip", _format(row.round_trip_ms, "{} ms")),
         ("timeouts", _timeouts(row)),
         ("probes", _probes(probes) if probes else None),
-        ("DNS", ", ".join(row.get("dns") or ()) or None),
-        ("Raft", row.get("raft") or None),
-        ("API", row.get("api") or None),
-        ("version", row.get("version")),
-        ("format", f"reads {row['reads_format']}" if row.get("reads_format") else None),
+        ("DNS", ", ".join(row.dns) or None),
+        ("Raft", row.raft or None),
+        ("API", row.api or None),
+        ("version", row.version),
+        ("format", f"reads {row.reads_format}" if row.reads_format else None),
         ("started", started),
         ("certificate", _certificate(row)),
-        ("clock", _format(row.get("clock_offset_s"), "{:+.1f} s compared with the cluster's time")),
+        ("clock", _format(row.clock_offset_s, "{:+.1f} s compared with the cluster's time")),
         ("refuses", "; ".join(refusals) or None),
     )
 
@@ -373,26 +377,22 @@ def _format(value: float | None, template: str) -> str | None:
     return None if value is None else template.format(value)
 
 
-def _timeouts(row: Json) -> str | None:
-    shortest_ms = row.get("election_timeout_ms")
+def _timeouts(row: NodeStatus) -> str | None:
+    shortest_ms = row.election_timeout_ms
     if shortest_ms is None:
         return None
-    return (
-        f"election after {shortest_ms} to {3 * shortest_ms // 2} ms, heartbeat every {row['heartbeat_ms']} ms"
-    )
+    return f"election after {shortest_ms} to {3 * shortest_ms // 2} ms, heartbeat every {row.heartbeat_ms} ms"
 
 
-def _certificate(row: Json) -> str | None:
-    certificate = row.get("certificate")
-    return (
-        f"until {certificate['ends_at'][:10]} ({pluralize(certificate['days_left'], 'day')})"
-        if certificate
-        else None
-    )
+def _certificate(row: NodeStatus) -> str | None:
+    certificate = row.certificate
+    if certificate is None or certificate.ends_at is None:
+        return None
+    return f"until {certificate.ends_at[:10]} ({pluralize(certificate.days_left, 'day')})"
 
 
-def _because(row: Json) -> str:
+def _because(row: NodeStatus) -> str:
     """Return since when a node has its state, and its error, to append to the state."""
-    away_s = age_s(row.get("since_at"))
-    since = f" since {clock(row['since_at'])} ({format_duration(away_s)})" if away_s is not None else ""
-    return since + (f": {row['error']}" if row.get("error") else "")
+    away_s = age_s(row.since_at)
+    since = f" since {clock(row.since_at)} ({format_duration(away_s)})" if away_s is not None else ""
+    return since + (f": {row.error}" if row.error else "")

@@ -21,9 +21,12 @@ from node.cli.machine.ca import CA_KEY, CaDirectory
 from node.cli.machine.installation import CONFIG_NAME, HOME
 from node.cli.main import Command
 from node.cli.options import complete_nodes
-from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.writes import member_write_options
+from node.responses.node_status import NodeStatus
+from node.responses.records import SearchMatch, SearchResult
+from node.responses.secondaries import SecondaryLag
+from node.responses.status import ClusterStatus
 from node.util.addresses import host_of, is_any, is_host_name, join, port_of
 
 SEARCH_LIMIT = 1000
@@ -34,23 +37,23 @@ NAMES_SHOWN_MAX = 10
 class Move:
     """A node, as the status shows it, and its new IP address."""
 
-    node: Json
+    node: NodeStatus
     new: str
 
     @property
     def name(self) -> str:
         """Name of the node."""
-        return str(self.node["name"])
+        return self.node.name
 
     @property
     def old(self) -> str:
         """IP address in the list of members."""
-        return host_of(self.node["raft"])
+        return host_of(self.node.raft)
 
     @property
     def new_raft(self) -> str:
         """New Raft address; the port stays."""
-        return join(self.new, port_of(self.node["raft"]))
+        return join(self.new, port_of(self.node.raft))
 
     @property
     def record_type(self) -> str:
@@ -60,12 +63,12 @@ class Move:
     @property
     def has_started(self) -> bool:
         """Whether the node runs at the new address, and the others reach its API there."""
-        return bool(self.node["configured_raft"] == self.new_raft and self.node["state"] == "ready")
+        return self.node.configured_raft == self.new_raft and self.node.state == "ready"
 
     @property
     def needs_certificate(self) -> bool:
         """Whether the certificate of its API names the IP address. Raft certificates name only the node."""
-        url = urlsplit(self.node["api"])
+        url = urlsplit(self.node.api)
         return url.scheme == "https" and url.hostname in (self.old, self.new)
 
     def in_urls(self, text: str) -> str:
@@ -94,8 +97,8 @@ def move_node(session: Session, name: str, address: str) -> int:
     and in the records of name servers, and prints the steps for the registrar.
     """
     new = _parse_address(address)
-    status = session.client.get("/v1/status")
-    move = Move(session.client.get(f"/v1/nodes/{segment(name)}"), new)
+    status = session.client.read(ClusterStatus, "/v1/status")
+    move = Move(session.client.read(NodeStatus, f"/v1/nodes/{segment(name)}"), new)
     _check(move, status)
     if move.old == move.new:
         _show(session, f"{name} already has the address {move.new}", [], is_done=True)
@@ -116,9 +119,9 @@ def _parse_address(text: str) -> str:
     return address
 
 
-def _check(move: Move, status: Json) -> None:
+def _check(move: Move, status: ClusterStatus) -> None:
     """Refuse what is more than the replacement of one address. Raises ``Failure``."""
-    if not move.node["raft"]:
+    if not move.node.raft:
         raise Failure(f"the address of {move.name} is not known yet", ExitCode.CONFLICT, hint="qdns status")
     if is_host_name(move.old):
         raise usage(
@@ -130,15 +133,15 @@ def _check(move: Move, status: Json) -> None:
             f"{move.old} and {move.new} are not of the same IP version",
             f"add a new node at {move.new}, and remove {move.name}",
         )
-    for other in status["nodes"]:
-        if other["name"] != move.name and other["raft"] == move.new_raft:
-            raise Failure(f"{move.new} is the address of {other['name']}", ExitCode.CONFLICT)
+    for other in status.nodes:
+        if other.name != move.name and other.raft == move.new_raft:
+            raise Failure(f"{move.new} is the address of {other.name}", ExitCode.CONFLICT)
 
 
-def _prepare(session: Session, move: Move, status: Json) -> None:
+def _prepare(session: Session, move: Move, status: ClusterStatus) -> None:
     """Print the steps up to the start of the node at its new address."""
     name, old, new = move.name, move.old, move.new
-    others = [row for row in status["nodes"] if row["name"] != name]
+    others = [row for row in status.nodes if row.name != name]
     edit = f"sed -i {shlex.quote(_substitution(old, new))}"
     # A command that reached the node at its old address must use the new one afterwards.
     again = move.in_urls(session.out.commands(f"qdns node move {name} {new}"))
@@ -156,16 +159,16 @@ def _prepare(session: Session, move: Move, status: Json) -> None:
             [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl start quorumdns"],
         ),
     ]
-    sharing = [row["name"] for row in others if row["has_shared_config"]]
+    sharing = [row.name for row in others if row.has_shared_config]
     if sharing:
         text = f"Change the configuration of {_listed(sharing)}, one at a time and while all are ready. On each of them:"
         steps.append(OperatorStep(text, [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl restart quorumdns"]))
-    if sharing or move.node["has_shared_config"]:
+    if sharing or move.node.has_shared_config:
         text = f"If you keep other copies of {CONFIG_NAME}, change them. Beside each copy:"
         steps.append(OperatorStep(text, [f"{edit} {CONFIG_NAME}"]))
     steps.append(OperatorStep(f"Finish the move here, when {name} is ready:", [again]))
-    if move.node["configured_raft"] == move.new_raft or move.node["state"] != "ready":
-        state = ": ".join(filter(None, (move.node["state"], move.node["error"])))
+    if move.node.configured_raft == move.new_raft or move.node.state != "ready":
+        state = ": ".join(filter(None, (move.node.state, move.node.error)))
         headline = f"{name} is not ready at {new} ({state}). The steps from {old} to {new} are:"
     else:
         headline = f"{name} runs at {old}. To move it to {new}:"
@@ -180,46 +183,46 @@ def _substitution(old: str, new: str) -> str:
     return rf"s/\b{pattern}\b/{new}/g"
 
 
-def _access_steps(session: Session, move: Move, others: Sequence[Json]) -> Iterator[OperatorStep]:
+def _access_steps(session: Session, move: Move, others: Sequence[NodeStatus]) -> Iterator[OperatorStep]:
     """Yield the steps on other machines that know the node by its address."""
     if others:
-        ports = {port_of(row["raft"]) for row in (move.node, *others) if row["raft"]}
-        ports |= {urlsplit(row["api"]).port or 0 for row in (move.node, *others)} - {0}
+        ports = {port_of(row.raft) for row in (move.node, *others) if row.raft}
+        ports |= {urlsplit(row.api).port or 0 for row in (move.node, *others)} - {0}
         yield OperatorStep(
             f"In the firewalls, allow TCP ports {_listed([str(port) for port in sorted(ports)])} in both directions between "
-            f"{move.new} and the other nodes ({_listed([row['name'] for row in others])})."
+            f"{move.new} and the other nodes ({_listed([row.name for row in others])})."
         )
     yield OperatorStep(
         f"Open DNS (UDP and TCP) at {move.new}. Allow {move.new} wherever {move.old} is allowed: at endpoints with health "
         "checks, at push targets, and at the primaries of secondary zones."
     )
-    secondaries = sorted({row["secondary"] for row in session.client.items("/v1/secondaries")})
+    secondaries = sorted({row.secondary for row in session.client.read_items(SecondaryLag, "/v1/secondaries")})
     secondaries_text = f" ({_listed(secondaries)})" if secondaries else ", if there are any"
     yield OperatorStep(f"Add {move.new} as a primary on the secondaries{secondaries_text}.")
 
 
-def _quorum_steps(others: Sequence[Json]) -> Iterator[OperatorStep]:
-    absent = [row["name"] for row in others if row["member_role"] == "voter" and row["state"] != "ready"]
+def _quorum_steps(others: Sequence[NodeStatus]) -> Iterator[OperatorStep]:
+    absent = [row.name for row in others if row.member_role == "voter" and row.state != "ready"]
     if absent:
         yield OperatorStep(
             f"Make {_listed(absent)} ready first: without a majority, changes and failover stop during the move."
         )
 
 
-def _certificate_steps(session: Session, move: Move, status: Json) -> Iterator[OperatorStep]:
+def _certificate_steps(session: Session, move: Move, status: ClusterStatus) -> Iterator[OperatorStep]:
     """Renew the certificate of the API if the key of its CA is here, and yield what is left to do."""
     if not move.needs_certificate:
         return
-    renews = move.node["renews_api_certificate"]
+    renews = move.node.renews_api_certificate
     if renews is None:  # the node does not answer, and it is probably like the others
-        renews = any(row["renews_api_certificate"] for row in status["nodes"])
+        renews = any(row.renews_api_certificate for row in status.nodes)
     if renews:
-        if move.node["member_role"] == "replica" and not session.settings.dry_run:
+        if move.node.member_role == "replica" and not session.settings.dry_run:
             # Voters certify only hosts in the list of members. The URL that the replica announces has priority
             # over this one, so it stays reachable until it moves.
-            body = {"api": move.in_urls(move.node["api"])}
+            body = {"api": move.in_urls(move.node.api)}
             session.client.write_once("PATCH", f"/v1/nodes/{segment(move.name)}", body)
-            session.undo_command = f"qdns node set {move.name} --url {move.node['api']}"
+            session.undo_command = f"qdns node set {move.name} --url {move.node.api}"
         return
     path = config_path(session.settings.config, session.environ)
     files = None if path is None or session.settings.dry_run else _renew_certificate(path, move)
@@ -255,8 +258,8 @@ def _finish(session: Session, move: Move) -> int:
     """Change the records and the list of members, and print the last steps."""
     name, old, new = move.name, move.old, move.new
     records = _find_records(session, move.record_type, old)
-    glue = [record for record in records if _find_records(session, "NS", f"{record['name']}.")]
-    servers = sorted({record["name"] for record in glue})
+    glue = [record for record in records if _find_records(session, "NS", f"{record.name}.")]
+    servers = sorted({record.name for record in glue})
     changed = (
         f"in the list of members and in the records of {_listed(servers)}" if glue else "in the list of members"
     )
@@ -265,11 +268,11 @@ def _finish(session: Session, move: Move) -> int:
         return ExitCode.DIFFERENT
     session.undo_command = f"qdns node move {name} {old}"
     for record in glue:
-        selection = {"zone": record["zone"], "name": record["name"], "type": move.record_type, "data": old}
+        selection = {"zone": record.zone, "name": record.name, "type": move.record_type, "data": old}
         session.client.write("POST", "/v1/records/apply", selection | {"new_data": new})
-    left = sorted({record["name"] for record in _find_records(session, move.record_type, old)})
+    left = sorted({record.name for record in _find_records(session, move.record_type, old)})
     # This comes last. Until then the list has the old address, so that an interrupted run can be repeated.
-    body = {"raft": move.new_raft, "api": move.node["api"]}
+    body = {"raft": move.new_raft, "api": move.node.api}
     session.client.write_once("PATCH", f"/v1/nodes/{segment(name)}", body)
     steps = list(_last_steps(move, servers, left))
     _show(
@@ -292,17 +295,15 @@ def _last_steps(move: Move, servers: Sequence[str], left: Sequence[str]) -> Iter
             f"These names still have the address {old}: {_listed(left)}. If they have moved too:",
             [f"qdns record replace {move.record_type} {old} {new}"],
         )
-    yield OperatorStep(f"Give monitoring and API clients the new URL, {move.node['api']}.")
+    yield OperatorStep(f"Give monitoring and API clients the new URL, {move.node.api}.")
     yield OperatorStep(f"Remove {old} from firewalls, secondaries and other lists of allowed addresses.")
 
 
-def _find_records(session: Session, type_: str, data: str) -> list[Json]:
+def _find_records(session: Session, type_: str, data: str) -> list[SearchMatch]:
     """Return the records of all zones with exactly this type and data. Raises ``Failure``."""
-    result = session.client.get("/v1/search", q=f"{type_} {data}", limit=SEARCH_LIMIT)
-    matches = [
-        row for row in result["items"] if row["kind"] == "record" and row["data"].lower() == data.lower()
-    ]
-    if result["more"] and type_ != "NS":  # of NS records, one is enough
+    result = session.client.read(SearchResult, "/v1/search", q=f"{type_} {data}", limit=SEARCH_LIMIT)
+    matches = [row for row in result.items if row.kind == "record" and row.data.lower() == data.lower()]
+    if result.more and type_ != "NS":  # of NS records, one is enough
         raise Failure(
             f"more than {SEARCH_LIMIT} records have the address {data}",
             ExitCode.CONFLICT,

@@ -1,10 +1,12 @@
 """The command ``qdns notify``."""
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
 import click
 
+from node.cli.decoding import decode_result
 from node.cli.errors import usage
 from node.cli.kind_commands import command_group, create, object_path, patch
 from node.cli.options import (
@@ -14,10 +16,11 @@ from node.cli.options import (
     complete_receivers,
     read_secret,
 )
-from node.cli.output import Column, Json, age_column, report, state_column, write_stderr
+from node.cli.output import Column, Json, age_column, field_column, report, state_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
+from node.responses.notify import NotifyStatus, ReceiverTest
 from node.state.apply.sealed_tables import RECEIVER
 from node.util.addresses import parse_url
 
@@ -30,24 +33,25 @@ _STATES = {
 }
 
 
-COLUMNS = (
-    Column("RECEIVER", "name"),
-    Column("KIND", "kind"),
-    Column("DESTINATION", "destination"),
-    Column("SOURCE", "source"),
-    state_column(_STATES),
-    age_column("LAST SENT", "last_at"),
-    Column("DELIVERED", "delivered", right=True),
-    Column("FAILURES", "failures", right=True),
-    Column("ABANDONED", "abandoned", right=True, wide=True),
-    Column("NODE", "node", wide=True),
-    Column("DETAIL", "detail", flexible=True),
+COLUMNS: Sequence[Column[NotifyStatus]] = (
+    field_column("RECEIVER", lambda row: row.name),
+    field_column("KIND", lambda row: row.kind),
+    field_column("DESTINATION", lambda row: row.destination),
+    field_column("SOURCE", lambda row: row.source),
+    state_column(_STATES, lambda row: row.state),
+    age_column("LAST SENT", lambda row: row.last_at),
+    field_column("DELIVERED", lambda row: row.delivered, right=True),
+    field_column("FAILURES", lambda row: row.failures, right=True),
+    field_column("ABANDONED", lambda row: row.abandoned, right=True, wide=True),
+    field_column("NODE", lambda row: row.node, wide=True),
+    field_column("DETAIL", lambda row: row.detail, flexible=True),
 )
 
 
 notify = command_group(
     RECEIVER,
     COLUMNS,
+    shape=NotifyStatus,
     about="Manage notification receivers.",
     example="ops",
     verbs=(
@@ -148,6 +152,6 @@ def _take_secrets(options: dict[str, Any], *, needs_url: bool) -> Json:
 @client_options
 def test_notify(session: Session, receiver: str) -> None:
     """Send a test notification."""
-    reply = session.client.write("POST", f"{object_path(RECEIVER, receiver)}/test")
-    line = f"{receiver} accepted a test notification from {reply['node']}: {reply['detail']}"
+    reply = decode_result(ReceiverTest, session.client.write("POST", f"{object_path(RECEIVER, receiver)}/test"))
+    line = f"{receiver} accepted a test notification from {reply.node}: {reply.detail}"
     session.out.result(reply, line)

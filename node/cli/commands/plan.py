@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli.api_address import load_config
+from node.cli.decoding import as_sent, decode
 from node.cli.errors import ExitCode, usage
 from node.cli.main import Command
 from node.cli.options import client_options
-from node.cli.output import Json, write_stderr
+from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.times import grouped
 from node.cli.writes import change_line, write_options
+from node.responses.plans import PlanRow
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -47,7 +49,7 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
     challenges. Objects that are not in the file are kept, unless you use --prune.
     """
     config = _load(session, file)
-    planned = session.client.preview("POST", "/v1/plan", _body(config, prune=prune))
+    planned = decode(PlanRow, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
     _show(session, config, planned)
     if not _has_changes(planned):
         return ExitCode.DONE
@@ -72,23 +74,23 @@ def apply(session: Session, file: Path | None, prune: bool) -> None:
     All changes take effect together. Shows them first and asks before it deletes anything.
     """
     config = _load(session, file)
-    planned = session.client.preview("POST", "/v1/plan", _body(config, prune=prune))
+    planned = decode(PlanRow, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
     if session.out.is_for_people:
         _show(session, config, planned)
     if not _has_changes(planned):
         if not session.out.is_for_people:
-            session.out.document(planned | {"changed": False})
+            session.out.document(as_sent(planned) | {"changed": False})
         return
     if session.settings.dry_run:
         session.out.result(planned, f"dry run: {summary(planned)}")
         raise click.exceptions.Exit(ExitCode.DIFFERENT)
     if not session.settings.yes:
         _confirm(planned)
-    reply = session.client.write("POST", "/v1/apply", _body(config, prune=prune, agreed=planned["plan"]))
+    reply = session.client.write("POST", "/v1/apply", _body(config, prune=prune, agreed=planned.plan))
     if session.out.is_for_people:
         session.out.line(f"{summary(planned)}: applied")
     else:
-        session.out.document(planned | reply)
+        session.out.document(as_sent(planned) | reply)
 
 
 def _load(session: Session, file: Path | None) -> "Config":
@@ -114,20 +116,20 @@ def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     return encode(desired, prune=prune, plan=agreed)
 
 
-def _has_changes(planned: Json) -> bool:
-    return any(planned["counts"][change] for change in ("added", "changed", "removed"))
+def _has_changes(planned: PlanRow) -> bool:
+    return bool(planned.counts.added or planned.counts.changed or planned.counts.removed)
 
 
-def _show(session: Session, config: "Config", planned: Json) -> None:
+def _show(session: Session, config: "Config", planned: PlanRow) -> None:
     out = session.out
     if not out.is_for_people:
         out.document(planned)
         return
     out.line(f"{config.path} compared with the cluster")
-    for change in planned["changes"]:
-        if change["change"] != "left":
+    for change in planned.changes:
+        if change.change != "left":
             out.line(change_line(change))
-    left = [f"{change['kind']} {change['name']}" for change in planned["changes"] if change["change"] == "left"]
+    left = [f"{change.kind} {change.name}" for change in planned.changes if change.change == "left"]
     if left:
         more = f" and {len(left) - _LEFT_SHOWN_MAX} more" if len(left) > _LEFT_SHOWN_MAX else ""
         out.line(
@@ -137,16 +139,16 @@ def _show(session: Session, config: "Config", planned: Json) -> None:
         out.line("no differences")
 
 
-def summary(planned: Json) -> str:
+def summary(planned: PlanRow) -> str:
     """Return the number of changes by kind."""
-    counts = planned["counts"]
-    words = (("changed", "change"), ("added", "add"), ("removed", "delete"))
-    return ", ".join(f"{grouped(counts[key])} to {word}" for key, word in words if counts[key])
+    counts = planned.counts
+    words = ((counts.changed, "change"), (counts.added, "add"), (counts.removed, "delete"))
+    return ", ".join(f"{grouped(count)} to {word}" for count, word in words if count)
 
 
-def _confirm(planned: Json) -> None:
+def _confirm(planned: PlanRow) -> None:
     """Ask before objects are deleted. Raises ``Failure``."""
-    removed = planned["counts"]["removed"]
+    removed = planned.counts.removed
     if not removed:
         return
     if not sys.stdin.isatty():

@@ -1,5 +1,6 @@
 """The command ``qdns push``."""
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -13,74 +14,76 @@ from node.cli.options import (
     complete_targets,
     read_secret,
 )
-from node.cli.output import Column, Json, Printer, age_column, report, state_column
+from node.cli.output import Column, Printer, age_column, field_column, report, state_column
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options, require_changes
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
 from node.cli.writes import write_options
+from node.responses.push import Attempt, PushChange, PushDiff, PushFailure, Records, TargetRow
 from node.state.apply.push_targets import TARGET
 from node.state.model.target_types import TARGET_TYPES
 
-COLUMNS = (
-    Column("TARGET", "name"),
-    Column("KIND", "type"),
-    Column("SERVER", lambda row: row["server"] or row["url"]),
-    Column("ZONES", "zones"),
-    state_column(PUSH_STATES),
-    age_column("LAST PUSH", "done_at"),
-    Column("DETAIL", "detail", flexible=True),
-    Column("APPLIED", "applied_index", right=True, wide=True),
-    Column("DESIRED", "desired_index", right=True, wide=True),
+COLUMNS: Sequence[Column[TargetRow]] = (
+    field_column("TARGET", lambda row: row.name),
+    field_column("KIND", lambda row: row.type),
+    Column("SERVER", lambda row: row.server or row.url),
+    field_column("ZONES", lambda row: row.zones),
+    state_column(PUSH_STATES, lambda row: row.state),
+    age_column("LAST PUSH", lambda row: row.done_at),
+    field_column("DETAIL", lambda row: row.detail, flexible=True),
+    field_column("APPLIED", lambda row: row.applied_index, right=True, wide=True),
+    field_column("DESIRED", lambda row: row.desired_index, right=True, wide=True),
 )
 
-ATTEMPT_COLUMNS = (
-    Column("NODE", "node"),
-    Column("RESULT", lambda row: "▲ ok" if row["ok"] else "▼ failed"),
-    Column("INDEX", "index", right=True, wide=True),
-    Column("WHEN", lambda row: ago(row.get("at"))),
-    Column("DETAIL", "detail", flexible=True),
+ATTEMPT_COLUMNS: Sequence[Column[Attempt]] = (
+    field_column("NODE", lambda row: row.node),
+    Column("RESULT", lambda row: "▲ ok" if row.ok else "▼ failed"),
+    field_column("INDEX", lambda row: row.index, right=True, wide=True),
+    Column("WHEN", lambda row: ago(row.at)),
+    field_column("DETAIL", lambda row: row.detail, flexible=True),
 )
 
-FAILURE_COLUMNS = (
-    Column("NAME", "name"),
-    Column("TYPE", lambda row: row["type"] or "whole zone"),
-    Column("REASON", "detail", flexible=True),
+FAILURE_COLUMNS: Sequence[Column[PushFailure]] = (
+    field_column("NAME", lambda row: row.name),
+    Column("TYPE", lambda row: row.type or "whole zone"),
+    field_column("REASON", lambda row: row.detail, flexible=True),
 )
 
 
-def _describe_records(row: Json) -> str:
-    records = "all, including apex NS" if row["apex_ns"] else row["records"]
-    fence = ", fenced" if row["fence"] else ""
-    return f"{records}, ownership {row['ownership']}{fence}, max withdrawal {row['max_withdrawal']}"
+def _describe_records(row: TargetRow) -> str:
+    records = "all, including apex NS" if row.apex_ns else row.records
+    fence = ", fenced" if row.fence else ""
+    return f"{records}, ownership {row.ownership}{fence}, max withdrawal {row.max_withdrawal}"
 
 
-def _show(row: Json, out: Printer) -> None:
-    state = str(PUSH_STATES.get(row["state"], row["state"]))
-    if row["detail"]:
-        state += f": {row['detail']}"
-    out.heading("   ".join((row["name"], row["type"], row["server"] or row["url"] or "-")))
+def _show(row: TargetRow, out: Printer) -> None:
+    state = PUSH_STATES.get(row.state, row.state)
+    if row.detail:
+        state += f": {row.detail}"
+    out.heading("   ".join((row.name, row.type, row.server or row.url or "-")))
     out.fields(
         (
             ("state", state),
-            ("records", _describe_records(row) if "records" in row else None),
-            ("zones", " ".join(row["zones"]) or "-"),
-            ("last push", ago(row["done_at"]) if row["applied_index"] else "never"),
-            ("changes", "waiting to be pushed" if row["desired_index"] > row["applied_index"] else None),
+            ("records", _describe_records(row)),
+            ("zones", " ".join(row.zones) or "-"),
+            ("last push", ago(row.done_at) if row.applied_index else "never"),
+            ("changes", "waiting to be pushed" if row.desired_index > row.applied_index else None),
         )
     )
-    if row.get("failures"):
+    if row.failures:
         out.line()
-        out.line(f"not delivered: {row['failed']}")
-        out.table(row["failures"], FAILURE_COLUMNS)
-    if row["attempts"]:
+        out.line(f"not delivered: {row.failed}")
+        out.table(row.failures, FAILURE_COLUMNS)
+    if row.attempts:
         out.line()
-        out.table(row["attempts"], ATTEMPT_COLUMNS)
+        out.table(row.attempts, ATTEMPT_COLUMNS)
 
 
 push = command_group(
     TARGET,
     COLUMNS,
+    shape=TargetRow,
     about="Manage push targets.\n\nA push target is another name server or DNS provider that receives the cluster's records.",
     example="knot-eu",
     verbs=("list", "show", "delete"),  # create and set read the token from a file or a prompt
@@ -146,18 +149,18 @@ def set_target(session: Session, target: str, secret_file: Path | None, **option
     report(session.out, "changed", f"push target {target}", reply)
 
 
-def _records(rrset: Json | None) -> str:
-    return "-" if rrset is None else f"{rrset['ttl']} {' '.join(rrset['records'])}"
+def _records(rrset: Records | None) -> str:
+    return "-" if rrset is None else f"{rrset.ttl} {' '.join(rrset.records)}"
 
 
-def _desired(row: Json) -> str:
-    return f"{_records(row['after'])}   ({row['problem']})" if row.get("problem") else _records(row["after"])
+def _desired(row: PushChange) -> str:
+    return f"{_records(row.after)}   ({row.problem})" if row.problem else _records(row.after)
 
 
-DIFF_COLUMNS = (
-    Column("NAME", "name"),
-    Column("TYPE", "type"),
-    Column("CURRENT", lambda row: _records(row["before"]), flexible=True),
+DIFF_COLUMNS: Sequence[Column[PushChange]] = (
+    field_column("NAME", lambda row: row.name),
+    field_column("TYPE", lambda row: row.type),
+    Column("CURRENT", lambda row: _records(row.before), flexible=True),
     Column("DESIRED", _desired, flexible=True),
 )
 
@@ -170,15 +173,15 @@ def diff_push(session: Session, target: str) -> int:
 
     Exit code 12 if there are any.
     """
-    reply = session.client.get(f"{object_path(TARGET, target)}/diff")
+    reply = session.client.read(PushDiff, f"{object_path(TARGET, target)}/diff")
     out = session.out
-    if out.is_for_people and reply.get("note"):
-        out.line(f"note: {reply['note']}")
-    if out.is_for_people and not reply["changes"]:
+    if out.is_for_people and reply.note:
+        out.line(f"note: {reply.note}")
+    if out.is_for_people and not reply.changes:
         out.line(f"{target} has no differences")
         return ExitCode.DONE
-    out.rows(reply["changes"], DIFF_COLUMNS, lambda row: f"{row['name']}/{row['type']}")
-    return ExitCode.DIFFERENT if reply["changes"] else ExitCode.DONE
+    out.rows(reply.changes, DIFF_COLUMNS, lambda row: f"{row.name}/{row.type}")
+    return ExitCode.DIFFERENT if reply.changes else ExitCode.DONE
 
 
 def _add_action(action: str, verb: str, about: str, example: str, opposite: str = "") -> None:

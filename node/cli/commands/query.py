@@ -15,6 +15,8 @@ from node.cli.options import LogIndex, client_options, complete_services
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
 from node.dns_client import BadResponse, LookupFailed, ResponseRecord, ask, rcode_to_text, resolve_name_servers
+from node.responses.node_status import NodeStatus
+from node.responses.status import ClusterStatus
 from node.util.addresses import host_of, port_of, read_plain
 from node.zone.name import BadName, from_text, plain, to_text
 from node.zone.rrset import BadRdata, rdata_to_text, type_from_text, type_to_text
@@ -206,13 +208,13 @@ def query(
     type_, node_name = _read_words(words)
     if asks_all and node_name is not None:
         raise usage(f"--all cannot be combined with @{node_name}", "use only one of them")
-    status = session.client.get("/v1/status", scope="all" if asks_all else None)
-    nodes = status["nodes"] if asks_all else [ask_node(session, status, node_name or status["node"])]
+    status = session.client.read(ClusterStatus, "/v1/status", scope="all" if asks_all else None)
+    nodes = status.nodes if asks_all else [ask_node(session, status, node_name or status.node)]
     rows = [_query_node(session, node, name, type_, client, tcp=tcp) for node in nodes]
     for row in rows:
         # Without a scope in the response, the node has answered for this machine and not for the client.
         if client and not row["error"] and "scope" not in row:
-            if asks_all or row["node"] != status["node"]:
+            if asks_all or row["node"] != status.node:
                 raise usage(
                     f"{row['node']} does not use EDNS Client Subnet",
                     "leave out --all and @NODE, or set [dns] client_subnet = true",
@@ -243,20 +245,22 @@ def _read_words(words: tuple[str, ...]) -> tuple[str, str | None]:
     return types[0] if types else "A", nodes[0] if nodes else None
 
 
-def _zone_of(status: Json, name: str) -> str | None:
+def _zone_of(status: ClusterStatus, name: str) -> str | None:
     plain_name = name.lower().rstrip(".")
-    enclosing = [row["zone"] for row in status["zones"] if f".{plain_name}".endswith(f".{row['zone']}")]
+    enclosing = [row.zone for row in status.zones if f".{plain_name}".endswith(f".{row.zone}")]
     return max(enclosing, key=len, default=None)
 
 
-def _query_node(session: Session, node: Json, name: str, type_: str, client: str | None, *, tcp: bool) -> Json:
+def _query_node(
+    session: Session, node: NodeStatus, name: str, type_: str, client: str | None, *, tcp: bool
+) -> Json:
     """Query one node; errors are in the row. Raises ``Failure`` for an invalid name or type."""
-    row: Json = {"node": node["name"], "serial": None}
-    if node.get("dns"):
+    row: Json = {"node": node.name, "serial": None}
+    if node.dns:
         return row | send_query(dns_server(node), name, type_, session.timeout_s, tcp=tcp, client=client)
-    if node.get("error"):
-        error = node["error"]
-    elif node.get("state") == "connected":  # its status was not requested
+    if node.error:
+        error = node.error
+    elif node.state == "connected":  # its status was not requested
         error = "its DNS address is unknown; ask a voter"
     else:
         error = "has no DNS server"

@@ -4,6 +4,7 @@ It does not use ``command_group``: options name a quota, and every zone and clie
 """
 
 import re
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
@@ -12,9 +13,10 @@ from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.main import Group
 from node.cli.options import client_options, complete_tokens, complete_zones
-from node.cli.output import Column, Json, Printer, report, size
+from node.cli.output import Column, Printer, field_column, report, size
 from node.cli.session import Session
 from node.cli.writes import write_options
+from node.responses.access import QuotaRow
 
 _UNITS = {"": 1, "B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
 _COUNT = click.IntRange(min=0)
@@ -41,7 +43,7 @@ def _amount(limit: str, value: int) -> str:
     return size(value) if limit == "bytes" else f"{value:,} {limit.replace('_per_', '/').replace('_', ' ')}"
 
 
-def describe_usage(usage_row: Json, limits: Json) -> str:
+def describe_usage(usage_row: Mapping[str, int], limits: Mapping[str, int]) -> str:
     """Return how much of its quota a zone uses; limits of which it uses nothing are left out."""
     parts = []
     for limit, used in usage_row.items():
@@ -53,12 +55,16 @@ def describe_usage(usage_row: Json, limits: Json) -> str:
     return "   ".join(parts)
 
 
-def _describe_limits(row: Json) -> str:
-    limits = row["limits"] if row["name"] == "*" else row["own"]
+def _describe_limits(row: QuotaRow) -> str:
+    limits = row.limits if row.name == "*" else row.own
     return "; ".join(_amount(limit, value) for limit, value in limits.items())
 
 
-COLUMNS = (Column("KIND", "kind"), Column("NAME", "name"), Column("LIMITS", _describe_limits))
+COLUMNS: Sequence[Column[QuotaRow]] = (
+    field_column("KIND", lambda row: row.kind),
+    field_column("NAME", lambda row: row.name),
+    Column("LIMITS", _describe_limits),
+)
 
 zone_option = click.option(
     "--zone", metavar="ZONE", shell_complete=complete_zones, help="Zone, or * for the default."
@@ -83,7 +89,7 @@ def list_quotas(session: Session) -> None:
 
     qdns zone show ZONE shows how much a zone uses.
     """
-    session.show_list("/v1/quotas", COLUMNS, "id")
+    session.show_list(QuotaRow, "/v1/quotas", COLUMNS, lambda row: row.id)
 
 
 @quota.command("show", example="qdns quota show --zone example.org")
@@ -94,12 +100,12 @@ def show_quota(session: Session, zone: str | None, client: str | None) -> None:
     """Show the limits of a zone or client."""
     path, what = _subject(zone, client)
 
-    def write(row: Json, out: Printer) -> None:
+    def write(row: QuotaRow, out: Printer) -> None:
         out.heading(what)
-        for limit, value in row["limits"].items():
-            out.line(f"  {_amount(limit, value)}{'' if limit in row['own'] else ' (default)'}")
+        for limit, value in row.limits.items():
+            out.line(f"  {_amount(limit, value)}{'' if limit in row.own else ' (default)'}")
 
-    session.out.show(session.client.get(path), write)
+    session.out.show(session.client.read(QuotaRow, path), write)
 
 
 @quota.command("set", example=_SET)
@@ -131,10 +137,10 @@ def set_quota(session: Session, zone: str | None, client: str | None, **given: i
     limits = {limit: value for limit, value in given.items() if value is not None}
     if not limits:
         raise usage("specify at least one limit", _SET.splitlines()[0])
-    present = session.client.get(path)
-    for limit in limits.keys() - present["limits"].keys():
-        raise usage(f"a {present['kind']} has no limit --{limit.replace('_', '-')}", "qdns quota set --help")
-    report(session.out, "set", what, session.client.write("PUT", path, present["own"] | limits))
+    present = session.client.read(QuotaRow, path)
+    for limit in limits.keys() - present.limits.keys():
+        raise usage(f"a {present.kind} has no limit --{limit.replace('_', '-')}", "qdns quota set --help")
+    report(session.out, "set", what, session.client.write("PUT", path, present.own | limits))
 
 
 @quota.command("delete", example="qdns quota delete --zone example.org")

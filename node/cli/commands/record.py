@@ -1,8 +1,13 @@
-"""The command ``qdns record``."""
+"""The command ``qdns record``.
+
+The functions import the structs of responses themselves, so that ``--help`` does not wait for msgspec.
+"""
+
+from __future__ import annotations
 
 import shlex
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from typing import TYPE_CHECKING, Any
@@ -22,7 +27,7 @@ from node.cli.options import (
     complete_classes,
     complete_zones,
 )
-from node.cli.output import Column, Json, Printer, report, write_stderr
+from node.cli.output import Column, Json, Printer, field_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.writes import write_options
 from node.stats.database import NAME_DAYS
@@ -31,6 +36,8 @@ from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.cli.client import Client
+    from node.responses.classes import ClassRRsetRow
+    from node.responses.records import RRsetRow, SearchMatch
 
 _ONE_FIELD = ("A", "AAAA", "ALIAS", "CNAME", "DNAME", "NS", "PTR", "TXT", "SPF")
 _SET = "qdns record set www.example.org A 192.0.2.1 192.0.2.2 --ttl 60"
@@ -53,52 +60,48 @@ _ZONE = click.option(
 class ListedRecord:
     """A record with its RRset."""
 
-    rrset: Json
+    rrset: RRsetRow | ClassRRsetRow
     rdata: str
 
 
-def note(rrset: Json) -> str:
-    """Return the service, state, lease and comment of an RRset."""
-    parts = []
-    if "class_name" in rrset:
-        parts.append(f"for {rrset['class_name']}")
-    if rrset.get("problem"):
-        parts.append(f"not answered: {rrset['problem']}")
-    if rrset.get("managed_by"):
-        parts.append(f"service {rrset['managed_by']}")
-    if "addresses" in rrset:
-        parts.append(f"now {' '.join(rrset['addresses']) or 'without addresses'}")
-    if rrset.get("disabled"):
-        parts.append("disabled")
-    if rrset.get("disabled_rdatas"):
-        parts.append(f"disabled: {', '.join(rrset['disabled_rdatas'])}")
-    if rrset.get("lease_s"):
-        parts.append(_lease(rrset))
-    if rrset.get("comment"):
-        parts.append(rrset["comment"])
-    return "; ".join(parts)
+def note(rrset: RRsetRow | ClassRRsetRow, rdata: str) -> str:
+    """Return the service, state, leases and comment of a record."""
+    from node.responses.classes import ClassRRsetRow
+
+    if isinstance(rrset, ClassRRsetRow):
+        parts = [f"for {rrset.class_name}", rrset.problem and f"not answered: {rrset.problem}"]
+    else:
+        parts = list(_iter_notes(rrset, rdata))
+    return "; ".join(filter(None, (*parts, rrset.comment)))
 
 
-def _lease(row: Json) -> str:
-    """Return the remaining time of a lease, empty without one."""
-    if not row.get("lease_s"):
-        return ""
-    return f"lease {row['lease_s']} s, {int(row.get('lease_left_s') or 0)} s left"
+def _iter_notes(rrset: RRsetRow, rdata: str) -> Iterator[str]:
+    for lease in rrset.record_leases:
+        if lease.rdata == rdata:
+            yield _lease(lease.lease_s, lease.lease_left_s)
+    if rrset.managed_by:
+        yield f"service {rrset.managed_by}"
+    if isinstance(rrset.addresses, list):
+        yield f"now {' '.join(rrset.addresses) or 'without addresses'}"
+    if rrset.disabled:
+        yield "disabled"
+    if rrset.disabled_rdatas:
+        yield f"disabled: {', '.join(rrset.disabled_rdatas)}"
+    if rrset.lease_s:
+        yield _lease(rrset.lease_s, rrset.lease_left_s)
 
 
-def _record_note(record: "ListedRecord") -> str:
-    """Return the note of the RRset, with the record's own lease."""
-    leases = [lease for lease in record.rrset.get("record_leases") or () if lease["rdata"] == record.rdata]
-    return "; ".join(part for part in (*map(_lease, leases), note(record.rrset)) if part)
+def _lease(lease_s: int, left_s: float | None) -> str:
+    return f"lease {lease_s} s, {int(left_s or 0)} s left"
 
 
-COLUMNS = (
-    Column("NAME", lambda row: row.rrset["name"]),
-    Column("TTL", lambda row: row.rrset["ttl"], right=True),
-    Column("TYPE", lambda row: row.rrset["type"]),
+COLUMNS: Sequence[Column[ListedRecord]] = (
+    Column("NAME", lambda row: row.rrset.name),
+    Column("TTL", lambda row: row.rrset.ttl, right=True),
+    Column("TYPE", lambda row: row.rrset.type),
     Column("DATA", lambda row: row.rdata, flexible=True),
-    Column("NOTE", _record_note),
-    Column("INDEX", lambda row: row.rrset["index"], right=True, wide=True),
+    Column("NOTE", lambda row: note(row.rrset, row.rdata)),
+    Column("INDEX", lambda row: row.rrset.index, right=True, wide=True),
 )
 
 
@@ -129,28 +132,28 @@ def list_records(
             "qdns record list example.org --unused 30d",
         )
     client = session.client
-    zones = [zone] if zone else [row["zone"] for row in client.items("/v1/zones")]
+    zones = [zone] if zone else _zone_names(client)
     # Both are lazy, so the ordinary records are not fetched for a class.
     ordinary = chain.from_iterable(_iter_rrsets(client, zone_name, name, type_) for zone_name in zones)
-    for_classes = client.items("/v1/class-rrsets", zone=zone, name=name, type=type_, class_name=class_name)
-    rrsets = for_classes if class_name else chain(ordinary, for_classes)
+    for_classes = _iter_class_rrsets(client, zone, name, type_, class_name)
+    rrsets: Iterable[RRsetRow | ClassRRsetRow] = for_classes if class_name else chain(ordinary, for_classes)
     if zone is not None and unused is not None:
         return _list_unused(session, zone, list(rrsets), unused)
     write_rrsets(session.out, rrsets)
     return None
 
 
-def _list_unused(session: Session, zone: str, rrsets: list[Json], period_s: float) -> int:
+def _list_unused(session: Session, zone: str, rrsets: list[RRsetRow | ClassRRsetRow], period_s: float) -> int:
     """Print the records whose names were certainly not queried, and warn about uncertain names."""
-    names = list(dict.fromkeys(rrset["name"] for rrset in rrsets))
+    names = list(dict.fromkeys(rrset.name for rrset in rrsets))
     unused_names, doubts = set(), Counter[str]()
     for row in iter_last_queried(session.client, zone, names):
-        if row["unused_s"] >= period_s:
-            unused_names.add(_dotted(row["name"]))
-        elif row["reason"] and (row["days_ago"] is None or row["days_ago"] * DAY_S > period_s):
-            doubts[row["reason"]] += 1
+        if row.unused_s >= period_s:
+            unused_names.add(_dotted(row.name))
+        elif row.reason and (row.days_ago is None or row.days_ago * DAY_S > period_s):
+            doubts[row.reason] += 1
     if unused_names or not session.out.is_for_people:
-        write_rrsets(session.out, [rrset for rrset in rrsets if rrset["name"] in unused_names])
+        write_rrsets(session.out, [rrset for rrset in rrsets if rrset.name in unused_names])
     else:
         session.out.line("no records are known to be unused" if doubts else "no unused records")
     for reason, count in doubts.items():
@@ -170,13 +173,13 @@ def show_record(
     """Show the records of a name."""
     client = session.client
     if type_:
-        rrsets = [client.get(_path(zone, name, type_, class_name))]
+        rrsets = [_decode_rrset(client.get(_path(zone, name, type_, class_name)), class_name)]
     else:
         ordinary = list(_iter_of_name(client, zone, name))
-        rrsets = [] if class_name else ordinary
+        rrsets = [] if class_name else [*ordinary]
         # The API takes the name as a pattern, so *.example.org would match other names, too.
-        for_classes = client.items("/v1/class-rrsets", zone=zone, name=name, class_name=class_name)
-        rrsets += [rrset for rrset in for_classes if rrset["name"] == _dotted(name.lower())]
+        for_classes = _iter_class_rrsets(client, zone, name, None, class_name)
+        rrsets += [rrset for rrset in for_classes if rrset.name == _dotted(name.lower())]
     if not rrsets:
         raise Failure(f"{name} has no records", ExitCode.NOT_FOUND, hint="qdns record list")
     write_rrsets(session.out, rrsets)
@@ -237,11 +240,12 @@ def _put_rrset(
 ) -> None:
     if replace and class_name:
         raise usage("--replace does not work with --class", "remove the other records of the class first")
-    before = session.client.find(_path(zone, name, type_, class_name))
-    kept_ttl = before["ttl"] if before is not None else None
+    present = session.client.find(_path(zone, name, type_, class_name))
+    before = None if present is None else _decode_rrset(present, class_name)
+    kept_ttl = before.ttl if before is not None else None
     chosen_ttl = ttl if ttl is not None else kept_ttl
     body: Json = {"rdatas": _records(type_, values), "disabled": disabled}
-    body["comment"] = comment if comment is not None else (before or {}).get("comment", "")
+    body["comment"] = comment if comment is not None else (before.comment if before else "")
     if chosen_ttl is not None:
         body["ttl"] = chosen_ttl
     if lease is not None:
@@ -258,7 +262,7 @@ def _put_rrset(
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
     if before is not None and reply.get("changed", True):
-        notes.insert(0, f"was: {', '.join(before['rdatas'])}")
+        notes.insert(0, f"was: {', '.join(before.rdatas)}")
     report(
         session.out,
         "created" if is_new else "set",
@@ -274,10 +278,12 @@ def _record_noun(type_: str, values: tuple[str, ...]) -> str:
     return f"{type_.upper()} {'record' if is_one else 'records'}"
 
 
-def _lease_note(lease: int | None, before: Json | None) -> str:
+def _lease_note(lease: int | None, before: RRsetRow | ClassRRsetRow | None) -> str:
+    from node.responses.records import RRsetRow
+
     if lease is not None:
         return f"expires after {lease} s unless set again"
-    return "no longer expires" if before is not None and before.get("lease_s") else ""
+    return "no longer expires" if isinstance(before, RRsetRow) and before.lease_s else ""
 
 
 def _text_note(type_: str, values: tuple[str, ...]) -> str:
@@ -355,19 +361,19 @@ def delete_record(
     report(session.out, "deleted", _record_noun(type_, values), reply, detail=what)
 
 
-def _match_note(row: Json) -> str:
-    if row["kind"] != "endpoint":
-        return row["note"] or ""
-    return f"service: {row['note']}" if row["note"] else "service"
+def _match_note(row: SearchMatch) -> str:
+    if row.kind != "endpoint":
+        return row.note
+    return f"service: {row.note}" if row.note else "service"
 
 
-FIND_COLUMNS = (
-    Column("NAME", "name"),
-    Column("TTL", "ttl", right=True),
-    Column("TYPE", lambda row: row["type"] or row["kind"]),
-    Column("DATA", "data", flexible=True),
+FIND_COLUMNS: Sequence[Column[SearchMatch]] = (
+    field_column("NAME", lambda row: row.name),
+    field_column("TTL", lambda row: row.ttl, right=True),
+    Column("TYPE", lambda row: row.type or row.kind),
+    field_column("DATA", lambda row: row.data, flexible=True),
     Column("NOTE", _match_note),
-    Column("ZONE", "zone", wide=True),
+    field_column("ZONE", lambda row: row.zone, wide=True),
 )
 
 
@@ -383,13 +389,15 @@ def find(session: Session, words: tuple[str, ...], limit: int) -> None:
     Finds zones, records and endpoints of services that have all WORDs in their name, data or comment. An address also finds
     the networks around it, and a network its addresses. A record type in capitals finds only this type.
     """
-    matches = session.client.get("/v1/search", q=" ".join(words), limit=limit)
-    if not matches["items"]:
+    from node.responses.records import SearchResult
+
+    matches = session.client.read(SearchResult, "/v1/search", q=" ".join(words), limit=limit)
+    if not matches.items:
         raise Failure(
             f"nothing found for {' '.join(words)}", ExitCode.NOT_FOUND, hint="use fewer or shorter words"
         )
-    session.out.rows(matches["items"], FIND_COLUMNS, lambda row: row["name"])
-    if matches["more"]:
+    session.out.rows(matches.items, FIND_COLUMNS, lambda row: row.name)
+    if matches.more:
         write_stderr(f"only the first {limit} matches are shown: add a word, such as a type or a zone")
 
 
@@ -401,7 +409,13 @@ def _records(type_: str, values: tuple[str, ...]) -> list[str]:
 
 def _stored(reply: Json, class_name: str | None) -> str:
     """Return the records of a reply as text."""
-    return (", ".join(reply.get("rdatas", ())) + (f" for {class_name}" if class_name else "")).lstrip()
+    from node.cli.decoding import decode_result
+    from node.responses.records import RRsetWritten
+
+    return (
+        ", ".join(decode_result(RRsetWritten, reply).rdatas or ())
+        + (f" for {class_name}" if class_name else "")
+    ).lstrip()
 
 
 def _path(zone: str | None, name: str, type_: str, class_name: str | None) -> str:
@@ -415,32 +429,57 @@ def _dotted(name: str) -> str:
     return name if name.endswith(".") else f"{name}."
 
 
-def _iter_rrsets(client: "Client", zone: str, name: str | None, type_: str | None) -> Iterable[Json]:
-    return client.items(f"/v1/zones/{segment(zone)}/rrsets", name=name, type=type_)
+def _iter_rrsets(client: Client, zone: str, name: str | None, type_: str | None) -> Iterable[RRsetRow]:
+    from node.responses.records import RRsetRow
+
+    return client.read_items(RRsetRow, f"/v1/zones/{segment(zone)}/rrsets", name=name, type=type_)
 
 
-def _iter_of_name(client: "Client", zone: str | None, name: str) -> Iterable[Json]:
+def _iter_class_rrsets(
+    client: Client, zone: str | None, name: str | None, type_: str | None, class_name: str | None
+) -> Iterable[ClassRRsetRow]:
+    from node.responses.classes import ClassRRsetRow
+
+    params = {"zone": zone, "name": name, "type": type_, "class_name": class_name}
+    return client.read_items(ClassRRsetRow, "/v1/class-rrsets", **params)
+
+
+def _decode_rrset(sent: Json, class_name: str | None) -> RRsetRow | ClassRRsetRow:
+    from node.cli.decoding import decode
+    from node.responses.classes import ClassRRsetRow
+    from node.responses.records import RRsetRow
+
+    return decode(ClassRRsetRow, sent) if class_name else decode(RRsetRow, sent)
+
+
+def _zone_names(client: Client) -> list[str]:
+    from node.responses.zones import ZoneRow
+
+    return [row.zone for row in client.read_items(ZoneRow, "/v1/zones")]
+
+
+def _iter_of_name(client: Client, zone: str | None, name: str) -> Iterable[RRsetRow]:
     """Return the RRsets of a name in this zone, or else in its closest one."""
     plain_name = name.lower().rstrip(".")
     if zone:
         return _iter_rrsets(client, zone, plain_name, None)
-    zones = [row["zone"] for row in client.items("/v1/zones")]
+    zones = _zone_names(client)
     enclosing = [apex for apex in zones if apex in ("", plain_name) or plain_name.endswith(f".{apex}")]
     if not enclosing:
         raise Failure(f"{name} is not in any zone of this cluster", ExitCode.NOT_FOUND, hint="qdns zone list")
     return _iter_rrsets(client, max(enclosing, key=len), plain_name, None)
 
 
-def write_rrsets(out: Printer, rrsets: Iterable[Json]) -> None:
+def write_rrsets(out: Printer, rrsets: Iterable[RRsetRow | ClassRRsetRow]) -> None:
     """Print RRsets as JSON, or as a table of records."""
     if out.format in ("json", "jsonl"):
         out.rows(list(rrsets), (), str)
         return
     records = []
     for rrset in rrsets:
-        records += [ListedRecord(rrset, rdata) for rdata in rrset["rdatas"]]
+        records += [ListedRecord(rrset, rdata) for rdata in rrset.rdatas]
     if out.format == "name":
-        keys = dict.fromkeys(f"{row.rrset['name']} {row.rrset['type']}" for row in records)
+        keys = dict.fromkeys(f"{row.rrset.name} {row.rrset.type}" for row in records)
         for key in keys:
             out.line(key)
     else:

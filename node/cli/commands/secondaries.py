@@ -4,18 +4,23 @@ They do not use ``command_group``: ``qdns zone`` lists, shows and deletes second
 """
 
 import time
+from collections.abc import Sequence
 
 import click
 
 from node.cli.api_address import segment
+from node.cli.decoding import decode_result
 from node.cli.errors import ExitCode, Failure
 from node.cli.main import Command
 from node.cli.options import client_options, complete_tsig_keys, complete_zones
-from node.cli.output import Column, Json, report, state_column, write_stderr
+from node.cli.output import Column, Json, field_column, report, state_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.times import ago, until
 from node.cli.writes import write_options
+from node.responses.secondaries import SecondaryLag
+from node.responses.writes import Written
+from node.responses.zones import ZoneRow, ZoneSource
 from node.util.text import format_duration, pluralize
 
 _STATES = {
@@ -27,15 +32,13 @@ _STATES = {
 }
 _WARNINGS_SHOWN_MAX = 10
 WAIT_S = 15.0
-COLUMNS = (
-    Column("ZONE", "zone"),
-    Column("SECONDARY", "secondary"),
-    state_column(_STATES),
-    Column("SERIAL", "serial", right=True),
-    Column("CLUSTER", "cluster_serial", right=True),
-    Column(
-        "BEHIND", lambda row: "-" if row["behind_s"] is None else format_duration(row["behind_s"]), right=True
-    ),
+COLUMNS: Sequence[Column[SecondaryLag]] = (
+    field_column("ZONE", lambda row: row.zone),
+    field_column("SECONDARY", lambda row: row.secondary),
+    state_column(_STATES, lambda row: row.state),
+    field_column("SERIAL", lambda row: row.serial, right=True),
+    field_column("CLUSTER", lambda row: row.cluster_serial, right=True),
+    Column("BEHIND", lambda row: "-" if row.behind_s is None else format_duration(row.behind_s), right=True),
 )
 
 
@@ -47,34 +50,34 @@ def list_secondaries(session: Session, name: str | None) -> None:
 
     A node asks all servers that get NOTIFY. Exit code 10 if there are warnings.
     """
-    rows = list(session.client.items("/v1/secondaries", zone=name))
-    session.out.rows(rows, COLUMNS, lambda row: str(row["secondary"]))
+    rows = list(session.client.read_items(SecondaryLag, "/v1/secondaries", zone=name))
+    session.out.rows(rows, COLUMNS, lambda row: row.secondary)
     if not rows:
         write_stderr("no secondaries: name them in a catalog, or with qdns settings set --also-notify")
-    warnings = list(dict.fromkeys(row["warning"] for row in rows if row["warning"]))
+    warnings = list(dict.fromkeys(row.warning for row in rows if row.warning))
     for warning in warnings[:_WARNINGS_SHOWN_MAX]:
         write_stderr(f"warning: {warning}")
     if warnings:
         raise click.exceptions.Exit(ExitCode.DEGRADED)
 
 
-def source_fields(source: Json | None) -> list[tuple[str, object]]:
+def source_fields(source: ZoneSource | None) -> list[tuple[str, object]]:
     """Return the lines of ``qdns zone show`` about a secondary zone."""
     if source is None:
         return []
-    is_loaded = source["status"] == "loaded"
+    expires_at = source.expires_at if source.status == "loaded" else None
     return [
-        ("primaries", " ".join(source["primaries"])),
-        ("tsig", source["tsig"] or None),
-        ("tls", source["tls"] or None),
-        ("added by", source["catalog"]),
+        ("primaries", " ".join(source.primaries)),
+        ("tsig", source.tsig or None),
+        ("tls", source.tls or None),
+        ("added by", source.catalog),
         (
             "status",
-            f"● loaded, expires {until(source['expires_at'])}" if is_loaded else f"✕ {source['status']}",
+            f"● loaded, expires {until(expires_at)}" if expires_at else f"✕ {source.status}",
         ),
-        ("refreshed", source["refreshed_at"] and ago(source["refreshed_at"])),
-        ("next check", "now" if source["is_pending"] else until(source["next_at"])),
-        ("problem", source["problem"] or None),
+        ("refreshed", source.refreshed_at and ago(source.refreshed_at)),
+        ("next check", "now" if source.is_pending or source.next_at is None else until(source.next_at)),
+        ("problem", source.problem or None),
     ]
 
 
@@ -82,25 +85,25 @@ def _await_refresh(session: Session, name: str, index: int) -> None:
     """Show the result of the refresh that a write requested. Raises ``Failure`` if it failed."""
     end_s, hint = time.monotonic() + WAIT_S, f"qdns zone show {name}"
     while True:
-        row = session.client.get(f"/v1/zones/{segment(name)}", min_index=index)
-        source = row["source"] or {}
-        if not source.get("is_pending"):
+        row = session.client.read(ZoneRow, f"/v1/zones/{segment(name)}", min_index=index)
+        source = row.source
+        if source is None or not source.is_pending:
             break
         if time.monotonic() > end_s:
             write_stderr(f"the transfer is still running: {hint}")
             return
         time.sleep(0.1)
-    if source.get("failures"):
+    if source and source.failures:
         raise Failure(
             f"the transfer of {name} failed and will be retried",
             ExitCode.DEGRADED,
-            facts=[source["problem"]],
+            facts=[source.problem],
             hint=hint,
         )
     if session.out.is_for_people:
-        session.out.line(f"Loaded zone {name}   serial {row['serial']}   {pluralize(row['rrsets'], 'RRset')}")
-    if source.get("problem"):
-        write_stderr(f"warning: {source['problem']}")
+        session.out.line(f"Loaded zone {name}   serial {row.serial}   {pluralize(row.rrsets, 'RRset')}")
+    if source and source.problem:
+        write_stderr(f"warning: {source.problem}")
 
 
 def _follow_options() -> list[click.Option]:
@@ -125,12 +128,13 @@ def follow_zone(session: Session, name: str, replace: bool, **given: object) -> 
     Run it again to change the primaries; --tsig and --tls stay, unless you give ''. Exit code 10 if the transfer fails.
     """
     path = f"/v1/zones/{segment(name)}"
-    present = (session.client.find(path) or {}).get("source") or {}
-    kept = {"tsig": present.get("tsig"), "tls": present.get("tls"), "catalog": present.get("is_catalog")}
+    zone = session.client.read_optional(ZoneRow, path)
+    source = zone.source if zone else None
+    kept: Json = {"tsig": source.tsig, "tls": source.tls, "catalog": source.is_catalog} if source else {}
     query = "?replace=true" if replace else ""
     reply = session.client.write("PUT", f"{path}/source{query}", kept | given_keys(given))
     report(session.out, "saved", f"secondary zone {name}", reply)
-    _await_refresh(session, name, reply["index"])
+    _await_refresh(session, name, decode_result(Written, reply).index)
 
 
 @click.command("refresh", cls=Command, example="qdns zone refresh example.net")
@@ -146,7 +150,7 @@ def refresh_zone(session: Session, name: str, force: bool) -> None:
     """
     reply = session.client.write("POST", f"/v1/zones/{segment(name)}/refresh{'?force=true' if force else ''}")
     report(session.out, "requested", f"refresh of {name}", reply)
-    _await_refresh(session, name, reply["index"])
+    _await_refresh(session, name, decode_result(Written, reply).index)
 
 
 @click.command("promote", cls=Command, example="qdns zone promote example.net")

@@ -25,6 +25,7 @@ from node.cli.output import Json, report
 from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.writes import write_options
+from node.responses.services import ServiceRow
 
 TEXT_BYTES_MAX = 1024 * 1024
 NEAR_CHARACTERS_MAX = 60
@@ -175,7 +176,7 @@ def edit(session: Session, fqdn: str) -> None:
     is_terminal = sys.stdin.isatty()
     editor = find_editor(session.environ, is_terminal=is_terminal)
     path = f"/v1/services/{segment(fqdn)}"
-    row = session.client.get(path)
+    row = session.client.read(ServiceRow, path)
     edited = _ServiceEdit(session, path, row)
     draft = EditedFile(write_text(edited.before, edited.comments()))
     try:
@@ -187,8 +188,8 @@ def edit(session: Session, fqdn: str) -> None:
         raise _with_saved_path(failure, draft) from None
     draft.remove()
     if reply is None:
-        reply = {"index": row["index"], "serial": None, "changed": False}
-    report(session.out, "changed", f"service {row['fqdn']}", reply)
+        reply = {"index": row.index, "serial": None, "changed": False}
+    report(session.out, "changed", f"service {row.fqdn}", reply)
 
 
 @dataclass
@@ -197,16 +198,16 @@ class _ServiceEdit:
 
     session: Session
     path: str
-    row: Json
+    row: ServiceRow
 
     @property
     def before(self) -> Json:
-        return dict(self.row["definition"])
+        return dict(self.row.definition)
 
     def comments(self, errors: tuple[str, ...] = ()) -> list[str]:
         """Return the lines above the text."""
         about = [
-            f"Service {self.row['fqdn']}. Lines that start with # are ignored.",
+            f"Service {self.row.fqdn}. Lines that start with # are ignored.",
             "Save without changes to cancel.",
         ]
         if not errors:
@@ -214,7 +215,7 @@ class _ServiceEdit:
         return [*(f"ERROR {error}" for error in errors), "", *about]
 
     def write(self, value: Json) -> Json:
-        return self.session.client.write("PUT", self.path, value, unchanged_since=self.row["index"])
+        return self.session.client.write("PUT", self.path, value, unchanged_since=self.row.index)
 
 
 def _edit(draft: EditedFile, editor: list[str], edited: _ServiceEdit, *, is_terminal: bool) -> Json | None:

@@ -3,15 +3,17 @@
 import json
 import math
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import click
 
+from node.cli.decoding import as_sent
 from node.cli.errors import ExitCode, usage
 from node.cli.main import Group
 from node.cli.options import Duration, client_options, complete_zones
-from node.cli.output import Column, Json, Printer, write_stderr
+from node.cli.output import Column, Printer, write_stderr
 from node.cli.session import Session
+from node.responses.stats import MissingNode, QueryRow, RecentQueries, Statistics, TopRow
 from node.stats.samples import DAY_S, RCODES
 
 POLL_S = 1.0
@@ -60,33 +62,33 @@ def stats(
         return None
     if not 0 < since <= 30 * DAY_S:
         raise usage("--since must be between 1s and 30d", "qdns stats --since 30d")
-    reply = session.client.get(
-        "/v1/stats", by=by, since_s=math.ceil(since), zone=zone, name=name, rcode=rcode, limit=limit
+    reply = session.client.read(
+        Statistics, "/v1/stats", by=by, since_s=math.ceil(since), zone=zone, name=name, rcode=rcode, limit=limit
     )
     if session.out.format == "name":
-        session.out.rows(reply["items"], (), lambda row: row["key"])
+        session.out.rows(reply.items, (), lambda row: row.key)
     else:
         session.out.show(reply, lambda reply, out: _show_table(reply, out, by))
-    _warn_of_missing(reply["missing"])
-    return ExitCode.DEGRADED if reply["missing"] else ExitCode.DONE
+    _warn_of_missing(reply.missing)
+    return ExitCode.DEGRADED if reply.missing else ExitCode.DONE
 
 
-def _show_table(reply: Json, out: Printer, by: str) -> None:
-    total, since = reply["queries"], reply["since"][:16].replace("T", " ")
-    estimate = "; the rows are estimated from samples" if reply["is_estimate"] and reply["items"] else ""
+def _show_table(reply: Statistics, out: Printer, by: str) -> None:
+    total, since = reply.queries, (reply.since or "")[:16].replace("T", " ")
+    estimate = "; the rows are estimated from samples" if reply.is_estimate and reply.items else ""
     out.line(f"{total:,} {'query' if total == 1 else 'queries'} since {since} UTC{estimate}")
-    columns = (
-        Column(by.upper(), lambda row: row["key"] or "(none)", flexible=True),
-        Column("QUERIES", lambda row: f"{row['queries']:,}", right=True),
-        Column("SHARE", lambda row: f"{min(100, 100 * row['queries'] / max(1, total)):.1f} %", right=True),
+    columns: Sequence[Column[TopRow]] = (
+        Column(by.upper(), lambda row: row.key or "(none)", flexible=True),
+        Column("QUERIES", lambda row: f"{row.queries:,}", right=True),
+        Column("SHARE", lambda row: f"{min(100, 100 * row.queries / max(1, total)):.1f} %", right=True),
     )
-    if reply["items"]:
-        out.table(reply["items"], columns)
+    if reply.items:
+        out.table(reply.items, columns)
 
 
-def _warn_of_missing(missing: Iterable[Json]) -> None:
+def _warn_of_missing(missing: Iterable[MissingNode]) -> None:
     for row in missing:
-        write_stderr(f"warning: queries to {row['node']} are missing: {row['reason']}")
+        write_stderr(f"warning: queries to {row.node} are missing: {row.reason}")
 
 
 @stats.command("follow", example="qdns stats follow --name '*.example.org'")
@@ -102,32 +104,32 @@ def follow(session: Session, name: str | None, zone: str | None, rcode: str | No
     out, after, missing_nodes = session.out, None, set()
     while True:
         limit = 10 if after is None else 1000
-        reply = session.client.get(
-            "/v1/stats/recent", name=name, zone=zone, rcode=rcode, after=after, limit=limit
+        reply = session.client.read(
+            RecentQueries, "/v1/stats/recent", name=name, zone=zone, rcode=rcode, after=after, limit=limit
         )
-        _warn_of_missing(row for row in reply["missing"] if row["node"] not in missing_nodes)
-        after, missing_nodes = reply["next"], {row["node"] for row in reply["missing"]}
-        if reply["has_gap"]:
+        _warn_of_missing(row for row in reply.missing if row.node not in missing_nodes)
+        after, missing_nodes = reply.next, {row.node for row in reply.missing}
+        if reply.has_gap:
             write_stderr("warning: too many queries to show them all; narrow them down with --name")
-        for row in reply["items"]:
+        for row in reply.items:
             if out.is_for_people:
                 out.line(_query_line(row))
             else:
-                out.line(row["name"] if out.format == "name" else json.dumps(row))
+                out.line(row.name if out.format == "name" else json.dumps(as_sent(row)))
         out.flush()
         time.sleep(POLL_S)
 
 
-def _query_line(row: Json) -> str:
-    sampled = f"1 of {row['weight']}" if row["weight"] > 1 else ""
+def _query_line(row: QueryRow) -> str:
+    sampled = f"1 of {row.weight}" if row.weight > 1 else ""
     parts = (
-        row["time"][11:19],
-        row["node"],
-        row["client"],
-        row["protocol"],
-        row["name"],
-        row["type"],
-        row["rcode"],
+        (row.time or "")[11:19],
+        row.node,
+        row.client,
+        row.protocol,
+        row.name,
+        row.type,
+        row.rcode,
         sampled,
     )
     return "  ".join(filter(None, parts))

@@ -9,6 +9,7 @@ from node.cli.options import client_options, watch_option
 from node.cli.output import Printer
 from node.cli.session import Session
 from node.cli.watch import watch
+from node.responses.status import ClusterStatus
 
 _HEALTH_CODES = {"healthy": ExitCode.DONE, "degraded": ExitCode.DEGRADED, "critical": ExitCode.CRITICAL}
 
@@ -33,30 +34,29 @@ def status(session: Session, quiet: bool, nagios: bool, watch_s: float | None) -
     if nagios:
         return _nagios(session)
 
-    def fetch() -> status_view.Json:
-        value: status_view.Json = session.client.get("/v1/status")
-        return value
+    def fetch() -> ClusterStatus:
+        return session.client.read(ClusterStatus, "/v1/status")
 
     if watch_s is not None:
         watch(session.out, watch_s, fetch, status_view.show, status_view.parts, session.follow_events())
     value = fetch()
     if not quiet:
         _write(value, session.out, is_verbose=session.settings.verbose)
-    return _HEALTH_CODES.get(value["health"], ExitCode.CRITICAL)
+    return _HEALTH_CODES.get(value.health, ExitCode.CRITICAL)
 
 
-def _write(value: status_view.Json, out: Printer, *, is_verbose: bool) -> None:
+def _write(value: ClusterStatus, out: Printer, *, is_verbose: bool) -> None:
     if out.is_for_people:
         status_view.show(value, out, has_details=is_verbose or out.format == "wide")
     elif out.format in ("json", "jsonl"):
         out.document(value)
     else:
-        out.rows(value["nodes"], status_view.node_columns(""), lambda row: str(row["name"]))
+        out.rows(value.nodes, status_view.node_columns(""), lambda row: row.name)
 
 
 def _nagios(session: Session) -> int:
     try:
-        text, code = status_view.nagios(session.client.get("/v1/status"))
+        text, code = status_view.nagios(session.client.read(ClusterStatus, "/v1/status"))
     except Failure as failure:
         text, code = f"QDNS UNKNOWN - {'; '.join((failure.message, *failure.facts))}", 3
     session.out.verbatim(session.out.terminal.symbols(text))

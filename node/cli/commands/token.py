@@ -2,41 +2,44 @@
 
 import hashlib
 import secrets
+from collections.abc import Sequence
 from functools import partial
 
 import click
 
 from node.cli.kind_commands import command_group, create, patch
 from node.cli.options import Duration, complete_tokens, for_option
-from node.cli.output import Column, Json, age_column, write_stderr
+from node.cli.output import Column, Json, age_column, field_column, or_dash, write_stderr
 from node.cli.session import Session
 from node.cli.times import until
 from node.cli.writes import write_options
+from node.responses.access import TokenStatus
 from node.state.apply.tokens import TOKEN
 
 SECRET_BYTES = 32
 
 
-def _expiry(row: Json) -> str:
-    if row["expires_at"] is None:
+def _expiry(row: TokenStatus) -> str:
+    if row.expires_at is None:
         return "never"
-    return "✕ expired" if row["expired"] else until(row["expires_at"])
+    return "✕ expired" if row.expired else until(row.expires_at)
 
 
-COLUMNS = (
-    Column("NAME", "name"),
-    Column("SCOPES", lambda row: "; ".join(row["scopes"]), flexible=True),
-    Column("SOURCE", "source"),
-    age_column("CREATED", "created_at"),
-    Column("BY", "created_by"),
-    Column("USED", "last_used_on", raw=lambda row: row.get("last_used_on")),
-    Column("EXPIRES", _expiry, raw=lambda row: row["expires_at"]),
+COLUMNS: Sequence[Column[TokenStatus]] = (
+    field_column("NAME", lambda row: row.name),
+    Column("SCOPES", lambda row: "; ".join(row.scopes), flexible=True),
+    field_column("SOURCE", lambda row: row.source),
+    age_column("CREATED", lambda row: row.created_at),
+    field_column("BY", lambda row: row.created_by),
+    Column("USED", lambda row: or_dash(row.last_used_on), raw=lambda row: row.last_used_on),
+    Column("EXPIRES", _expiry, raw=lambda row: row.expires_at),
 )
 
 
 token = command_group(
     TOKEN,
     COLUMNS,
+    shape=TokenStatus,
     about="Manage API tokens.",
     example="ci",
     verbs=("list", "show", "delete"),  # create makes the secret and prints it

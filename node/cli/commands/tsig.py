@@ -3,12 +3,14 @@
 import base64
 import hashlib
 import secrets
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
+from node.cli.decoding import decode_result
 from node.cli.errors import ExitCode, usage
 from node.cli.kind_commands import command_group, create, object_path, patch
 from node.cli.options import (
@@ -17,30 +19,32 @@ from node.cli.options import (
     complete_tsig_keys,
     read_secret,
 )
-from node.cli.output import Column, Json, write_stderr
+from node.cli.output import Column, Json, field_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
+from node.responses.tsig import TsigKeyStatus, TsigTest
 from node.state.apply.sealed_tables import TSIG_KEY
 
 
-def _rights(row: Json) -> str:
-    rights = ["transfer"] if row["transfer"] else []
-    return "; ".join(rights + row["grant"]) or "-"
+def _rights(row: TsigKeyStatus) -> str:
+    rights = ["transfer"] if row.transfer else []
+    return "; ".join([*rights, *row.grant]) or "-"
 
 
-COLUMNS = (
-    Column("NAME", "name"),
-    Column("ALGORITHM", "algorithm"),
-    Column("SOURCE", "source"),
+COLUMNS: Sequence[Column[TsigKeyStatus]] = (
+    field_column("NAME", lambda row: row.name),
+    field_column("ALGORITHM", lambda row: row.algorithm),
+    field_column("SOURCE", lambda row: row.source),
     Column("PERMISSIONS", _rights, flexible=True),
-    Column("PROBLEM", "problem", flexible=True),
+    field_column("PROBLEM", lambda row: row.problem, flexible=True),
 )
 
 
 tsig = command_group(
     TSIG_KEY,
     COLUMNS,
+    shape=TsigKeyStatus,
     about="Manage TSIG keys.\n\nOther name servers and clients sign updates, transfers and pushes with them.",
     example="ns-xfr",
     verbs=("list", "show", "delete"),  # create makes the secret and prints it
@@ -146,11 +150,11 @@ def test_tsig(session: Session, name: str) -> None:
 
     The node sends a signed query to these push targets and primaries. The exit code is 10 if one of them fails.
     """
-    reply = session.client.write("POST", f"{object_path(TSIG_KEY, name)}/test")
+    reply = decode_result(TsigTest, session.client.write("POST", f"{object_path(TSIG_KEY, name)}/test"))
     if session.out.is_for_people:
-        for server in reply["servers"]:
-            session.out.line(server["detail"])
+        for server in reply.servers:
+            session.out.line(server.detail)
     else:
         session.out.document(reply)
-    if not all(server["ok"] for server in reply["servers"]):
+    if not all(server.ok for server in reply.servers):
         raise click.exceptions.Exit(ExitCode.DEGRADED)

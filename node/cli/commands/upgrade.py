@@ -1,7 +1,7 @@
 """The command ``qdns upgrade``."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
@@ -9,19 +9,21 @@ from pathlib import Path
 import click
 
 from node.cli.api_address import load_config
+from node.cli.decoding import decode_result
 from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.main import Group
 from node.cli.options import CONFIG, client_options, output_options
-from node.cli.output import Column, Json, Printer
+from node.cli.output import Column, Printer, field_column
 from node.cli.session import Session
 from node.cli.writes import member_write_options
+from node.responses.upgrade import UpgradeFinished, UpgradeNode, UpgradeStatus
 from node.util.version import program_id
 
-_COLUMNS = (
-    Column("NODE", "name"),
-    Column("ROLE", "role"),
-    Column("VERSION", "version"),
-    Column("FORMAT", "reads_format", right=True),
+_COLUMNS: Sequence[Column[UpgradeNode]] = (
+    field_column("NODE", lambda row: row.name),
+    field_column("ROLE", lambda row: row.role),
+    field_column("VERSION", lambda row: row.version),
+    field_column("FORMAT", lambda row: row.reads_format, right=True),
 )
 
 
@@ -37,15 +39,15 @@ def show_status(session: Session) -> None:
 
     It names the node to upgrade next, says whether it is safe to restart it now, and when to finish.
     """
-    session.out.show(session.client.get("/v1/upgrade"), _show_status)
+    session.out.show(session.client.read(UpgradeStatus, "/v1/upgrade"), _show_status)
 
 
-def _show_status(status: Json, out: Printer) -> None:
-    out.heading(f"The cluster has format {status['format']}.")
-    out.table(status["nodes"], _COLUMNS)
+def _show_status(status: UpgradeStatus, out: Printer) -> None:
+    out.heading(f"The cluster has format {status.format}.")
+    out.table(status.nodes, _COLUMNS)
     out.line()
-    out.line(status["text"])
-    if status["step"] == "finish":
+    out.line(status.text)
+    if status.step == "finish":
         out.line(out.commands("next: qdns upgrade finish"))
 
 
@@ -132,17 +134,17 @@ def finish(session: Session) -> None:
     It raises the format of the cluster. Until then, any node can go back to the old version. Afterwards, the old
     version refuses to start. It is refused while a node runs the old version, or a voter does not answer.
     """
-    status = session.client.get("/v1/upgrade")
-    if status["step"] in ("upgrade", "wait"):
-        message = f"the upgrade cannot be finished: {status['text']}"
+    status = session.client.read(UpgradeStatus, "/v1/upgrade")
+    if status.step in ("upgrade", "wait"):
+        message = f"the upgrade cannot be finished: {status.text}"
         raise Failure(message, ExitCode.CONFLICT, hint="qdns upgrade status")
-    if status["step"] == "finish":
+    if status.step == "finish":
         session.confirm("give up the way back and finish the", "upgrade")
-    reply = session.client.write("POST", "/v1/upgrade/finish")
-    if not reply["changed"]:
-        session.out.result(reply, f"nothing to finish: the cluster has format {reply['format']} already")
+    reply = decode_result(UpgradeFinished, session.client.write("POST", "/v1/upgrade/finish"))
+    if not reply.changed:
+        session.out.result(reply, f"nothing to finish: the cluster has format {reply.format} already")
         return
-    text = f"finished the upgrade: the cluster has format {reply['format']}"
-    if reply["absent_replicas"]:
-        text += f"; upgrade these replicas before they return: {', '.join(reply['absent_replicas'])}"
+    text = f"finished the upgrade: the cluster has format {reply.format}"
+    if reply.absent_replicas:
+        text += f"; upgrade these replicas before they return: {', '.join(reply.absent_replicas)}"
     session.out.result(reply, text)

@@ -1,30 +1,33 @@
 """The command ``qdns user``."""
 
 import sys
+from collections.abc import Sequence
 
 import click
 
 from node.cli.errors import usage
 from node.cli.kind_commands import command_group, create, object_path
-from node.cli.output import Column, Json, age_column, report
+from node.cli.output import Column, Json, age_column, field_column, report
 from node.cli.session import Session
 from node.cli.writes import write_options
+from node.responses.access import UserStatus
 from node.state.apply.users import USER
 
-COLUMNS = (
-    Column("NAME", "name"),
-    Column("SCOPES", lambda row: "; ".join(row["scopes"]), flexible=True),
-    Column("PASSWORD", lambda row: "yes" if row["password"] else "no", raw=lambda row: row["password"]),
-    Column("TOTP", lambda row: "yes" if row["totp"] else "no", raw=lambda row: row["totp"]),
-    Column("SESSIONS", "sessions"),
-    age_column("CHANGED", "changed_at"),
-    Column("BY", "changed_by"),
+COLUMNS: Sequence[Column[UserStatus]] = (
+    field_column("NAME", lambda row: row.name),
+    Column("SCOPES", lambda row: "; ".join(row.scopes), flexible=True),
+    Column("PASSWORD", lambda row: "yes" if row.password else "no", raw=lambda row: row.password),
+    Column("TOTP", lambda row: "yes" if row.totp else "no", raw=lambda row: row.totp),
+    field_column("SESSIONS", lambda row: row.sessions),
+    age_column("CHANGED", lambda row: row.changed_at),
+    field_column("BY", lambda row: row.changed_by),
 )
 
 
 user = command_group(
     USER,
     COLUMNS,
+    shape=UserStatus,
     about="Manage users who log in with a password.",
     example="alice",
     verbs=("list", "show", "delete"),  # create and set ask for the password

@@ -4,7 +4,7 @@ import ipaddress
 import re
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,12 +20,13 @@ from node.cli.commands.secondaries import (
     refresh_zone,
     source_fields,
 )
+from node.cli.decoding import as_sent, decode, decode_result
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.last_queried import remark_zone_traffic
 from node.cli.machine.atomic_files import is_standard_output, replacing, unwritable
 from node.cli.main import Command, Group
 from node.cli.options import Seconds, client_options, combine_options, complete_zones
-from node.cli.output import Column, Json, Printer, report
+from node.cli.output import Column, Json, Printer, field_column, report
 from node.cli.session import Session
 from node.cli.spec_options import require_changes
 from node.cli.writes import write_options
@@ -38,6 +39,7 @@ from node.cli.zone_files import (
     zone_files,
     zone_of,
 )
+from node.responses.zones import Delegation, FindingRow, ZoneCheck, ZoneDetails, ZoneRow, ZoneWritten
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -145,9 +147,9 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
     from node.zone.name import from_text
     from node.zone.rrset import DEFAULT_TTL
 
-    existing = session.client.find(_path(zone)) or {}
+    existing = session.client.read_optional(ZoneRow, _path(zone))
     origin = from_text(zone)
-    contents = parse_file(path, text, origin, int(existing.get("default_ttl") or DEFAULT_TTL))
+    contents = parse_file(path, text, origin, (existing.default_ttl if existing else 0) or DEFAULT_TTL)
     if contents.dropped:
         raise bad_lines(path, [f"{record}; {DROPPED_HINT}" for record in contents.dropped])
     for warning in contents.warnings:
@@ -169,7 +171,8 @@ def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
     FILE is replaced in one step. Comments of RRsets are written after their records, and disabled RRsets as comments; an
     import reads both back. Use --flatten for servers that do not know ALIAS records. Services become static records.
     """
-    services = (session.client.find(_path(zone)) or {}).get("usage", {}).get("services")
+    details = session.client.read_optional(ZoneDetails, _path(zone))
+    services = details.usage.get("services") if details else 0
     if services:
         session.warnings.append(
             f"the file has only the current records of {pluralize(services, 'service')}, "
@@ -205,21 +208,23 @@ def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> Non
 
     def check(path: Path, given: str | None) -> None:
         name = str(path)
-        is_file = path.is_file()
-        rows = _check_file(path, given) if is_file else session.client.get_slow(f"{_path(name)}/check")["items"]
+        if path.is_file():
+            rows = _check_file(path, given)
+        else:
+            rows = decode(ZoneCheck, session.client.get_slow(f"{_path(name)}/check")).items
         if not session.out.is_for_people:
             session.out.document(rows)
         else:
             for row in rows:
-                kind = f" {row['type']}" if row["type"] else ""
-                session.out.line(f"{row['level']}: {row['name']}{kind}: {row['text']}")
-            errors = sum(row["level"] == "error" for row in rows)
+                kind = f" {row.type}" if row.type else ""
+                session.out.line(f"{row.level}: {row.name}{kind}: {row.text}")
+            errors = sum(row.level == "error" for row in rows)
             counts = f"{pluralize(errors, 'error')}, {pluralize(len(rows) - errors, 'warning')}"
             session.out.line(f"{name}  {counts if rows else 'ok'}")
-        if any(row["level"] == "error" for row in rows):
+        if any(row.level == "error" for row in rows):
             raise click.exceptions.Exit(ExitCode.DEGRADED)
 
-    names = what or tuple(row["zone"] or "." for row in session.client.items("/v1/zones"))
+    names = what or tuple(row.zone or "." for row in session.client.read_items(ZoneRow, "/v1/zones"))
     paths: list[Path] = []
     for name in names:  # a folder needs a slash, to tell it from a zone
         is_folder = "/" in name and Path(name).is_dir()
@@ -227,7 +232,7 @@ def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> Non
     _for_each([(path, zone) for path in paths], check)
 
 
-def _check_file(path: Path, zone: str | None) -> list[Json]:
+def _check_file(path: Path, zone: str | None) -> list[FindingRow]:
     from node.zone.check import check_zone
     from node.zone.name import from_text
 
@@ -246,12 +251,12 @@ def _check_file(path: Path, zone: str | None) -> list[Json]:
     return warnings + findings
 
 
-def _row(level: str, name: "Name", type_: int, text: str) -> Json:
+def _row(level: str, name: "Name", type_: int, text: str) -> FindingRow:
     from node.zone.name import to_text
     from node.zone.rrset import type_to_text
 
     kind = type_to_text(type_) if type_ else None
-    return {"level": level, "name": to_text(name).removesuffix(".") or ".", "type": kind, "text": text}
+    return FindingRow(level, to_text(name).removesuffix(".") or ".", kind, text)
 
 
 def _path(zone: str) -> str:
@@ -264,20 +269,20 @@ qdns zone create example.org --ns ns1.example.org --ns ns2.example.org
 qdns zone create customer.example --template customer.template"""
 
 
-def _kind(row: Json) -> str:
-    status = (row.get("source") or {}).get("status", "loaded")
-    kind = str(row.get("kind", "primary"))
-    return kind if status == "loaded" else f"{kind}, {status}"
+def _kind(row: ZoneRow) -> str:
+    return (
+        row.kind if row.source is None or row.source.status == "loaded" else f"{row.kind}, {row.source.status}"
+    )
 
 
-COLUMNS = (
-    Column("ZONE", lambda row: row["zone"] or "."),
+COLUMNS: Sequence[Column[ZoneRow]] = (
+    Column("ZONE", lambda row: row.zone or "."),
     Column("KIND", _kind),
-    Column("SERIAL", "serial", right=True),
-    Column("RRSETS", "rrsets", right=True),
-    Column("NAMESERVERS", lambda row: " ".join(row.get("nameservers") or ()) or "-"),
-    Column("CONTACT", "contact", wide=True),
-    Column("TTL", "default_ttl", right=True, wide=True),
+    field_column("SERIAL", lambda row: row.serial, right=True),
+    field_column("RRSETS", lambda row: row.rrsets, right=True),
+    Column("NAMESERVERS", lambda row: " ".join(row.nameservers) or "-"),
+    field_column("CONTACT", lambda row: row.contact, wide=True),
+    field_column("TTL", lambda row: row.default_ttl, right=True, wide=True),
 )
 
 
@@ -290,7 +295,7 @@ def zone() -> None:
 @client_options
 def list_zones(session: Session) -> None:
     """List zones."""
-    session.show_list("/v1/zones", COLUMNS, "zone")
+    session.show_list(ZoneRow, "/v1/zones", COLUMNS, lambda row: row.zone)
 
 
 @zone.command("show", example="qdns zone show example.org")
@@ -301,37 +306,36 @@ def show_zone(session: Session, name: str) -> None:
 
     For its records use qdns record list ZONE.
     """
-    session.out.show(session.client.get(_path(name)), _show_settings)
+    session.out.show(session.client.read(ZoneDetails, _path(name)), _show_settings)
 
 
-def _show_settings(row: Json, out: Printer) -> None:
-    if (row.get("source") or {}).get("status") == "empty":
-        out.heading(f"{row['zone']}   not transferred yet")
-        out.fields(source_fields(row["source"]))
+def _show_settings(row: ZoneDetails, out: Printer) -> None:
+    if row.source and row.source.status == "empty":
+        out.heading(f"{row.zone}   not transferred yet")
+        out.fields(source_fields(row.source))
         return
-    out.heading(f"{row['zone']}   serial {row['serial']}   {pluralize(row['rrsets'], 'RRset')}")
-    times = (
-        f"{key} {_seconds(row[f'{key}_s'])}" for key in ("refresh", "retry", "expire") if f"{key}_s" in row
-    )
+    out.heading(f"{row.zone}   serial {row.serial}   {pluralize(row.rrsets, 'RRset')}")
+    timers_s = {"refresh": row.refresh_s, "retry": row.retry_s, "expire": row.expire_s}
+    times = (f"{name} {_seconds(seconds)}" for name, seconds in timers_s.items())
     out.fields(
         (
-            *source_fields(row.get("source")),
-            ("nameservers", " ".join(row.get("nameservers") or ()) or None),
-            ("catalog", row.get("catalog")),
-            ("contact", row.get("contact")),
-            ("default ttl", _seconds(row.get("default_ttl"))),
-            ("negative ttl", _seconds(row.get("negative_ttl"))),
-            ("secondaries", "   ".join(times) or None),
-            ("serials", None if row.get("serial_policy", "increment") == "increment" else row["serial_policy"]),
-            ("quota", describe_usage(row.get("usage", {}), row.get("quota", {})) or None),
+            *source_fields(row.source),
+            ("nameservers", " ".join(row.nameservers) or None),
+            ("catalog", row.catalog),
+            ("contact", row.contact),
+            ("default ttl", _seconds(row.default_ttl)),
+            ("negative ttl", _seconds(row.negative_ttl)),
+            ("secondaries", "   ".join(times)),
+            ("serials", None if row.serial_policy == "increment" else row.serial_policy),
+            ("quota", describe_usage(row.usage, row.quota) or None),
         )
     )
 
 
-def _seconds(value: int | None) -> str | None:
+def _seconds(value: int) -> str:
     from node.util.field_types import write_seconds
 
-    return None if value is None else write_seconds(value)
+    return write_seconds(value)
 
 
 _settings_options = combine_options(
@@ -399,28 +403,28 @@ def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None
         body["sign"] = True
     reply = session.client.create(f"zone {name}", _path(name), body, hint=f"qdns zone show {name}")
     report(session.out, "created and signed" if sign else "created", f"zone {name}", reply)
-    if session.out.is_for_people and reply.get("delegation"):
-        _show_delegation(session, name, reply["delegation"])
+    if session.out.is_for_people and (delegation := decode_result(ZoneWritten, reply).delegation):
+        _show_delegation(session, name, delegation)
 
 
-def _show_delegation(session: Session, name: str, delegation: Json) -> None:
+def _show_delegation(session: Session, name: str, delegation: Delegation) -> None:
     """Print what the registrar needs, and what is missing for that."""
-    servers = delegation["nameservers"]
+    servers = delegation.nameservers
     session.remark("Enter these name servers at your registrar:")
-    width = max(len(server["name"]) for server in servers)
+    width = max(len(server.name) for server in servers)
     for server in servers:
-        session.out.verbatim(f"  {server['name']:<{width}}  {' '.join(server['glue'] or ())}".rstrip())
+        session.out.verbatim(f"  {server.name:<{width}}  {' '.join(server.glue or ())}".rstrip())
     for server in servers:
-        if server["glue"] == []:
-            session.remark(f"{server['name']} needs an address: qdns record set {server['name']} A ADDRESS")
-    addresses = [address for server in servers for address in server["glue"] or ()]
+        if server.glue == []:
+            session.remark(f"{server.name} needs an address: qdns record set {server.name} A ADDRESS")
+    addresses = [address for server in servers for address in server.glue or ()]
     if private := [address for address in addresses if not ipaddress.ip_address(address).is_global]:
         session.remark(
             f"The Internet cannot reach {', '.join(private)}. For a public zone, set public addresses with qdns record set."
         )
-    if delegation["ds"]:
+    if delegation.ds:
         session.remark(f"Add this DS record when resolvers use them, and qdns dnssec status {name} says so:")
-        for text in delegation["ds"]:
+        for text in delegation.ds:
             session.out.verbatim(f"  {name.removesuffix('.')}. IN DS {text}")
 
 
@@ -434,9 +438,9 @@ def set_zone(session: Session, name: str, **options: Any) -> None:
     Other settings are kept. --ns replaces all name servers.
     """
     given = require_changes(_given_settings(options))
-    row = session.client.get(_path(name))
-    body = {key: row[key] for key in options if key != "serial_policy"} | given
-    reply = session.client.write("PUT", _path(name), body, unchanged_since=row["index"])
+    row = session.client.read(ZoneDetails, _path(name))
+    body = {key: as_sent(row)[key] for key in options if key != "serial_policy"} | given
+    reply = session.client.write("PUT", _path(name), body, unchanged_since=row.index)
     report(session.out, "changed", f"zone {name}", reply)
 
 

@@ -23,13 +23,14 @@ from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
 from node.cli.machine import local_cluster
 from node.cli.machine.atomic_files import PRIVATE, NewFile, create_folder, remove_files, unwritable, write_new
 from node.cli.options import combine_options
-from node.cli.output import Json, Printer
+from node.cli.output import Printer
 from node.config.errors import ConfigError
 from node.config.machine import LocalMachine
 from node.config.model import Config
 from node.config.nodes import API_PORT, RAFT_PORT, is_own_address
 from node.config.parse import Source
 from node.config.reader import load_source
+from node.responses.node_status import NodeStatus
 from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address, port_of
 from node.util.field_types import WORD
 
@@ -270,8 +271,8 @@ class Installation:
             if not nodes.running():
                 nodes.start(nodes.members)
 
-    def wait_ready(self, name: str) -> Json:
-        """Wait until the node has caught up, and votes unless it is a replica; return its status. Raises ``Failure``."""
+    def wait_ready(self, name: str) -> None:
+        """Wait until the node has caught up, and votes unless it is a replica. Raises ``Failure``."""
         client = self.client(name)
         deadline_s, reason = time.monotonic() + START_TIMEOUT_S, "the node did not start"
         has_answered = has_met_leader = False
@@ -279,10 +280,10 @@ class Installation:
             if not self._is_running():
                 raise self._start_failure("the node stopped right after starting")
             with contextlib.suppress(Failure):
-                status: Json = client.get("/v1/status", scope="local")
-                if status["state"] == "ready" and status["member_role"] != "learner":
-                    return status
-                if status["leader"] and not has_met_leader:
+                status = client.read(NodeStatus, "/v1/status", scope="local")
+                if status.state == "ready" and status.member_role != "learner":
+                    return
+                if status.leader and not has_met_leader:
                     deadline_s, reason = time.monotonic() + CATCH_UP_TIMEOUT_S, "the node did not catch up"
                     has_met_leader = True
                 elif not has_answered:

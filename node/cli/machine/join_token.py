@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from node.cli.api_address import API_PORT
 from node.cli.errors import usage
 from node.cli.output import Json
+from node.responses.nodes import JoinInfo
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -63,7 +64,7 @@ def pin_of(certificates: bytes) -> str:
 
 def create_join_token(client: "Client", options: Json) -> tuple[JoinTokenText, Json]:
     """Create a token in the cluster; return it with the API's reply. Raises ``Failure``."""
-    pin = pin_of(ca_certificates(client.get("/v1/join")["ca"]))
+    pin = pin_of(ca_certificates(client.read(JoinInfo, "/v1/join").ca))
     token = JoinTokenText(f"qdnsjoin_{secrets.token_hex(4)}_{secrets.token_hex(16)}", pin)
     body = {"sha256": hashlib.sha256(token.secret.encode()).hexdigest(), **options}
     return token, client.write("PUT", f"/v1/join-tokens/{token.name}", body, is_new=True)

@@ -11,7 +11,8 @@ from node.dns.server.notify import NotifySettings, configured_targets, other_tar
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress
 from node.dns_client import BadResponse, build_query, read_response
-from node.state.secondary_lag import SecondaryLag, Serial, find_lag
+from node.responses.builders.secondaries import Serial, find_lag
+from node.responses.secondaries import SecondaryLag
 from node.state.state import State, is_served
 from node.util.egress import EgressPolicy
 from node.zone.name import Name

@@ -20,7 +20,8 @@ from node.health.check import Check, describe_check
 from node.health.flap_damping import Hold
 from node.health.selection import Selection, address_rrsets, managed_types, record_of, select
 from node.health.service import Endpoint, Service, alias_target
-from node.health.verdict import HealthVerdict, Rule, evaluate_votes, write_rule
+from node.health.terms import HealthVerdict
+from node.health.verdict import Rule, evaluate_votes, write_rule
 from node.state.draft import Draft
 from node.state.state import EndpointState, ServiceState, State, possible_values, record_values
 from node.zone.budget import charge, scan

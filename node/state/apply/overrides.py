@@ -13,10 +13,10 @@ from typing import TypeVar
 import msgspec
 
 from node.health import flap_damping
+from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.flap_damping import Hold
 from node.health.selection import would_be_empty
 from node.health.service import Maintenance, Override
-from node.health.terms import OverrideKind
 from node.state.apply.health_evaluation import endpoint_event, evaluate_service, store_service, without_holds
 from node.state.apply.hosts import began_in_future, iter_due_times, refresh_hosts
 from node.state.apply.services import update_voters
@@ -107,7 +107,6 @@ An RRset whose automatic hints change counts as a service.
 """
 _SCHEDULE_RESERVE_STEPS = LIMITED_STEPS_MAX // 2
 """Budget steps that are left for writing and signing the records of these services."""
-OVERRIDE_TEXTS: dict[OverrideKind, str] = {"drain": "drained", "up": "forced up", "down": "forced down"}
 
 
 @applies(SetOverrides)

@@ -7,9 +7,9 @@ set and undo them apart from its definition.
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.service import Maintenance, Override, Service, ServiceDefaults
 from node.state.apply.health_evaluation import describe_changes
-from node.state.apply.overrides import OVERRIDE_TEXTS
 from node.state.changes.plan_difference import PlanDifference, make_difference
 from node.state.kinds import BaseKind, Change
 from node.state.model.command import DeleteService, PutService, SetServiceDefaults, Step

@@ -16,6 +16,7 @@ from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
 from node.probe.history import Cell
 from node.push.delivery import PushReplacement
+from node.responses.secondaries import SecondaryLag
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
@@ -39,7 +40,6 @@ from node.state.model.command_types import (
     SetOverrides,
     Target,
 )
-from node.state.secondary_lag import SecondaryLag
 from node.state.state import ReceiverProgress
 from node.stats.samples import Sample
 from node.stats.store import Store

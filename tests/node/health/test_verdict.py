@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.health.terms import HealthVerdict
 from node.health.verdict import (
     RULES,
     STREAK_MAX,
-    HealthVerdict,
     ProbeStreak,
     Rule,
     decide_by_majority,

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from node.push.desired_rrsets import zones_of
+from node.responses.builders.secondaries import Serial, find_lag
 from node.state import snapshot
 from node.state.apply.catalogs import CATALOG, members_of
 from node.state.changes.plan import DesiredState, decode, encode, make_plan
@@ -19,7 +20,6 @@ from node.state.model.command import (
     StageImport,
 )
 from node.state.model.command_types import PutRRset, Row, SignZone, Target
-from node.state.secondary_lag import Serial, find_lag
 from node.zone.catalog import Catalog, iter_members, new_owner
 from node.zone.name import from_text
 from node.zone.rrset import TXT

@@ -2,8 +2,7 @@
 
 from typing import Literal
 
-import msgspec
-
+from node.responses.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
 from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import State, iter_events_after
@@ -15,19 +14,6 @@ LATE_S = 60
 
 Serial = int | Literal["missing", "unreachable"]
 """The serial in a secondary's answer, or why there is none."""
-
-
-class SecondaryLag(msgspec.Struct, frozen=True):
-    """One zone on one secondary."""
-
-    zone: str
-    secondary: str
-    state: Literal["current", "behind", "ahead", "missing", "unreachable"]
-    serial: int | None
-    cluster_serial: int
-    behind_s: int | None = None
-    """Age of the oldest change that it lacks, as far as history and events go back."""
-    warning: str = ""
 
 
 def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: int) -> SecondaryLag:

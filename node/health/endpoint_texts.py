@@ -1,0 +1,84 @@
+"""The words for the state of an endpoint. ``qdns``, the dashboard and explanations all take them from here.
+
+``qdns`` may get a value that a newer node has added, so the functions accept any text.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from node.health.terms import OverrideKind, Reason
+
+
+class StateWords(NamedTuple):
+    """How one state of an endpoint is shown."""
+
+    symbol: str
+    """For terminals."""
+    badge: str
+    """For the dashboard."""
+    tone: str
+    """Colour of the badge."""
+    why: str
+    """Completes "192.0.2.1 is not published: ..."."""
+
+
+STATES: Mapping[Reason, StateWords] = {
+    "up": StateWords("●", "Up", "ok", "it is up"),
+    "down": StateWords("✕", "Down", "bad", "it is down"),
+    "kept": StateWords("✕", "Down", "bad", "it is down, but stays published"),
+    "undecided": StateWords("◐", "Checking", "", "it is undecided"),
+    "unresolved": StateWords("✕", "Unresolved", "bad", "it has no address"),
+    "standby": StateWords("◌", "Standby", "info", "other endpoints come first"),
+    "flapping": StateWords("◌", "Flapping", "warn", "its verdict changed too often"),
+    "waiting": StateWords("◌", "On hold", "warn", "it is up again, but on hold"),
+    "drained": StateWords("◌", "Drained", "info", "it is drained"),
+    "forced up": StateWords("⚑", "Forced up", "warn", "it is forced up"),
+    "forced down": StateWords("⚑", "Forced down", "warn", "it is forced down"),
+}
+"""In the order in which summaries count them."""
+OVERRIDE_TEXTS: Mapping[OverrideKind, str] = {"drain": "drained", "up": "forced up", "down": "forced down"}
+SELECTION_TEXTS: Mapping[str, str] = {
+    "weighted": "one endpoint, chosen at random by weight",
+    "sticky": "one endpoint, the same for all clients of a network",
+}
+PREFERENCE_TEXTS: Mapping[str, str] = {
+    "site": "the endpoints at the answering node's site",
+    "nearest": "the endpoints at the first healthy site of the client's class",
+}
+VERDICT_KEPT = "too few votes for a change: the last verdict stays"
+
+_WORDS_BY_TEXT = {str(state): words for state, words in STATES.items()}
+
+
+def shown_state(verdict: str, reason: str, override: OverrideKind | None) -> str:
+    """Return the one key of ``STATES`` that sums up an endpoint.
+
+    An override comes first. A standby that is down counts as down, because it cannot take over.
+    """
+    if override is not None:
+        return OVERRIDE_TEXTS.get(override, override)
+    if reason in ("flapping", "waiting", "unresolved") or (reason, verdict) == ("standby", "up"):
+        return reason
+    return verdict
+
+
+def words_of(state: str) -> StateWords:
+    """Return the words for a key of ``STATES``. An unknown state is shown as it is."""
+    return _WORDS_BY_TEXT.get(state) or StateWords("◌", state.capitalize(), "", f"it is {state}")
+
+
+def with_symbol(state: str) -> str:
+    """Return a state as terminals show it, such as ``● up``."""
+    return f"{words_of(state).symbol} {state}"
+
+
+def describe_hold(kind: str, end: str) -> str:
+    """Return why an endpoint that is up is not published yet. ``end`` is such as ``until 14:05``; empty if it has none."""
+    if kind == "flapping":
+        return f"held {end}".rstrip()
+    return f"waits {end or 'for failback'}"
+
+
+def describe_author(author: str, reason: str) -> str:
+    """Return who made an override or a maintenance, and why, to append to it: `` by alice: bad disk``."""
+    return (f" by {author}" if author else "") + (f": {reason}" if reason else "")

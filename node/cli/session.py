@@ -1,13 +1,15 @@
 """Options and resources of one command."""
 
+import importlib
 import os
 import shlex
 import sys
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -22,6 +24,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 TIMEOUT_S = 5.0
+_CHARSET_GUESSER = "charset_normalizer"
 
 
 @dataclass
@@ -52,6 +55,22 @@ class Settings:
             if value:
                 words += [name, str(value)]
         return shlex.join(words)
+
+
+def _import_requests() -> None:
+    """Import requests without the library that guesses character sets, which requests can do without.
+
+    Nodes answer in UTF-8, and that library takes as long to import as msgspec and the structs of the responses.
+    """
+    if "requests" in sys.modules or _CHARSET_GUESSER in sys.modules:
+        return
+    modules: dict[str, Any] = sys.modules
+    modules[_CHARSET_GUESSER] = None  # makes its import fail
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            importlib.import_module("requests")
+    finally:
+        del modules[_CHARSET_GUESSER]
 
 
 @dataclass
@@ -107,6 +126,7 @@ class Session:
 
     def new_client(self, *, timeout_s: float | None = None) -> "Client":
         """Return a client with its own timeout. Raises ``Failure``."""
+        _import_requests()
         from node.cli import api_address
         from node.cli.client import Client
         from node.cli.stored_login import read_login

@@ -5,12 +5,14 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from node.cli.client import Client
 from node.cli.errors import ExitCode, Failure
 from node.cli.output import Printer
 from node.cli.times import clock, utc_now
+
+if TYPE_CHECKING:
+    from node.cli.client import Client
 
 T = TypeVar("T")
 RECONNECT_S = 2.0
@@ -22,7 +24,7 @@ _ID = b"id: "
 class EventFollower:
     """Follows ``/v1/events`` of any node in a daemon thread."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: "Client") -> None:
         self._client = client
         self._changed = threading.Event()
         self._last = ""

@@ -24,6 +24,7 @@ from node.responses.builders.zones import zone_row
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.apply.signing import format_minute
 from node.state.changes.staging import PART_CHANGES
+from node.state.model.command import Purpose
 from node.state.state import is_read_only
 from node.stats.reader import TrafficQuestion
 from node.stats.samples import DAY_S
@@ -50,7 +51,7 @@ _TIMES = {
 }
 
 
-@page("/zones/{zone}/settings")
+@page("/zones/{zone}/settings", accepts_zone_scopes=True)
 def get_zone_settings(context: ApiContext, request: Request) -> Response:
     """Show the forms for a whole zone."""
     state = context.state()
@@ -64,7 +65,7 @@ def get_zone_settings(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@page("/zones/{zone}/check")
+@page("/zones/{zone}/check", accepts_zone_scopes=True)
 def get_zone_check(context: ApiContext, request: Request) -> Compute:
     """Show what is wrong with the records of a zone."""
     state = context.state()
@@ -80,13 +81,19 @@ def get_zone_check(context: ApiContext, request: Request) -> Compute:
     return Compute(show)
 
 
-@page("/zones/{zone}/file")
+@page("/zones/{zone}/file", accepts_zone_scopes=True)
 def get_zone_file(context: ApiContext, request: Request) -> Download:
     """Download a zone file."""
     return zone_files.get_file(context, request)
 
 
-@form("/zones/{zone}/settings", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX)
+@form(
+    "/zones/{zone}/settings",
+    "records:write",
+    is_heavy=True,
+    body_bytes_max=FILE_BYTES_MAX,
+    accepts_zone_scopes=True,
+)
 def post_zone_settings(context: ApiContext, request: Request) -> Reply:
     """Save the settings, or preview and make an import or the deletion: ``action`` says which."""
     zone, action = named_zone(context.state(), request.values["zone"]), request.form.get("action")
@@ -171,9 +178,11 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     if command is None:
         import_id = uuid4().hex
         parts = tuple(plan.parts(import_id))
-        proposal = Proposal(plan.commit(import_id, len(parts)), write_response, staging=parts)
+        proposal = Proposal(
+            plan.commit(import_id, len(parts)), write_response, staging=parts, purpose=Purpose("import")
+        )
     else:
-        proposal = Proposal(command, write_response)
+        proposal = Proposal(command, write_response, purpose=Purpose("import"))
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Import {name}", message="Zone file imported.",
         command=f"qdns zone import {name} FILE", next_path=zone_path(apex),

@@ -13,7 +13,6 @@ from node.health.service import alias_target
 from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import format_some, names_without_records
 from node.state.apply.leases import describe_lease
-from node.state.changes.history import state_at
 from node.state.service_explanation import (
     EndpointExplanation,
     Explanation,
@@ -23,6 +22,7 @@ from node.state.service_explanation import (
     fallback_lines,
 )
 from node.state.state import ServiceState, State, answering_service, is_loaded, is_served
+from node.state.texts.problems import describe_transfer_problem
 from node.util.addresses import read_plain
 from node.util.text import pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, plain, to_text
@@ -110,7 +110,8 @@ def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Expla
     else:
         secondary = state.secondary_zones[zone]
         kind = AnswerKind.BROKEN
-        why = f"is an {secondary.status} secondary zone: {secondary.problem or 'its first transfer is running'}"
+        problem = describe_transfer_problem(secondary.problem) or "its first transfer is running"
+        why = f"is an {secondary.status} secondary zone: {problem}"
     head = Line(0, f"{plain(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records")
     lines = head, Line(1, f"{plain(zone)} {why}")
     return Explanation(
@@ -168,23 +169,6 @@ def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
         yield Line(1, f"{client} and the rest of its /{prefix_bits} get {labels[slots[slot]]}")
     if answering.service.prefer == "site":
         yield Line(1, "this applies to nodes without a healthy endpoint at their own site")
-
-
-def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:
-    """Explain the answer to a query after the log entry at this index.
-
-    Raises ``NotHeld`` if the index is in the future or too old.
-    """
-    last = _walk(state_at(state, index, ()).state, name, type_, [])
-    past = state_at(state, index, (last,))
-    explanation = explain(past.state, name, type_)
-    noted_names: list[Name] = []
-    for location in (name, last):
-        noted_names += [noted for noted in sorted(past.notes) if is_within(location, noted)]
-    lines = list(explanation.lines)
-    for noted in dict.fromkeys(noted_names):
-        lines += [Line(0, f"{plain(noted)}: {text}") for text in past.notes[noted]]
-    return msgspec.structs.replace(explanation, lines=tuple(lines))
 
 
 def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:

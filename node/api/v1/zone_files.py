@@ -38,6 +38,7 @@ from node.responses.zones import FindingRow, ZoneCheck
 from node.state.apply.quotas import zone_usage
 from node.state.apply.signing import own_rrsets
 from node.state.auto_hints import iter_hint_findings
+from node.state.model.command import Purpose
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
 from node.state.state import (
@@ -80,6 +81,7 @@ _SERVICES_COMMENT = (
             "true: write the current addresses of an ALIAS and of automatic hints, and the ALIAS as a comment",
         ),
     ),
+    accepts_zone_scopes=True,
 )
 def get_file(context: ApiContext, request: Request) -> Download:
     """Show a zone as a zone file."""
@@ -119,7 +121,7 @@ def _flatten(state: State, zone: Zone, rrsets: Iterator[RRset]) -> Iterator[RRse
             yield from filter(None, (zone.get(rrset.name, type_) for type_ in (A, AAAA)))
 
 
-@Route("GET", "/v1/zones/{zone}/check", "read", returns=ZoneCheck)
+@Route("GET", "/v1/zones/{zone}/check", "read", returns=ZoneCheck, accepts_zone_scopes=True)
 def get_check(context: ApiContext, request: Request) -> Response | Compute:
     """Check a zone."""
     state = context.state()
@@ -182,6 +184,7 @@ def require_any_scope(identity: Identity, apex: Name) -> None:
     ),
     before_body=require_zone_scope,
     body_bytes_max=FILE_BYTES_MAX,
+    accepts_zone_scopes=True,
 )
 async def put_file(context: ApiContext, request: Request) -> Response:
     """Replace a zone with a zone file.
@@ -254,7 +257,7 @@ async def _apply_plan(context: ApiContext, request: Request, plan: ImportPlan) -
     commands = plan.iter_commands(context.state())
     first = await asyncio.to_thread(next, commands)  # it looks at all changes
     for command in chain([first], commands):
-        result = await request.submit(request, command)
+        result = await request.submit(request, command, Purpose("import"))
         if isinstance(result, Refused):
             break
     return result

@@ -1,10 +1,8 @@
 """The commands ``qdns node`` and ``qdns log``."""
 
 import os
-import socket
 import time
 from collections.abc import Sequence
-from urllib.parse import urlsplit
 
 import click
 
@@ -13,6 +11,7 @@ from node.cli.commands.node_move import move_node
 from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
+from node.cli.node_lookup import find_node
 from node.cli.options import CONFIG, Duration, client_options, combine_options, complete_nodes
 from node.cli.output import Column, Json, age_column, field_column, report, write_stderr
 from node.cli.session import Session
@@ -292,35 +291,12 @@ def _api_url(text: str | None) -> str | None:
         raise usage(f"--url: {error}") from None
 
 
-def find_node(status: ClusterStatus, name: str) -> NodeStatus:
-    """Return the row of a node. Raises ``Failure``."""
-    for row in status.nodes:
-        if row.name == name:
-            return row
-    names = ", ".join(row.name for row in status.nodes)
-    raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
-
-
 def ask_node(session: Session, status: ClusterStatus, name: str) -> NodeStatus:
     """Return the row of a node with all details, which the status lacks for a replica. Raises ``Failure``."""
     row = find_node(status, name)
     if row.member_role != "replica" or name == status.node:
         return row
     return session.client.read(NodeStatus, _path(name))
-
-
-def dns_server(node: NodeStatus) -> str:
-    """Return where a node answers DNS. One that listens on all addresses does so on that of its API, too."""
-    server = node.dns[0]
-    host, _, port = server.rpartition(":")
-    if host not in ("0.0.0.0", "[::]"):  # noqa: S104
-        return server
-    api_host = urlsplit(node.api).hostname or "127.0.0.1"
-    try:
-        address = socket.getaddrinfo(api_host, None, type=socket.SOCK_DGRAM)[0][4][0]
-    except OSError:
-        raise Failure(f"{node.name}: cannot resolve {api_host}", ExitCode.UNREACHABLE) from None
-    return f"[{address}]:{port}" if ":" in str(address) else f"{address}:{port}"
 
 
 def _probes(probes: ProberStatus) -> str:

@@ -26,7 +26,9 @@ def decode(shape: type[T], sent: Any) -> T:
     try:
         return _convert(shape, sent)
     except msgspec.ValidationError as error:
-        raise _misfit("cannot read the node's response", error) from None
+        raise Failure(
+            "cannot read the node's response", ExitCode.UNREACHABLE, facts=[str(error)], hint=_HINT
+        ) from None
 
 
 def decode_result(shape: type[T], sent: Any) -> T:
@@ -34,17 +36,14 @@ def decode_result(shape: type[T], sent: Any) -> T:
     try:
         return _convert(shape, sent)
     except msgspec.ValidationError as error:
-        raise _misfit("the node accepted the request, but its response cannot be read", error) from None
+        message = "the node accepted the request, but its response cannot be read"
+        raise Failure(message, ExitCode.UNKNOWN, facts=[str(error)], hint=_HINT) from None
 
 
 def as_sent(struct: object) -> Any:
     """Return the JSON of a struct as the node sent it, with the fields that this version does not know."""
     sent = getattr(struct, _SENT, None)
     return msgspec.to_builtins(struct) if sent is None else sent
-
-
-def _misfit(message: str, error: msgspec.ValidationError) -> Failure:
-    return Failure(message, ExitCode.UNREACHABLE, facts=[str(error)], hint=_HINT)
 
 
 def _convert(shape: type[T], sent: Any) -> T:

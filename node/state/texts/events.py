@@ -6,9 +6,9 @@ It stands beside the event's kind and subject in responses, notifications and lo
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
+from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.hosts import KEEP_MS
 from node.state.apply.health_evaluation import LISTED_MAX, describe_field_change
-from node.state.apply.overrides import OVERRIDE_TEXTS
 from node.state.apply.signing import format_minute
 from node.state.model.command_types import RecordFailure
 from node.state.state import Event, EventValues, MassWithdrawal

@@ -7,6 +7,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 DATA = Path(__file__).parent / "data"
 
 
@@ -107,6 +109,31 @@ def problem(status: int, code: str, detail: str, hint: str = "", **more: Any) ->
         "hint": hint,
     }
     return {"status": status, "body": body | more}
+
+
+def complete(shape: type[msgspec.Struct], **given: Any) -> dict[str, Any]:
+    """Return the JSON of a response with the given fields, and empty values in the other required ones."""
+    fields = msgspec.inspect.type_info(shape).fields
+    return {field.name: _empty(field.type) for field in fields if field.required} | given
+
+
+def _empty(info: msgspec.inspect.Type) -> Any:
+    match info:
+        case msgspec.inspect.Metadata():
+            return _empty(info.type)
+        case msgspec.inspect.StructType():
+            return complete(info.cls)
+        case msgspec.inspect.LiteralType():
+            return info.values[0]
+        case msgspec.inspect.UnionType():
+            return None if info.includes_none else _empty(info.types[0])
+    return {
+        msgspec.inspect.BoolType: False,
+        msgspec.inspect.IntType: 0,
+        msgspec.inspect.FloatType: 0.0,
+        msgspec.inspect.StrType: "",
+        msgspec.inspect.DictType: {},
+    }.get(type(info), [])
 
 
 def scene(name: str) -> dict[str, Any]:

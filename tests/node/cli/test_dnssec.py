@@ -6,14 +6,16 @@ from pathlib import Path
 import pytest
 
 from node.cli.errors import ExitCode
+from node.responses.dnssec import SignedZone, ZoneSigned
 from tests.node.cli.conftest import Qdns, RunCommands, Serve
+from tests.node.cli.fake import complete
 
 KEY = {"name": "Kexample.org.+013+12345", "tag": 12345, "public_key": "public\n", "private_key": "private\n"}
 PATH = "/v1/zones/example.org/dnssec"
 WRITTEN = {"index": 7, "serial": None, "changed": True}
 ANSWERS = {
     f"GET {PATH}/keys": {"zone": "example.org", "keys": [KEY]},
-    f"PUT {PATH}": WRITTEN,
+    f"PUT {PATH}": complete(ZoneSigned, **WRITTEN),
     f"POST {PATH}/roll": WRITTEN,
     f"DELETE {PATH}": WRITTEN,
 }
@@ -60,10 +62,10 @@ def test_the_public_key_beside_a_private_one_is_sent(qdns: Qdns, serve: Serve) -
 def test_status_says_how_to_go_on_if_the_nodes_cannot_query_the_parent_zone(
     qdns: Qdns, serve: Serve, step: str, command: str, is_seen: bool
 ) -> None:
-    row = {"zone": "example.org", "step": step, "text": "", "nsec3": False, "ds": [], "ds_seen": []}
+    row = complete(SignedZone, zone="example.org", step=step)
     row |= {"since_at": "2026-01-02T00:00:00.000Z", "next_at": None, "signatures_end_at": None}
     row |= {
-        "keys": [{"tag": 12345, "algorithm": "p256", "bits": 256, "role": "csk"}],
+        "keys": [{"tag": 12345, "algorithm": "p256", "bits": 256, "role": "csk", "dnskey": ""}],
         "other_keys": [],
         "ds_seen_at": f"2026-01-0{3 if is_seen else 1}",
     }
@@ -79,8 +81,7 @@ def test_status_gives_the_time_of_the_next_step(
     qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch, next_at: str, shown: str
 ) -> None:
     monkeypatch.setattr("node.cli.times.time", lambda: 60.0)
-    row = {"zone": "example.org", "step": "signed", "text": "", "nsec3": False, "signatures_end_at": None}
-    row |= {"keys": [], "other_keys": [], "ds": [], "ds_seen": [], "ds_seen_at": None, "next_at": next_at}
+    row = complete(SignedZone, zone="example.org", step="signed", next_at=next_at)
     serve({f"GET {PATH}": row, "GET /v1/dnssec": {"items": [row], "next": None}})
     assert shown in qdns("dnssec", "status", "example.org").out
     assert shown in qdns("dnssec", "status").out

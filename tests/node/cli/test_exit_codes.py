@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from node.cli.main import main
+from node.responses.push import PushChange
 from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import problem, scene
+from tests.node.cli.fake import complete, problem, scene
 
 SET = ("record", "set", "www.example.net", "A", "192.0.2.1")
 PATH = "PUT /v1/zones/-/rrsets/www.example.net/A"
@@ -154,8 +155,8 @@ def test_nagios_unknown(qdns: Qdns, free_url: str) -> None:
 
 
 def test_12_differences(qdns: Qdns, serve: Serve) -> None:
-    row = {"name": "a.example.org.", "type": "A", "before": None, "after": {"ttl": 5, "records": ["192.0.2.1"]}}
-    node = serve({"GET /v1/push/knot/diff": {"target": "knot", "changes": [row]}})
+    row = complete(PushChange, name="a.example.org.", type="A", after={"ttl": 5, "records": ["192.0.2.1"]})
+    node = serve({"GET /v1/push/knot/diff": {"target": "knot", "changes": [row], "note": ""}})
     assert 12 == qdns("push", "diff", "knot").code
     node.answers["GET /v1/push/knot/diff"] = {"target": "knot", "changes": [], "note": "NS are not pushed"}
     assert 0 == qdns("push", "diff", "knot", "--json").code

@@ -9,9 +9,11 @@ from typing import Any
 import pytest
 
 from node.cli import status_view
+from node.cli.decoding import decode
 from node.cli.output import Printer
 from node.cli.terminal import Terminal
 from node.cli.watch import watch
+from node.responses.status import ClusterStatus
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import FakeNode, problem, scene
 
@@ -75,7 +77,7 @@ def test_watch_as_json_lines(qdns: Qdns, serve: Serve, steps: list[Any]) -> None
 
 
 def test_watch_on_terminal_redraws_screen(steps: list[Any]) -> None:
-    status = scene("degraded")["GET /v1/status"]["body"]
+    status = decode(ClusterStatus, scene("degraded")["GET /v1/status"]["body"])
     written: list[str] = []
     terminal = Terminal(is_terminal=True, width=80)
     out = replace(Printer(terminal), write=written.append)

@@ -5,11 +5,12 @@ from typing import Any
 
 import pytest
 
+from node.responses.services import MaintenanceRow, OverrideRow
 from tests.node.cli.conftest import Qdns, RunCommands, Serve
-from tests.node.cli.fake import problem, scene
+from tests.node.cli.fake import complete, problem, scene
 
 WWW = "/v1/services/www.example.com"
-OVERRIDE = {"kind": "drain", "author": "alice", "reason": "", "until_at": None, "automated": False}
+OVERRIDE = complete(OverrideRow, kind="drain", author="alice")
 
 
 def endpoint(address: str, *, published: bool = False, until: str | None = None, kind: str = "drain") -> Any:
@@ -138,7 +139,7 @@ def test_service_show_and_status_show_overrides(qdns: Qdns, serve: Serve) -> Non
     status = answers["GET /v1/status"]["body"]
     shown = next(each for each in status["services"] if each["fqdn"] == "www.example.com")
     shown["endpoints"][0]["override"] = override
-    shown["maintenance"] = {"active": True, "from_at": None, "until_at": None}
+    shown["maintenance"] = complete(MaintenanceRow, active=True)
     serve(answers)
     result = qdns("service", "show", "www.example.com")
     assert "◌ drained until 14:45:12" in result.out

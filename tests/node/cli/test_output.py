@@ -9,6 +9,7 @@ import pytest
 from node.cli.main import COMMANDS, Group, cli
 from node.cli.status_view import running_text
 from node.cli.terminal import Terminal, columns_of
+from node.responses.node_status import NodeStatus
 from tests.node.cli.conftest import Qdns, Serve, require_golden
 from tests.node.cli.fake import DATA, FakeNode
 
@@ -177,4 +178,4 @@ def test_help_fits(name: str, qdns: Qdns) -> None:
 
 @pytest.mark.parametrize(("state", "text"), [("ready", "1 node"), ("starting", "0 of 1 node")])
 def test_single_node_is_counted_in_the_singular(state: str, text: str) -> None:
-    assert text == running_text([{"state": state}])
+    assert text == running_text([NodeStatus("ns1", state=state)])

@@ -13,9 +13,10 @@ import msgspec
 import pytest
 
 from node.cli.client import Client
-from node.responses.dnssec import SigningProgress, ZoneSigned
+from node.responses.dnssec import SignedZone, SigningProgress, ZoneSigned
 from node.util.progress import show_progress
 from tests.node.cli.conftest import Qdns, Serve
+from tests.node.cli.fake import complete
 
 SIGNING_REPLY = msgspec.to_builtins(ZoneSigned(7, 2, changed=True, is_signing=True, warnings=[]))
 SIGNING_ROW: dict[str, Any] = {"step": "signing", "progress": msgspec.to_builtins(SigningProgress(5, 9))}
@@ -66,7 +67,7 @@ def test_signing_is_awaited_on_terminal(qdns: Qdns, serve: Serve, monkeypatch: p
             if rows:
                 return rows.pop()
             wait_for("5 of 9 names")
-            return {"step": "signed"}
+            return complete(SignedZone, step="signed")
 
         monkeypatch.setattr(Client, "get", get)
         assert qdns("dnssec", "sign", "example.org").out.startswith("Zone example.org signed\n")

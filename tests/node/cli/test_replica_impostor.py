@@ -19,10 +19,13 @@ from node.cli.client import Client
 from node.cli.commands.backup import backup_fetch
 from node.cli.commands.doctor import check_dns, check_nodes
 from node.cli.commands.join import ContactVoter
+from node.cli.decoding import decode
 from node.cli.errors import Failure
 from node.cli.machine.join_token import JoinTokenText, ca_certificates, pin_of
+from node.responses.status import ClusterStatus
 from raft.identity import NodeIdentity, Role
 from raft.network.certificates import key_pem
+from tests.node.cli.fake import complete
 
 CA = create_ca("lab")
 JOIN_TOKEN = JoinTokenText("secret", pin_of(ca_certificates(CA.certificate.decode())))
@@ -89,9 +92,10 @@ def test_replica_gets_a_token_only_on_request(tmp_path: Path) -> None:
 def test_url_that_a_replica_announces_gets_no_token(tmp_path: Path) -> None:
     # The certificate is no protection here: an offline CA writes no role, and the URL may have plain HTTP.
     with api_of("voter", tmp_path) as (address, tokens):
-        status = {"nodes": [{"name": "edge", "member_role": "replica", "api": f"https://{address}"}]}
+        edge = {"name": "edge", "member_role": "replica", "api": f"https://{address}"}
+        status = decode(ClusterStatus, complete(ClusterStatus, nodes=[edge]))
         client = client_of(address, tmp_path, "admin")
-        session: Any = SimpleNamespace(client=Mock(at=client.at, get=Mock(return_value=status)))
+        session: Any = SimpleNamespace(client=Mock(at=client.at, read=Mock(return_value=status)))
         results = [(result.subject, result.verdict) for result in check_nodes(session, None, status)]
         assert ([], [("API of edge", "ok")]) == (tokens, results)
         with pytest.raises(Failure, match="edge is a replica"):
@@ -101,7 +105,9 @@ def test_url_that_a_replica_announces_gets_no_token(tmp_path: Path) -> None:
 @pytest.mark.parametrize("dns", ["0.0.0.0:53", "a..b:53", "127.0.0.1:99999", "x"])
 def test_doctor_continues_after_invalid_addresses_of_a_replica(dns: str) -> None:
     replica = {"member_role": "replica", "api": "https://a..b:7380", "dns": [dns]}
-    status = {"zones": [], "nodes": [{"name": name, **replica} for name in ("r1", "r2")]}
+    status = decode(
+        ClusterStatus, complete(ClusterStatus, nodes=[{"name": name, **replica} for name in ("r1", "r2")])
+    )
     results = [*check_nodes(Mock(), None, status), *check_dns(status)]
     assert [
         ("API of r1", "warning"),

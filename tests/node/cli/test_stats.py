@@ -5,7 +5,10 @@ from typing import Any
 import pytest
 
 from node.cli import last_queried
+from node.responses.records import RRsetRow
+from node.responses.stats import LastQueried, Statistics
 from tests.node.cli.conftest import Qdns, Serve
+from tests.node.cli.fake import complete
 
 MISSING = [{"node": "ns2", "reason": "no answer within 1 s"}]
 
@@ -13,7 +16,7 @@ MISSING = [{"node": "ns2", "reason": "no answer within 1 s"}]
 def test_missing_node_is_named(qdns: Qdns, serve: Serve) -> None:
     items = [{"key": "\x1b[2Jwww.example.org", "queries": 1500}]
     reply = {"since": "2026-01-01T10:00:00.000Z", "queries": 2000, "items": items, "is_estimate": True}
-    serve({"GET /v1/stats": {"body": reply | {"missing": MISSING}}})
+    serve({"GET /v1/stats": {"body": complete(Statistics, **reply, missing=MISSING)}})
     result = qdns("stats", "--since", "7d", "--rcode", "nxdomain")
     assert (10, False, True) == (result.code, "\x1b" in result.out, "75.0 %" in result.out)
     assert "queries to ns2 are missing" in result.err
@@ -30,7 +33,7 @@ def test_follow_prints_queries(qdns: Qdns, serve: Serve, monkeypatch: pytest.Mon
         "protocol": "udp",
         "weight": 50,
     }
-    row |= {"name": "www.example.org", "type": "A", "rcode": "NOERROR"}
+    row |= {"name": "www.example.org", "type": "A", "rcode": "NOERROR", "class_name": ""}
     serve(
         {"GET /v1/stats/recent": {"body": {"items": [row], "next": "ns1:1", "has_gap": False, "missing": []}}}
     )
@@ -46,7 +49,8 @@ def test_only_certainly_unused_names_are_listed(qdns: Qdns, serve: Serve) -> Non
         {"name": "busy.example.org", "days_ago": 0, "unused_s": 0, "reason": ""},
         {"name": "odd.example.org", "days_ago": None, "unused_s": 0, "reason": "a DNAME record affects it"},
     ]
-    rrsets = [{"name": f"{row['name']}.", "type": "A", "rdatas": ["192.0.2.1"]} for row in rows]
+    rows = [complete(LastQueried, **row) for row in rows]
+    rrsets = [complete(RRsetRow, name=f"{row['name']}.", type="A", rdatas=["192.0.2.1"]) for row in rows]
     replies = {
         "GET /v1/zones/example.org/rrsets": {"body": {"items": rrsets, "next": None}},
         "GET /v1/class-rrsets": {"body": {"items": [], "next": None}},
@@ -66,6 +70,6 @@ def test_last_query_is_shown_before_a_deletion(
 ) -> None:
     monkeypatch.setattr(last_queried, "_is_watched", lambda: True)
     sentence = "www.example.org was queried today."
-    serve({"GET /v1/stats/last-queried": {"body": {"items": [{"sentence": sentence}]}}})
+    serve({"GET /v1/stats/last-queried": {"body": {"items": [complete(LastQueried, sentence=sentence)]}}})
     result = qdns("record", "remove", "www.example.org", "A")
     assert sentence in result.out + result.err

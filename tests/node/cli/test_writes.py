@@ -5,8 +5,10 @@ from typing import Any
 import pytest
 
 from node.cli.commands.record import COLUMNS, ListedRecord, note
+from node.cli.decoding import decode
+from node.responses.records import RRsetRow
 from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import scene
+from tests.node.cli.fake import complete, scene
 
 RECORD = "/v1/zones/-/rrsets/www.example.net/A"
 TXT = "/v1/zones/-/rrsets/example.net/TXT"
@@ -200,7 +202,7 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
 
 @pytest.mark.parametrize(("words", "method", "path", "body"), SENT, ids=lambda case: str(case)[:50])
 def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdns: Qdns, serve: Serve) -> None:
-    ok = {"index": 1, "serial": 1, "changed": True}
+    ok = {"index": 1, "delegation": None, "serial": 1, "changed": True}
     node = serve(scene("degraded") | {f"{method} {path}": ok})
     assert 0 == qdns(*words).code
     (sent,) = node.writes
@@ -281,9 +283,10 @@ def test_pagination(qdns: Qdns, serve: Serve) -> None:
 
 
 def test_note_with_lease() -> None:
-    row = {"lease_s": 90, "lease_left_s": 41.7, "comment": "rack 4", "rdatas": ["192.0.2.1", "192.0.2.2"]}
-    assert "lease 90 s, 41 s left; rack 4" == note(row)
-    row = {"record_leases": [{"rdata": "192.0.2.2", "lease_s": 30, "lease_left_s": 12.0}], "rdatas": []}
+    row = decode(RRsetRow, complete(RRsetRow, lease_s=90, lease_left_s=41.7, comment="rack 4"))
+    assert "lease 90 s, 41 s left; rack 4" == note(row, "192.0.2.1")
+    leases = [{"rdata": "192.0.2.2", "lease_s": 30, "lease_left_s": 12.0}]
+    row = decode(RRsetRow, complete(RRsetRow, record_leases=leases))
     notes = next(column for column in COLUMNS if column.title == "NOTE")
     assert ["", "lease 30 s, 12 s left"] == [
         notes.cell(ListedRecord(row, f"192.0.2.{last}")) for last in (1, 2)

@@ -6,8 +6,10 @@ from typing import Any
 import pytest
 
 from node.api.peers import PeerAnswer, Peers
+from node.cli.decoding import decode
 from node.cli.status_view import headline
 from node.monitoring.replica_rows import report_replicas
+from node.responses.status import ClusterStatus
 from node.state.node_tags import NodeTags
 from raft.consensus.halt import Halt
 from tests.node.api.conftest import Api, FakeCluster, Peer, Replica
@@ -71,7 +73,7 @@ def test_healthy_without_asking(cluster: FakeCluster) -> None:
     row = row_of(status, "r7")
     assert ("connected", 2, "1.0.0", None) == (row["state"], row["lag_entries"], row["version"], row["error"])
     assert [] == status["problems"]
-    assert "3 of 3 nodes, 30 of 30 replicas running" in headline(status)
+    assert "3 of 3 nodes, 30 of 30 replicas running" in headline(decode(ClusterStatus, status))
 
 
 def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
@@ -144,8 +146,8 @@ def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypat
 def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> None:
     become_replica(with_replicas(cluster), halt=Halt(1, "Upgrade it."))
     status = read_status(cluster.context(node="r0"), {})
-    assert "answers DNS queries from old data" in headline(status)
-    assert headline(status | {"zones": []}).endswith("has no zones to answer from.")
+    assert "answers DNS queries from old data" in headline(decode(ClusterStatus, status))
+    assert headline(decode(ClusterStatus, status | {"zones": []})).endswith("has no zones to answer from.")
 
 
 def test_replica_cannot_finish_an_upgrade_for_other_replicas(cluster: FakeCluster) -> None:

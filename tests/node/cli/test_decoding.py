@@ -1,0 +1,114 @@
+"""Responses of a node of another version."""
+
+import json
+import pkgutil
+import subprocess
+import sys
+from typing import Any
+
+import msgspec
+import pytest
+
+import node.responses
+from node.health.service import Endpoint, Service
+from node.responses.classes import ClassRow, ClassStatus
+from node.responses.push import TargetRow, TargetStatus
+from node.responses.secondaries import CatalogRow, CatalogStatus
+from node.responses.services import EndpointRow, OverrideRow, ServiceKeys
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.classes import CLASS
+from node.state.apply.push_targets import TARGET
+from node.util.fields import keys_of
+from tests.node.cli.conftest import Qdns, Serve
+from tests.node.cli.fake import complete, scene
+
+WWW = "GET /v1/services/www.example.com"
+
+
+def newer_status() -> dict[str, Any]:
+    """Return a status with fields and values that this version does not know."""
+    status = scene("degraded")["GET /v1/status"]["body"]
+    status["weather"] = {"sun": True}
+    fault = {"code": "new", "severity": "fatal", "text": "", "since": 3}
+    status["nodes"][0] |= {"state": "dozing", "rack": 7, "faults": [fault]}
+    status["problems"][0]["severity"] = "fatal"
+    status["pushes"][0]["state"] = "throttled"
+    first, second, *_ = status["services"][0]["endpoints"]
+    first |= {"verdict": "shaky", "reason": "shaky", "colour": "red"}
+    second["override"] = complete(OverrideRow, kind="pinned")
+    return status
+
+
+def test_unknown_fields_and_values_are_shown(qdns: Qdns, serve: Serve) -> None:
+    serve({"GET /v1/status": newer_status()})
+    result = qdns("status", "-v")
+    assert (10, "") == (result.code, result.err)
+    assert ["dozing", "1 shaky", "1 pinned"] == [
+        text for text in ("dozing", "1 shaky", "1 pinned") if text in result.out
+    ]
+
+
+def test_json_output_is_what_the_node_sent(qdns: Qdns, serve: Serve) -> None:
+    status = newer_status()
+    serve({"GET /v1/status": status})
+    assert status == json.loads(qdns("status", "--json").out)
+    assert status["nodes"] == json.loads(qdns("node", "list", "--json").out)
+    assert status["services"] == [*map(json.loads, qdns("service", "list", "-o", "jsonl").out.splitlines())]
+
+
+@pytest.mark.parametrize(
+    ("body", "fact"),
+    [
+        (newer_status() | {"term": "twelve"}, "Expected `int`, got `str` - at `$.term`"),
+        ({"cluster": "prod"}, "Object missing required field `health`"),
+        ([1], "Expected `object`, got `array`"),
+    ],
+)
+def test_response_that_does_not_fit(body: Any, fact: str, qdns: Qdns, serve: Serve) -> None:
+    serve({"GET /v1/status": {"body": body}})
+    result = qdns("status")
+    hint = "hint: use the same version of qdns as the node"
+    assert (4, f"error: cannot read the node's response\n  {fact}\n{hint}\n") == (result.code, result.err)
+
+
+def test_unreadable_result_of_a_write_says_that_it_was_accepted(qdns: Qdns, serve: Serve) -> None:
+    serve({"POST /v1/overrides": {"index": 7, "changed": True}})
+    result = qdns("endpoint", "drain", "www.example.com/192.0.2.10")
+    assert (9, True) == (result.code, "the node accepted the request" in result.err)
+
+
+@pytest.mark.parametrize(("rule", "is_kept"), [("majority", True), ("any", False)])
+def test_verdict_is_kept_by_the_rule_of_the_service(rule: str, is_kept: bool, qdns: Qdns, serve: Serve) -> None:
+    answers = scene("degraded")
+    service = answers[WWW].get("body", answers[WWW])
+    service["definition"] |= {"rule": rule, "min_voters": 1}
+    endpoint = service["endpoints"][0]
+    service["endpoints"] = [endpoint | {"verdict": "down", "votes": [endpoint["votes"][0] | {"up": False}]}]
+    serve(answers)
+    result = qdns("service", "show", "www.example.com")
+    assert (0, is_kept) == (result.code, "(kept)" in result.out)
+
+
+@pytest.mark.parametrize(
+    ("row", "status", "spec"),
+    [
+        (TargetRow, TargetStatus, TARGET.spec),
+        (CatalogRow, CatalogStatus, CATALOG.spec),
+        (ClassRow, ClassStatus, CLASS.spec),
+        (ServiceKeys, msgspec.Struct, Service),
+    ],
+)
+def test_rows_name_only_keys_of_their_spec(row: Any, status: Any, spec: Any) -> None:
+    assert set(row.__struct_fields__) <= {*status.__struct_fields__, *keys_of(spec), "index"}
+
+
+def test_endpoint_row_has_all_keys_of_an_endpoint() -> None:
+    assert set(keys_of(Endpoint)) <= set(EndpointRow.__struct_fields__)
+
+
+def test_structs_import_little() -> None:
+    """A command imports them at its start."""
+    modules = [module.name for module in pkgutil.iter_modules(node.responses.__path__, "node.responses.")]
+    script = f"import sys, {', '.join(modules)}; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", script], check=True, capture_output=True, text=True).stdout
+    assert set() == {"node.state.state", "node.util.fields", "dns", "cryptography"} & set(loaded.split())

@@ -19,7 +19,9 @@ from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete
 
 SIGNING_REPLY = msgspec.to_builtins(ZoneSigned(7, 2, changed=True, is_signing=True, warnings=[]))
-SIGNING_ROW: dict[str, Any] = {"step": "signing", "progress": msgspec.to_builtins(SigningProgress(5, 9))}
+SIGNING_ROW: dict[str, Any] = complete(
+    SignedZone, step="signing", progress=msgspec.to_builtins(SigningProgress(5, 9))
+)
 
 
 @contextmanager

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 from urllib.parse import unquote, urlencode, urlsplit
 
-import msgspec
 import requests
 from requests import PreparedRequest
 from requests.adapters import HTTPAdapter
@@ -32,6 +31,7 @@ from node.cli.errors import BusyFailure, DryRunResult, ExitCode, Failure, Precon
 from node.cli.output import Json
 from node.cli.stored_login import Login
 from node.cli.write_state import Writes
+from node.responses.pages import Page
 
 T = TypeVar("T")
 TRUST_REPLICAS_VARIABLE = "QDNS_TRUST_REPLICAS"
@@ -178,13 +178,6 @@ class NodeReply:
     """Log index of the value; 0 if unknown."""
 
 
-class _Page(msgspec.Struct):
-    """One page of a list."""
-
-    items: list[Json]
-    next: str | None = None
-
-
 class Client:
     """Sends requests to the first reachable node of a list."""
 
@@ -289,7 +282,7 @@ class Client:
         """Yield all items of a list. Raises ``Failure``."""
         after: str | None = None
         while True:
-            page = self.read(_Page, path, limit=PAGE_ITEMS, after=after, **params)
+            page = self.read(Page, path, limit=PAGE_ITEMS, after=after, **params)
             yield from page.items
             after = page.next
             if not after:

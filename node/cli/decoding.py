@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 _SENT = "_sent"
 """The field in which a decoded struct keeps its JSON."""
-_HINT = "use the same version of qdns as the node"
+_HINT = "check that the node has the same version as this program"
 
 
 def decode(shape: type[T], sent: Any) -> T:

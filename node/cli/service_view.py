@@ -19,6 +19,7 @@ from node.health.endpoint_texts import (
     with_symbol,
 )
 from node.health.verdict import is_verdict_kept, read_rule
+from node.responses.events import EventRow
 from node.responses.node_status import NodeStatus
 from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged
 from node.responses.services import EndpointRow, HoldRow, MaintenanceRow, OverrideRow, ServiceKeys, ServiceRow
@@ -88,12 +89,12 @@ def parts(status: ClusterStatus) -> dict[str, str]:
     return {key: text for key, text in status_view.parts(status).items() if key.startswith("service ")}
 
 
-def is_about(event: Json, fqdn: str) -> bool:
+def is_about(event: EventRow, fqdn: str) -> bool:
     """Check whether an event is about a service."""
-    return str(event.get("data", {}).get("service", "")).rstrip(".") == fqdn.rstrip(".").lower()
+    return event.data.get("service", "").rstrip(".") == fqdn.rstrip(".").lower()
 
 
-def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[Json], out: Printer) -> None:
+def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[EventRow], out: Printer) -> None:
     """Print a service with its endpoints, votes and recent events."""
     definition = decode(ServiceKeys, service.definition)
     out.heading("   ".join(_head(service, definition)))
@@ -317,14 +318,14 @@ def listed_columns() -> tuple[Column[ListedEndpoint], ...]:
     )
 
 
-def event_columns() -> tuple[Column, ...]:
+def event_columns() -> tuple[Column[EventRow], ...]:
     """Return the columns of events."""
     return (
-        Column("TIME", lambda row: clock(row["at"]), raw=lambda row: row["at"]),
-        Column("INDEX", "index", right=True),
-        Column("KIND", "kind"),
-        Column("SUBJECT", "subject"),
-        Column("TEXT", "text", flexible=True),
-        Column("WHO", "actor", wide=True),
-        Column("WHY", "reason", wide=True),
+        Column("TIME", lambda row: clock(row.at), raw=lambda row: row.at),
+        field_column("INDEX", lambda row: row.index, right=True),
+        field_column("KIND", lambda row: row.kind),
+        field_column("SUBJECT", lambda row: row.subject),
+        field_column("TEXT", lambda row: row.text, flexible=True),
+        field_column("WHO", lambda row: row.actor, wide=True),
+        field_column("WHY", lambda row: row.reason, wide=True),
     )

@@ -20,6 +20,7 @@ from node.health.service import Endpoint, Maintenance, Override, Service
 from node.health.terms import Reason
 from node.health.verdict import is_verdict_kept
 from node.state.apply.health_evaluation import current_selection
+from node.state.explanation_types import EndpointExplanation, Explanation, Line
 from node.state.host_explanation import describe_host, describe_report, is_outvoted
 from node.state.model.command import Member
 from node.state.model.command_types import RecordFailure
@@ -43,39 +44,6 @@ from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 _LATEST_MS = 253_402_300_799_000
 """The end of the year 9999, the last time that has a text."""
 _NAMES_MAX = 100
-
-
-class Line(msgspec.Struct, frozen=True):
-    """One sentence; lines of more ``depth`` explain the one above them."""
-
-    depth: int
-    text: str
-
-
-class EndpointExplanation(msgspec.Struct, frozen=True):
-    """Whether an endpoint is published, the reason in one word, and all details."""
-
-    address: str
-    published: bool
-    reason: str
-    lines: tuple[Line, ...]
-
-
-class Explanation(msgspec.Struct, frozen=True):
-    """Why a query gets its response."""
-
-    index: int
-    name: str
-    type: str
-    kind: str
-    """answer, nodata, nxdomain, referral, outside ..."""
-    rcode: int
-    records: tuple[str, ...]
-    """Records of the answer section as text, without TTL."""
-    lines: tuple[Line, ...]
-    endpoints: tuple[EndpointExplanation, ...] = ()
-    ttls: tuple[int, ...] = ()
-    """The TTL of each record of an answer."""
 
 
 def explain_publisher(state: State, publisher: Publisher) -> tuple[EndpointExplanation, ...]:

@@ -1,9 +1,7 @@
 """/v1/audit: who changed what, when and why; undo."""
 
-from collections.abc import Callable, Mapping
-from typing import Annotated
+from collections.abc import Callable
 
-from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -16,8 +14,8 @@ from node.api.http.routes import Route
 from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
-from node.responses.field_types import Index, Timestamp, doc
-from node.responses.plans import AppliedPlan, PlanChange, PlanRow
+from node.responses.events import AuditEntryRow, AuditEvent, AuditRequest, AuditSummaryRow, DroppedEntries
+from node.responses.plans import AppliedPlan, PlanRow
 from node.responses.times import format_time, parse_time
 from node.state.changes.audit import is_about
 from node.state.changes.audit_log import iter_newest
@@ -33,37 +31,6 @@ from node.util.cancellation import raise_if_cancelled
 PAGE_CHANGES_MAX = 2_000
 """A page ends after this number of changes, whatever its limit is."""
 _TIME = {"type": "string", "format": "date-time"}
-
-
-class AuditEvent(Struct):
-    """A committed event of an entry."""
-
-    kind: str
-    subject: str
-    text: str
-
-
-class AuditRequest(Struct):
-    """What the author of an entry asked for."""
-
-    kind: Annotated[str, doc("that of an event, or one such as change.undone")]
-    subject: str
-    data: Mapping[str, str]
-    text: str
-
-
-class AuditEntryRow(Struct):
-    """A change: who, what, when and why."""
-
-    number: Annotated[int, doc("counts the entries, also across a restore")]
-    index: Index
-    at: Timestamp
-    actor: str
-    reason: str
-    request: AuditRequest
-    events: Annotated[list[AuditEvent], doc("the first 20")]
-    changes: list[PlanChange]
-    can_undo: bool
 
 
 @Route(
@@ -143,25 +110,6 @@ def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> AuditEntryRow:
         changes=[change_row(difference) for difference in find_differences(entry, raise_if_cancelled)],
         can_undo=number >= log.first_own and bool(entry.changes),
     )
-
-
-class AuditSummaryRow(Struct):
-    """Entries of one actor and day that were dropped before they were 30 days old."""
-
-    actor: str
-    entries: int
-    first: Timestamp
-    last: Timestamp
-    kinds: list[str]
-    zones: Annotated[list[str], doc("the first 16")]
-
-
-class DroppedEntries(Struct):
-    """What the audit log no longer has."""
-
-    dropped: Annotated[int, doc("entries that are no longer kept")]
-    without_undo: Annotated[int, doc("entries whose previous values are no longer kept")]
-    dropped_early: list[AuditSummaryRow]
 
 
 @Route("GET", "/v1/audit/dropped", "read", returns=DroppedEntries)

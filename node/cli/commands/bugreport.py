@@ -18,6 +18,7 @@ from node.cli.options import client_options
 from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.times import now_s, utc_now
+from node.responses.pages import Page
 
 EVENTS_MAX = 1_000
 PART_BYTES_MAX = 16 * 1024 * 1024
@@ -164,7 +165,7 @@ def _doctor(session: Session) -> str:
 
 
 def _events(session: Session) -> str:
-    rows = session.client.get("/v1/events", limit=EVENTS_MAX)["items"]
+    rows = session.client.read(Page, "/v1/events", limit=EVENTS_MAX).items
     return "\n".join(json.dumps(without_secrets(row), ensure_ascii=False) for row in rows)
 
 

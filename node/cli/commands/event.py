@@ -8,50 +8,53 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli import service_view, times
+from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.options import LogIndex, client_options, complete_services
-from node.cli.output import Column, Json, Printer
+from node.cli.output import Column, Printer, field_column
 from node.cli.session import Session
 from node.cli.times import clock
 from node.cli.writes import change_line
+from node.responses.events import AuditEntryRow, DroppedEntries, EventPage, EventRow, LogEntry
+from node.responses.pages import Page
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.cli.client import NodeReply
 
 
-def show(entry: Json, out: Printer) -> None:
+def show(entry: LogEntry, out: Printer) -> None:
     """Print a log entry with its events and the changes to zones."""
     out.heading("   ".join(_head(entry)))
-    out.table(entry["events"], _columns())
-    for zone in entry["records"]:
+    out.table(entry.events, _columns())
+    for zone in entry.records:
         out.line()
-        out.line(f"{zone['zone']}   serial {zone['serial_from']} -> {zone['serial_to']}")
-        for sign, texts in (("-", zone["removed"]), ("+", zone["added"])):
+        out.line(f"{zone.zone}   serial {zone.serial_from} -> {zone.serial_to}")
+        for sign, texts in (("-", zone.removed), ("+", zone.added)):
             for text in texts:
                 out.line(f"  {sign} {text}")
-        if zone["more"]:
-            out.line(f"  and {pluralize(zone['more'], 'more record')}")
-    for note in entry["notes"]:
+        if zone.more:
+            out.line(f"  and {pluralize(zone.more, 'more record')}")
+    for note in entry.notes:
         out.line()
         out.line(f"note: {note}")
 
 
-def _head(entry: Json) -> list[str]:
-    parts = [f"index {entry['index']}", clock(entry["at"])]
-    if entry["actor"]:
-        parts.append(f"by {entry['actor']}")
-    if entry["reason"]:
-        parts.append(f'"{entry["reason"]}"')
-    return [*parts, f"({entry['node']})"]
+def _head(entry: LogEntry) -> list[str]:
+    parts = [f"index {entry.index}", clock(entry.at)]
+    if entry.actor:
+        parts.append(f"by {entry.actor}")
+    if entry.reason:
+        parts.append(f'"{entry.reason}"')
+    return [*parts, f"({entry.node})"]
 
 
-def _columns() -> tuple[Column, ...]:
+def _columns() -> tuple[Column[EventRow], ...]:
     return (
-        Column("KIND", "kind"),
-        Column("SUBJECT", "subject"),
-        Column("TEXT", "text", flexible=True),
+        field_column("KIND", lambda row: row.kind),
+        field_column("SUBJECT", lambda row: row.subject),
+        field_column("TEXT", lambda row: row.text, flexible=True),
     )
 
 
@@ -94,7 +97,7 @@ def list_events(
     # --follow continues after the last event of this response, so it needs those of other services, too.
     params = _params(limit=LIMIT_MAX, kind=kind, service=None if follow else service)
     answer = session.client.request("GET", "/v1/events", params=params)
-    events = answer.value["items"]
+    events = decode(EventPage, answer.value).items
     matching = [row for row in events if matches(row)]
     _write(session, matching[max(0, len(matching) - limit) :], line_by_line=follow)
     if follow:
@@ -119,7 +122,7 @@ def show_event(session: Session, index: int) -> None:
 
     Shows who changed what and why, and the DNS records before and after. INDEX is the number in qdns event list.
     """
-    entry = session.client.get(f"/v1/events/{index}")
+    entry = session.client.read(LogEntry, f"/v1/events/{index}")
     session.out.show(entry, show)
 
 
@@ -160,31 +163,29 @@ def list_audit(
     if shows_dropped:
         if since or until or limit or is_all or any(filters.values()):
             raise usage("--dropped cannot be combined with filters or limits", "qdns event audit --dropped")
-        session.out.show(session.client.get("/v1/audit/dropped"), _show_dropped)
+        session.out.show(session.client.read(DroppedEntries, "/v1/audit/dropped"), _show_dropped)
         return
     if is_all and limit is not None:
         raise usage("--all cannot be combined with --limit", "use only one of them")
     limit = limit or AUDIT_LIMIT
     params = _params(**filters, since=_audit_time(since), until=_audit_time(until))
-    entries: list[Json] = []
+    entries: list[AuditEntryRow] = []
     after: str | None = None
     while is_all or len(entries) < limit:
         count = LIMIT_MAX if is_all else min(limit - len(entries), LIMIT_MAX)
-        page = session.client.get("/v1/audit", **params, limit=count, **_params(after=after))
-        entries += page["items"]
-        after = page["next"]
+        page = session.client.read(Page, "/v1/audit", **params, limit=count, **_params(after=after))
+        entries += decode(list[AuditEntryRow], page.items)
+        after = page.next
         if after is None:
             break
     entries.reverse()  # the API lists the newest first
     out = session.out
     if not out.is_for_people:
-        out.rows(entries, _audit_columns(), lambda row: str(row["index"]))
+        out.rows(entries, _audit_columns(), lambda row: str(row.index))
         return
     for entry in entries:
-        why = f'"{entry["reason"]}"' if entry["reason"] else ""
-        out.heading(
-            "   ".join(filter(None, (clock(entry["at"]), f"index {entry['index']}", entry["actor"], why)))
-        )
+        why = f'"{entry.reason}"' if entry.reason else ""
+        out.heading("   ".join(filter(None, (clock(entry.at), f"index {entry.index}", entry.actor, why))))
         lines = _audit_lines(entry)
         for text in lines[:_AUDIT_LINES_MAX]:
             out.line(f"  {text}")
@@ -199,60 +200,58 @@ def _audit_time(text: str | None) -> str | None:
         raise usage(str(error), "qdns event audit --since 2h") from None
 
 
-def _audit_lines(entry: Json) -> list[str]:
+def _audit_lines(entry: AuditEntryRow) -> list[str]:
     """Return the changes of an entry, or its events if it has no changes."""
-    lines = [change_line(change).strip() for change in entry["changes"]]
-    return lines or [f"{row['kind']} {row['subject']}   {row['text']}".rstrip() for row in entry["events"]]
+    lines = [change_line(change).strip() for change in entry.changes]
+    return lines or [f"{row.kind} {row.subject}   {row.text}".rstrip() for row in entry.events]
 
 
-def _audit_columns() -> tuple[Column, ...]:
+def _audit_columns() -> tuple[Column[AuditEntryRow], ...]:
     return (
-        Column("TIME", "at"),
-        Column("INDEX", "index"),
-        Column("WHO", lambda row: row["actor"]),
-        Column("WHY", lambda row: row["reason"]),
-        Column("KIND", lambda row: " ".join(dict.fromkeys(event_["kind"] for event_ in row["events"]))),
+        field_column("TIME", lambda row: row.at),
+        field_column("INDEX", lambda row: row.index),
+        Column("WHO", lambda row: row.actor),
+        Column("WHY", lambda row: row.reason),
+        Column("KIND", lambda row: " ".join(dict.fromkeys(event_.kind for event_ in row.events))),
         Column("CHANGE", lambda row: "; ".join(_audit_lines(row))),
     )
 
 
-def _show_dropped(dropped: Json, out: Printer) -> None:
-    out.line(f"Entries that can no longer be undone: {dropped['without_undo']}")
-    out.line(f"Dropped entries: {dropped['dropped']}")
-    for summary in dropped["dropped_early"]:
-        what = ", ".join((*summary["kinds"], *summary["zones"]))
-        count = pluralize(summary["entries"], "entry", "entries")
-        out.line(
-            f"Dropped early: {count} of {summary['actor']}, {summary['first']} to {summary['last']}: {what}"
-        )
+def _show_dropped(dropped: DroppedEntries, out: Printer) -> None:
+    out.line(f"Entries that can no longer be undone: {dropped.without_undo}")
+    out.line(f"Dropped entries: {dropped.dropped}")
+    for summary in dropped.dropped_early:
+        what = ", ".join((*summary.kinds, *summary.zones))
+        count = pluralize(summary.entries, "entry", "entries")
+        out.line(f"Dropped early: {count} of {summary.actor}, {summary.first} to {summary.last}: {what}")
 
 
 def _params(**params: str | int | None) -> dict[str, str]:
     return {key: str(value) for key, value in params.items() if value is not None}
 
 
-def _filter(since: str | None, service: str | None) -> Callable[[Json], bool]:
+def _filter(since: str | None, service: str | None) -> Callable[[EventRow], bool]:
     """Return a function that selects events. Raises ``Failure``."""
     try:
         earliest = times.since(since) if since else None
     except ValueError as error:
         raise usage(str(error), "qdns event list --since 10m") from None
 
-    def matches(row: Json) -> bool:
-        if earliest is not None and (not row["at"] or times.parse(row["at"]) < earliest):
+    def matches(row: EventRow) -> bool:
+        if earliest is not None and (not row.at or times.parse(row.at) < earliest):
             return False
         return service is None or service_view.is_about(row, service)
 
     return matches
 
 
-def _last_position(events: list[Json]) -> str | None:
+def _last_position(events: list[EventRow]) -> str | None:
     """Return the position of the last event."""
-    return f"{events[-1]['index']}.{events[-1]['number']}" if events else None
+    return f"{events[-1].index}.{events[-1].number}" if events else None
 
 
 def _follow(
-    session: Session, cursor: str, index: int, kind: str | None, matches: Callable[[Json], bool]
+    session: Session, cursor: str, index: int, kind: str | None, matches: Callable[[EventRow], bool]
 ) -> None:
     """Print new events with long polling. Any node can continue after the last event."""
     # The node waits for half of our timeout, so that an empty response still arrives in time.
@@ -261,13 +260,14 @@ def _follow(
         session.out.flush()
         params = _params(after=cursor, limit=LIMIT_MAX, kind=kind, index=index, wait=f"{wait_ms}ms")
         answer = _request_until_answered(session, params)
-        if answer.value.get("gap") and session.out.is_for_people:
+        page = decode(EventPage, answer.value)
+        if page.gap and session.out.is_for_people:
             session.out.line("(some events are missing because the nodes no longer have them)")
-        events = answer.value["items"]
+        events = page.items
         _write(session, [row for row in events if matches(row)], line_by_line=True)
         cursor = _last_position(events) or cursor
         # With a further page, index 0 makes the node answer at once. Otherwise it waits for a newer index.
-        index = 0 if answer.value.get("next") else answer.index
+        index = 0 if page.next else answer.index
 
 
 def _request_until_answered(session: Session, params: dict[str, str]) -> "NodeReply":
@@ -286,7 +286,7 @@ def _request_until_answered(session: Session, params: dict[str, str]) -> "NodeRe
             time.sleep(RETRY_S)
 
 
-def _write(session: Session, events: list[Json], *, line_by_line: bool) -> None:
+def _write(session: Session, events: list[EventRow], *, line_by_line: bool) -> None:
     """Print events, one per line with --follow."""
     out = session.out
     if line_by_line and out.format in ("json", "csv"):
@@ -295,10 +295,10 @@ def _write(session: Session, events: list[Json], *, line_by_line: bool) -> None:
         for row in events:
             out.line(line(row))
     else:
-        out.rows(events, service_view.event_columns(), lambda row: f"{row['index']}.{row['number']}")
+        out.rows(events, service_view.event_columns(), lambda row: f"{row.index}.{row.number}")
 
 
-def line(event_: Json) -> str:
+def line(event_: EventRow) -> str:
     """Return an event as one line."""
-    when, index = times.clock(event_["at"]), event_["index"]
-    return f"{when}  {index:>7}  {event_['kind']:<16}  {event_['subject']:<28}  {event_['text']}"
+    when, index = times.clock(event_.at), event_.index
+    return f"{when}  {index:>7}  {event_.kind:<16}  {event_.subject:<28}  {event_.text}"

@@ -17,13 +17,14 @@ from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 import tomli
 from urllib3.exceptions import InsecureRequestWarning
 
 from node.certificates.client import peer_role, refused_certificate
 from node.certificates.issuing import create_key, signing_request
 from node.cli.api_errors import EXIT_CODES
-from node.cli.decoding import decode, decode_result
+from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.machine.atomic_files import PRIVATE, PUBLIC, NewFile, remove_files, write_new
 from node.cli.machine.installation import (
@@ -236,9 +237,9 @@ def _join(
     written: dict[Path, NewFile] = {}
     try:
         try:
-            admission = decode_result(Admission, reply)
+            admission = msgspec.convert(reply, Admission)
             files = _files(installation, machine, dns_port, admission, key_pem(raft_key), key_pem(api_key))
-        except (AttributeError, KeyError, TypeError, ValueError, SecretError) as error:
+        except (AttributeError, KeyError, TypeError, ValueError, SecretError, msgspec.ValidationError) as error:
             message = f"the cluster sent settings that this machine cannot use: {_printable(error)}"
             raise Failure(message, ExitCode.CONFLICT, hint="join through another voter") from None
         if is_repeated:

@@ -3,12 +3,14 @@
 import asyncio
 import os
 import time
+from collections.abc import Sequence
 from functools import partial
 
 import click
 import dns.flags
 
 from node.cli.commands.node import ask_node
+from node.cli.decoding import as_sent, decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.node_lookup import dns_server
@@ -16,8 +18,10 @@ from node.cli.options import client_options, complete_services
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
 from node.dns_client import BadResponse, LookupFailed, ResponseRecord, ask, rcode_to_text, resolve_name_servers
+from node.responses.explanations import ExplanationRow
 from node.responses.node_status import NodeStatus
 from node.responses.status import ClusterStatus
+from node.state.explanation_types import Line
 from node.util.addresses import host_of, port_of, read_plain
 from node.zone.name import BadName, from_text, plain, to_text
 from node.zone.rrset import BadRdata, rdata_to_text, type_from_text, type_to_text
@@ -133,42 +137,44 @@ def explain(session: Session, name: str, type_: str | None, client: str | None) 
     fqdn, _, address = name.partition("/")
     query_type = type_ or ("AAAA" if ":" in address else "A")
     params = {"from": client}
-    explanation = session.client.get("/v1/explain", name=fqdn, type=query_type.upper(), **params)
+    explanation = session.client.read(
+        ExplanationRow, "/v1/explain", name=fqdn, type=query_type.upper(), **params
+    )
     if address:
-        kept = [endpoint for endpoint in explanation["endpoints"] if endpoint["address"] == address.lower()]
+        kept = [endpoint for endpoint in explanation.endpoints if endpoint.address == address.lower()]
         if not kept:
-            addresses = ", ".join(endpoint["address"] for endpoint in explanation["endpoints"]) or "none"
+            addresses = ", ".join(endpoint.address for endpoint in explanation.endpoints) or "none"
             raise usage(f"{fqdn} has no endpoint {address} of type {query_type}; it has {addresses}")
-        explanation["endpoints"] = kept
+        explanation = decode(ExplanationRow, as_sent(explanation) | {"endpoints": [*map(as_sent, kept)]})
     session.out.show(explanation, partial(show, has_details=session.settings.verbose))
 
 
-def show(explanation: Json, out: Printer, *, has_details: bool) -> None:
+def show(explanation: ExplanationRow, out: Printer, *, has_details: bool) -> None:
     """Print an explanation; without details, each endpoint has one line."""
-    head, *rest = explanation["lines"]
-    out.heading(f"{head['text']}.")
-    for record in explanation["records"]:
+    head, *rest = explanation.lines
+    out.heading(f"{head.text}.")
+    for record in explanation.records:
         out.line(f"  {record}")
     # Indented lines belong to the answer. The others are about the whole name and follow the endpoints.
-    before = [line for line in rest if line["depth"]]
+    before = [line for line in rest if line.depth]
     _write(before, out)
-    for position, endpoint in enumerate(explanation["endpoints"]):
+    for position, endpoint in enumerate(explanation.endpoints):
         if has_details or position == 0:
             out.line()
-        _write(endpoint["lines"] if has_details else endpoint["lines"][:1], out)
-    after = [line for line in rest if not line["depth"]]
+        _write(endpoint.lines if has_details else endpoint.lines[:1], out)
+    after = [line for line in rest if not line.depth]
     if after:
         out.line()
         _write(after, out)
     if has_details:
-        out.line(f"as seen by {explanation['node']}")
-    elif explanation["endpoints"]:
+        out.line(f"as seen by {explanation.node}")
+    elif explanation.endpoints:
         out.line("add -v to see the health checks and rules of each endpoint")
 
 
-def _write(lines: list[Json], out: Printer) -> None:
+def _write(lines: Sequence[Line], out: Printer) -> None:
     for line in lines:
-        out.line("  " * line["depth"] + line["text"])
+        out.line("  " * line.depth + line.text)
 
 
 COLUMNS = (
@@ -227,12 +233,12 @@ def query(
 
 def _explained(session: Session, name: str, type_: str, client: str) -> Json:
     """Return the parts of a response for another client, from the API."""
-    explanation = session.client.get("/v1/explain", name=name, type=type_, **{"from": client})
+    explanation = session.client.read(ExplanationRow, "/v1/explain", name=name, type=type_, **{"from": client})
     answer = [
         dict(zip(("name", "type", "data"), record.split(" ", 2), strict=True), ttl=ttl)
-        for record, ttl in zip(explanation["records"], explanation["ttls"], strict=True)
+        for record, ttl in zip(explanation.records, explanation.ttls, strict=True)
     ]
-    return {"rcode": rcode_to_text(explanation["rcode"]), "answer": answer, "scope": None}
+    return {"rcode": rcode_to_text(explanation.rcode), "answer": answer, "scope": None}
 
 
 def _read_words(words: tuple[str, ...]) -> tuple[str, str | None]:

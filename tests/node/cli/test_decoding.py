@@ -67,7 +67,7 @@ def test_json_output_is_what_the_node_sent(qdns: Qdns, serve: Serve) -> None:
 def test_response_that_does_not_fit(body: Any, fact: str, qdns: Qdns, serve: Serve) -> None:
     serve({"GET /v1/status": {"body": body}})
     result = qdns("status")
-    hint = "hint: use the same version of qdns as the node"
+    hint = "hint: check that the node has the same version as this program"
     assert (4, f"error: cannot read the node's response\n  {fact}\n{hint}\n") == (result.code, result.err)
 
 

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from node.api.peers import PeerAnswer, Peers
 from node.cli.decoding import decode
 from node.cli.status_view import headline
+from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.replica_rows import report_replicas
 from node.responses.status import ClusterStatus
 from node.state.node_tags import NodeTags

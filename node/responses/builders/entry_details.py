@@ -8,6 +8,7 @@ from itertools import takewhile
 
 import msgspec
 
+from node.responses.events import RecordChange
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State, has_gap
 from node.zone.name import Name, from_text, plain, to_text
@@ -24,18 +25,6 @@ class UnknownEntry(ValueError):
     def __init__(self, text: str, *, is_old: bool = False) -> None:
         super().__init__(text)
         self.is_old = is_old
-
-
-class RecordChange(msgspec.Struct, frozen=True):
-    """Records that a zone lost and gained, as text."""
-
-    zone: str
-    serial_from: int
-    serial_to: int
-    removed: tuple[str, ...]
-    added: tuple[str, ...]
-    more: int
-    """Number of further records."""
 
 
 class EntryDetails(msgspec.Struct, frozen=True):

@@ -392,7 +392,7 @@ class StartRestore(BaseCommand, frozen=True):
     format: int
     """Format of the State in the backup."""
     serial_step: int
-    """Added to each zone's serial; see ``node.cluster.cluster.restore``."""
+    """Added to each zone's serial; see ``node.cluster.restore``."""
     source: str = ""
     """Name of the backup, for people."""
 

@@ -28,7 +28,8 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.worker.policy import Policy
 from node.dns.worker.udp_workers import UdpWorkers
-from node.dns.respond import Client, Send, View, respond
+from node.dns.query_types import QueryClient
+from node.dns.respond import Send, View, respond
 from node.dns.worker.supervisor import SupervisorSettings
 from node.zone.files.zone_file import parse
 from node.zone.name import from_text
@@ -43,7 +44,7 @@ async def main(directory, zone_file, port, tls_port, udp_workers):
     def answer(packet, address):
         if not fast.is_shown:  # what is measured is the table
             return None
-        outcome = respond(packet, Client(address, "udp"), view)
+        outcome = respond(packet, QueryClient(address, "udp"), view)
         return outcome.packet if isinstance(outcome, Send) else None
     settings = SupervisorSettings(Path(directory), int(udp_workers), orphan_life_s=5.0)
     fast = UdpWorkers(settings, lambda: view, answer)

@@ -1,13 +1,15 @@
 """Options and resources of one command."""
 
+import importlib
 import os
 import shlex
 import sys
-from collections.abc import Mapping, Sequence
+import warnings
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -20,7 +22,9 @@ if TYPE_CHECKING:
     from node.cli.client import Client
     from node.cli.watch import EventFollower
 
+T = TypeVar("T")
 TIMEOUT_S = 5.0
+_CHARSET_GUESSER = "charset_normalizer"
 
 
 @dataclass
@@ -51,6 +55,22 @@ class Settings:
             if value:
                 words += [name, str(value)]
         return shlex.join(words)
+
+
+def _import_requests() -> None:
+    """Import requests without the library that guesses character sets, which requests can do without.
+
+    Nodes answer in UTF-8, and that library takes as long to import as msgspec and the structs of the responses.
+    """
+    if "requests" in sys.modules or _CHARSET_GUESSER in sys.modules:
+        return
+    modules: dict[str, Any] = sys.modules
+    modules[_CHARSET_GUESSER] = None  # makes its import fail
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            importlib.import_module("requests")
+    finally:
+        del modules[_CHARSET_GUESSER]
 
 
 @dataclass
@@ -106,6 +126,7 @@ class Session:
 
     def new_client(self, *, timeout_s: float | None = None) -> "Client":
         """Return a client with its own timeout. Raises ``Failure``."""
+        _import_requests()
         from node.cli import api_address
         from node.cli.client import Client
         from node.cli.stored_login import read_login
@@ -156,9 +177,11 @@ class Session:
         if typed.strip().rstrip(".").lower() != name.rstrip(".").lower():
             raise usage("the name does not match")
 
-    def show_list(self, path: str, columns: Sequence[Column], name: str) -> None:
-        """Show the items of a list; ``name`` is the key of their names. Raises ``Failure``."""
-        self.out.rows(list(self.client.items(path)), columns, lambda row: str(row[name]))
+    def show_list(
+        self, shape: type[T], path: str, columns: Sequence[Column[T]], name: Callable[[T], str]
+    ) -> None:
+        """Show the items of a list, which are structs of ``shape``; ``name`` is for ``-o name``. Raises ``Failure``."""
+        self.out.rows(list(self.client.read_items(shape, path)), columns, name)
 
     def follow_events(self) -> "EventFollower":
         """Return a new follower of committed events."""

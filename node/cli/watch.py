@@ -5,13 +5,16 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from node.cli.client import Client
 from node.cli.errors import ExitCode, Failure
 from node.cli.output import Printer
 from node.cli.times import clock, utc_now
 
+if TYPE_CHECKING:
+    from node.cli.client import Client
+
+T = TypeVar("T")
 RECONNECT_S = 2.0
 SETTLE_S = 0.1
 """Seconds to wait after an event, so that a burst of events causes one refresh."""
@@ -21,7 +24,7 @@ _ID = b"id: "
 class EventFollower:
     """Follows ``/v1/events`` of any node in a daemon thread."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: "Client") -> None:
         self._client = client
         self._changed = threading.Event()
         self._last = ""
@@ -60,9 +63,9 @@ _CLEAR_REST = "\x1b[K"
 def watch(
     out: Printer,
     interval_s: float,
-    fetch: Callable[[], Any],
-    show: Callable[[Any, Printer], None],
-    parts: Callable[[Any], Mapping[str, str]],
+    fetch: Callable[[], T],
+    show: Callable[[T, Printer], None],
+    parts: Callable[[T], Mapping[str, str]],
     events: "EventFollower | None" = None,
 ) -> None:
     """Show a value every ``interval_s`` and after each event, until interrupted. Unreachable nodes are retried."""

@@ -1,11 +1,9 @@
 """/v1/events, /v1/explain."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Annotated
 
 import msgspec
-from msgspec import UNSET, Struct, UnsetType
 from starlette.responses import Response
 
 from node.api.auth.authentication import may_still_read
@@ -25,26 +23,21 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
 from node.api.v1.classes import read_client
-from node.api.v1.event_rows import EventRow, event_row
+from node.api.v1.event_rows import event_row
 from node.dns.explain import explain
 from node.health.service import canonical_address
-from node.responses.field_types import Index, Timestamp, doc
+from node.responses.builders.entry_details import UnknownEntry, entry_details
+from node.responses.events import EventPage, LogEntry
+from node.responses.explanations import ExplanationRow
 from node.responses.times import format_time
 from node.state.apply.classes import iter_class_rrsets
-from node.state.changes.entry_details import RecordChange, UnknownEntry, entry_details
 from node.state.changes.older_events import iter_kept_events
-from node.state.service_explanation import Explanation, explain_address
+from node.state.service_explanation import explain_address
 from node.state.state import Event, State, event_matches, has_gap, iter_events_after
 from node.util.cancellation import until_cancelled
 from node.util.text import Glob
 from node.zone.name import Name, to_text
 from node.zone.rrset import RRset
-
-
-class ExplanationRow(Explanation, frozen=True, kw_only=True):
-    """Why a query gets its response from a node."""
-
-    node: str
 
 
 @Route(
@@ -113,14 +106,6 @@ _PATTERNS_PER_ROW = 4
 """The number of patterns that take as long to match as one event takes to encode."""
 
 
-class EventPage(Struct):
-    """Events, oldest first."""
-
-    items: list[EventRow]
-    next: Annotated[str | None, doc("send it as after for the next page")]
-    gap: Annotated[bool | UnsetType, doc("some events after that index may no longer be kept")] = UNSET
-
-
 @Route(
     "GET",
     "/v1/events",
@@ -176,19 +161,6 @@ def _page(state: State, after: str | None, is_wanted: Callable[[Event], bool], l
     cursor = f"{page[-1].index}.{page[-1].number}" if len(events) > limit else None
     items = [event_row(event) for event in page]
     return json_response(EventPage(items=items, next=cursor, gap=has_gap(state, index)), state.index)
-
-
-class LogEntry(Struct):
-    """The changes of a log entry."""
-
-    index: Index
-    node: str
-    at: Timestamp
-    actor: str
-    reason: str
-    events: list[EventRow]
-    records: Sequence[RecordChange]
-    notes: Annotated[Sequence[str], doc("missing information")]
 
 
 @Route("GET", "/v1/events/{index}", "read", returns=LogEntry, accepts_zone_scopes=True)

@@ -49,7 +49,7 @@ def alias(name: str, target: str, **fields: Any) -> ChangeZone:
     return put_alias(from_text(name), zone_of(name), target, **fields)
 
 
-def _unvalidated(text: str) -> EndpointAddress:
+def unvalidated(text: str) -> EndpointAddress:
     """Return a text as the type that it looks like, so that tests can also propose invalid ones."""
     return IpAddress(text) if ":" in text or text[-1].isdigit() else HostName(text)
 
@@ -57,7 +57,7 @@ def _unvalidated(text: str) -> EndpointAddress:
 def pool(name: str, *addresses: str, check: Check = Check("tcp", 80), **fields: Any) -> PutService:  # noqa: B008  # it is immutable
     """Return a service whose endpoints have the priorities 1, 2 and so on."""
     endpoints = tuple(
-        Endpoint(_unvalidated(address), priority=number) for number, address in enumerate(addresses, 1)
+        Endpoint(unvalidated(address), priority=number) for number, address in enumerate(addresses, 1)
     )
     return PutService(Service(from_text(name), zone_of(name), check, endpoints, **fields))
 

@@ -37,7 +37,9 @@ def entry_size(entry: AuditEntry) -> int:
     size = _ENTRY_BYTES + len(entry.actor) + len(entry.reason) + sum(map(len, entry.zones))
     # The request often equals the first event, and then shares its values.
     for event in entry.events if entry.request in entry.events[:1] else (entry.request, *entry.events):
-        size += len(event.kind) + len(event.subject) + sum(map(len, event.data.values()))
+        size += len(event.kind) + len(event.subject)
+        # Keys count, too: those of a changed endpoint contain its host name.
+        size += sum(map(len, event.data)) + sum(map(len, event.data.values()))
     for name, _ in entry.rrsets:
         size += len(name)
     return size

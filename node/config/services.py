@@ -7,7 +7,7 @@ import msgspec
 from node.config.model import Node
 from node.config.parse import ConfigDraft
 from node.config.toml import Path as KeyPath
-from node.health.combinations import find_conflicts, with_default_priorities
+from node.health.combinations import fail_open_conflicts, find_conflicts, with_default_priorities
 from node.health.service import Service, service_problem
 from node.zone.name import is_within, iter_ancestors, plain, to_text
 
@@ -68,10 +68,11 @@ def _check_combinations(draft: ConfigDraft, service: Service, path: KeyPath, nod
     if service_problem(service):  # it is reported elsewhere, and the rules below expect a valid service
         return
     voters = sum(node.role == "voter" for node in nodes) if draft.is_whole("nodes") else 0
-    for key, message in find_conflicts(service, voters, draft.root.health):
+    for key, message in (*find_conflicts(service, voters, draft.root.health), *fail_open_conflicts(service)):
         where = (*path, key) if draft.has(*path, key) else path
         # The cluster may have more nodes than the file, and a removed node must not keep the others from starting.
-        report = draft.warning if key in ("rule", "min_voters") else draft.error
+        # Neither must a removed endpoint.
+        report = draft.warning if key in ("rule", "min_voters", "fail_open") else draft.error
         report(where, f"{plain(service.fqdn)}: {message}", code="no-effect")
 
 

@@ -88,14 +88,24 @@ def find_idle_settings(service: Service, voters: int) -> Iterator[Conflict]:
     """
     yield from _vote_conflicts(service, voters)
     yield from _standby_conflicts(service)
-    if 0 < len(service.endpoints) < service.fail_open.count:  # such as 50 for "50%"
-        message = f"fail_open needs {service.fail_open.count} endpoints up, but there are only {len(service.endpoints)}"
-        yield Conflict("fail_open", f"{message}, so all stay in DNS; lower the number, or write a share with %")
+    yield from fail_open_conflicts(service)
     if service.prefer == "none" or not service.endpoints:
         return
     if not any(endpoint.site for endpoint in service.endpoints):
         message = f"prefer {service.prefer} has no effect: no endpoint has a site"
         yield Conflict("prefer", f"{message}; set one with qdns endpoint set --site")
+
+
+def fail_open_conflicts(service: Service) -> Iterator[Conflict]:
+    """Yield a conflict if ``fail_open`` needs more endpoints than there are, as with 50 written for "50%".
+
+    ``find_conflicts`` leaves this out, because a service must be able to lose endpoints.
+    """
+    needed, present = service.fail_open.count, len(service.endpoints)
+    if 0 < present < needed:
+        message = f"fail_open needs {needed} endpoints up, but the service has only {present}"
+        advice = f'write "{needed}%" for a share, or lower the number' if needed <= 100 else "lower the number"
+        yield Conflict("fail_open", f"{message}, so those that are down would always stay in DNS; {advice}")
 
 
 def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflict]:

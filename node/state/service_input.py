@@ -23,5 +23,8 @@ def require_effective_settings(state: State, service: Service, before: Service |
     old = set() if before is None else set(combinations.find_conflicts(before, voters, defaults))
     conflicts = combinations.find_conflicts(service, voters, defaults)
     errors = [("", conflict.message) for conflict in conflicts if conflict not in old]
+    # The number is checked when somebody chooses it, but not when it is inherited or the endpoints become fewer.
+    if service.fail_open != (defaults if before is None else before).fail_open:
+        errors += [("", conflict.message) for conflict in combinations.fail_open_conflicts(service)]
     if errors:
         raise InvalidData(errors)

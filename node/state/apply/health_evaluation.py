@@ -15,6 +15,7 @@ import msgspec
 
 from node.health import flap_damping
 from node.health.check import Check, describe_check
+from node.health.fail_open import FailOpen, write_fail_open
 from node.health.flap_damping import Hold
 from node.health.selection import Selection, address_rrsets, managed_types, record_of, select
 from node.health.service import Alias, Endpoint, RecordValue, Service
@@ -101,6 +102,8 @@ def _format_value(value: Any) -> str:
         return describe_check(value)
     if isinstance(value, Rule):
         return write_rule(value)
+    if isinstance(value, FailOpen):
+        return str(write_fail_open(value))
     if isinstance(value, bytes):
         return plain(Name(value))
     if isinstance(value, tuple):

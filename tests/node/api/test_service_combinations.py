@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from node.zone.name import from_text
 from tests.node.api.conftest import Api
-from tests.node.config.helpers import MINIMAL, accepted, errors_of
+from tests.node.config.helpers import MINIMAL, accepted, errors_of, warnings_of
 
 PATH = "/v1/services/api.example.org"
 A, B, C, FALLBACK = "192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.1"
@@ -169,12 +169,33 @@ def test_status_names_settings_without_effect(api: Api) -> None:
     assert api.put(PATH, json=BASE | STANDBY | second(priority=1) | {"ttl": 9}).json()["changed"]
 
 
-def test_fail_open_as_a_number(api: Api) -> None:
+def test_fail_open_above_the_number_of_endpoints(api: Api) -> None:
     """A share whose percent sign was forgotten would keep every failed endpoint in DNS."""
-    for written, read in ((2, 2), ("40%", "40%"), (0, "0%"), (50, 50)):
-        assert "fail_open needs" not in api.get("/v1/status").text
+    for _ in ("new service", "existing service"):
+        refused = api.put(PATH, json=BASE | {"fail_open": 50})
+        assert (422, True) == (refused.status_code, 'write "50%" for a share' in refused.json()["detail"])
+        api.put(PATH, json=BASE).raise_for_status()
+    table = '[[services]]\nfqdn = "www.example.com"\nhealthcheck = "tcp://{}:80"\nendpoints = ["192.0.2.1"]\n'
+    for text in (f"{table}fail_open = 50", f"[health]\nfail_open = 50\n{table}"):
+        assert any("fail_open needs 50 endpoints up" in warning for *_, warning in warnings_of(MINIMAL + text))
+
+
+def test_fail_open_lets_endpoints_come_and_go(api: Api) -> None:
+    for endpoints in ([], [A], [A, B], [B]):
+        api.put(PATH, json=BASE | {"fail_open": 2, "endpoints": endpoints}).raise_for_status()
+        assert (len(endpoints) == 1) == ("fail_open needs 2 endpoints up" in api.get("/v1/status").text)
+
+
+def test_change_of_fail_open_is_shown_as_written(api: Api) -> None:
+    api.put(PATH, json=BASE)
+    api.put(PATH, json=BASE | {"fail_open": 2})
+    entry = api.get("/v1/audit").json()["items"][0]
+    assert ["fail_open 50% -> 2"] * 2 == [entry["events"][0]["text"], entry["changes"][0]["text"]]
+
+
+def test_fail_open_as_a_number(api: Api) -> None:
+    for written, read in ((2, 2), ("40%", "40%"), (0, "0%")):
         api.put(PATH, json=BASE | {"fail_open": written}).raise_for_status()
         assert read == api.get(PATH).json()["definition"]["fail_open"]
-    assert "fail_open needs 50 endpoints up" in api.get("/v1/status").text
     for invalid in (-1, 257, 2**70, "101%", "2", True, 1.5):
         assert 422 == api.put(PATH, json=BASE | {"fail_open": invalid}).status_code

@@ -86,22 +86,3 @@ class AuditEntryRow(Struct):
     events: Annotated[list[AuditEvent], doc("the first 20")]
     changes: list[PlanChange]
     can_undo: bool
-
-
-class AuditSummaryRow(Struct):
-    """Entries of one actor and day that were dropped before they were 30 days old."""
-
-    actor: str
-    entries: int
-    first: Timestamp
-    last: Timestamp
-    kinds: list[str]
-    zones: Annotated[list[str], doc("the first 16")]
-
-
-class DroppedEntries(Struct):
-    """What the audit log no longer has."""
-
-    dropped: Annotated[int, doc("entries that are no longer kept")]
-    without_undo: Annotated[int, doc("entries whose previous values are no longer kept")]
-    dropped_early: list[AuditSummaryRow]

@@ -11,3 +11,5 @@ class Page(msgspec.Struct):
     items: list[Row]
     next: str | None = None
     """The value of ``after`` for the next page; None on the last one."""
+    notes: list[str] = []
+    """Sentences about items that the list no longer has."""

@@ -14,7 +14,7 @@ from node.api.http.routes import Route
 from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
-from node.responses.events import AuditEntryRow, AuditEvent, AuditRequest, AuditSummaryRow, DroppedEntries
+from node.responses.events import AuditEntryRow, AuditEvent, AuditRequest
 from node.responses.plans import AppliedPlan, PlanRow
 from node.responses.times import format_time, parse_time
 from node.state.changes.audit import is_about
@@ -22,14 +22,17 @@ from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.undo import find_differences, plan_undo
 from node.state.model.command import Purpose
+from node.state.shares import owner_of
 from node.state.state import AuditEntry, AuditLog, AuditSummary, State
 from node.state.texts.events import event_text
 from node.state.texts.sentences import describe_request
 from node.state.zone_view import find_readable_entry, readable_audit
 from node.util.cancellation import raise_if_cancelled
+from node.util.text import pluralize
 
 PAGE_CHANGES_MAX = 2_000
 """A page ends after this number of changes, whatever its limit is."""
+SUMMARIES_SHOWN_MAX = 100
 _TIME = {"type": "string", "format": "date-time"}
 
 
@@ -48,11 +51,21 @@ _TIME = {"type": "string", "format": "date-time"}
     accepts_zone_scopes=True,
 )
 def list_audit(context: ApiContext, request: Request) -> Compute:
-    """List who changed what, when and why, newest first."""
+    """List who changed what, when and why, newest first.
+
+    The notes of the last page say what the log has dropped, unless the client may read only some zones.
+    """
     state = context.state()
-    return Compute(
-        lambda: json_response(list_response(request, *audit_page(readable_audit(state), request)), state.index)
-    )
+
+    def show() -> Response:
+        log = readable_audit(state)
+        items, after = audit_page(log, request)
+        page = list_response(request, items, after)
+        if after is None and (notes := _dropped_notes(log, request)):
+            page = {**page, "notes": notes}
+        return json_response(page, state.index)
+
+    return Compute(show)
 
 
 def audit_page(log: AuditLog, request: Request) -> tuple[list[AuditEntryRow], str | None]:
@@ -76,7 +89,7 @@ def read_entry_filter(request: Request) -> Callable[[AuditEntry], bool]:
     """Return a test for the entries that the query selects. Raises ``Problem``."""
     query, patterns = request.query, read_patterns(request.query.get("kind", ""))
     name = read_name(query["name"]) if query.get("name") else None
-    since_ms, until_ms = _read_time(request, "since", 0), _read_time(request, "until", 2**63)
+    since_ms, until_ms = _read_times(request)
 
     def is_selected(entry: AuditEntry) -> bool:
         if not since_ms <= entry.at_ms <= until_ms or query.get("actor", entry.actor) != entry.actor:
@@ -87,6 +100,10 @@ def read_entry_filter(request: Request) -> Callable[[AuditEntry], bool]:
         return name is None or is_about(entry, name)
 
     return is_selected
+
+
+def _read_times(request: Request) -> tuple[int, int]:
+    return _read_time(request, "since", 0), _read_time(request, "until", 2**63)
 
 
 def _read_time(request: Request, key: str, default_ms: int) -> int:
@@ -112,30 +129,31 @@ def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> AuditEntryRow:
     )
 
 
-@Route("GET", "/v1/audit/dropped", "read", returns=DroppedEntries)
-def get_dropped(context: ApiContext, _request: Request) -> Compute:
-    """Show what the audit log has dropped."""
-    log = context.state().audit
-    return Compute(lambda: json_response(_dropped_entries(log)))
+def _dropped_notes(log: AuditLog, request: Request) -> list[str]:
+    """Say how many entries were dropped, and describe the summaries that fit the actor and times of the query."""
+    if not log.dropped:
+        return []
+    since_ms, until_ms = _read_times(request)
+    actor = request.query.get("actor")
+    summaries = [
+        summary
+        for _, summary in sorted(log.summaries.items())
+        if since_ms <= summary.last_ms
+        and summary.first_ms <= until_ms
+        and (actor is None or owner_of(actor) == summary.actor)
+    ]
+    notes = [f"the audit log has dropped {pluralize(log.dropped, 'older entry', 'older entries')}"]
+    notes += map(_describe_summary, summaries[-SUMMARIES_SHOWN_MAX:])
+    if len(summaries) > SUMMARIES_SHOWN_MAX:
+        earlier = pluralize(len(summaries) - SUMMARIES_SHOWN_MAX, "earlier summary", "earlier summaries")
+        notes.append(f"select an actor or a time to see {earlier}")
+    return notes
 
 
-def _dropped_entries(log: AuditLog) -> DroppedEntries:
-    return DroppedEntries(
-        dropped=log.dropped,
-        without_undo=sum(entry.lost_changes for entry in log.entries.values()),
-        dropped_early=[_summary_row(log.summaries[key]) for key in sorted(log.summaries)],
-    )
-
-
-def _summary_row(summary: AuditSummary) -> AuditSummaryRow:
-    return AuditSummaryRow(
-        actor=summary.actor,
-        entries=summary.count,
-        first=format_time(summary.first_ms),
-        last=format_time(summary.last_ms),
-        kinds=list(summary.kinds),
-        zones=list(summary.zones),
-    )
+def _describe_summary(summary: AuditSummary) -> str:
+    count = pluralize(summary.count, "entry", "entries")
+    times = f"{format_time(summary.first_ms)} to {format_time(summary.last_ms)}"
+    return f"dropped {count} of {summary.actor}, {times}: {', '.join((*summary.kinds, *summary.zones))}"
 
 
 # --- undo -------------------------------------------------------------------------------------------

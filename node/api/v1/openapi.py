@@ -237,8 +237,9 @@ def _response_schema(returns: Any) -> Schema:
     if get_origin(returns) is not list:
         return references[0] if len(references) == 1 else {"anyOf": references}
     after: Schema = {"type": ["string", "null"], "description": "send it as after for the next page"}
+    notes: Schema = {"type": "array", "items": {"type": "string"}, "description": "what the list no longer has"}
     return {
         "type": "object",
         "required": ["items", "next"],
-        "properties": {"items": {"type": "array", "items": references[0]}, "next": after},
+        "properties": {"items": {"type": "array", "items": references[0]}, "next": after, "notes": notes},
     }

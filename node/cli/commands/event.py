@@ -12,11 +12,11 @@ from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.options import LogIndex, client_options, complete_services
-from node.cli.output import Column, Printer, field_column
+from node.cli.output import Column, Printer, field_column, write_stderr
 from node.cli.session import Session
 from node.cli.times import clock
 from node.cli.writes import change_line
-from node.responses.events import AuditEntryRow, DroppedEntries, EventPage, EventRow, LogEntry
+from node.responses.events import AuditEntryRow, EventPage, EventRow, LogEntry
 from node.responses.pages import Page
 from node.util.text import pluralize
 
@@ -145,7 +145,6 @@ _AUDIT_LINES_MAX = 10
     help=f"Maximum number of changes ({AUDIT_LIMIT}).",
 )
 @click.option("--all", "is_all", is_flag=True, help="All changes, for an export.")
-@click.option("--dropped", "shows_dropped", is_flag=True, help="Show what the audit log no longer has.")
 @client_options
 def list_audit(
     session: Session,
@@ -153,18 +152,12 @@ def list_audit(
     until: str | None,
     limit: int | None,
     is_all: bool,
-    shows_dropped: bool,
     **filters: str | None,
 ) -> None:
     """List who changed what, when and why.
 
     Votes, pushes and other work of the nodes are not listed. qdns undo INDEX undoes a change.
     """
-    if shows_dropped:
-        if since or until or limit or is_all or any(filters.values()):
-            raise usage("--dropped cannot be combined with filters or limits", "qdns event audit --dropped")
-        session.out.show(session.client.read(DroppedEntries, "/v1/audit/dropped"), _show_dropped)
-        return
     if is_all and limit is not None:
         raise usage("--all cannot be combined with --limit", "use only one of them")
     limit = limit or AUDIT_LIMIT
@@ -175,6 +168,8 @@ def list_audit(
         count = LIMIT_MAX if is_all else min(limit - len(entries), LIMIT_MAX)
         page = session.client.read(Page, "/v1/audit", **params, limit=count, **_params(after=after))
         entries += decode(list[AuditEntryRow], page.items)
+        for note in page.notes:
+            write_stderr(f"note: {note}")
         after = page.next
         if after is None:
             break
@@ -215,15 +210,6 @@ def _audit_columns() -> tuple[Column[AuditEntryRow], ...]:
         Column("KIND", lambda row: " ".join(dict.fromkeys(event_.kind for event_ in row.events))),
         Column("CHANGE", lambda row: "; ".join(_audit_lines(row))),
     )
-
-
-def _show_dropped(dropped: DroppedEntries, out: Printer) -> None:
-    out.line(f"Entries that can no longer be undone: {dropped.without_undo}")
-    out.line(f"Dropped entries: {dropped.dropped}")
-    for summary in dropped.dropped_early:
-        what = ", ".join((*summary.kinds, *summary.zones))
-        count = pluralize(summary.entries, "entry", "entries")
-        out.line(f"Dropped early: {count} of {summary.actor}, {summary.first} to {summary.last}: {what}")
 
 
 def _params(**params: str | int | None) -> dict[str, str]:

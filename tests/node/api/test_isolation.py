@@ -222,9 +222,10 @@ def test_audit_log_reports_what_it_dropped(api: Api, monkeypatch: pytest.MonkeyP
     index = api.cluster.state.index
     for number in range(10):
         api.cluster.do(put_records("example.org", "_acme-challenge.example.org", "TXT", f"t{number}"), "acme")
-    dropped = api.get("/v1/audit/dropped").json()
-    assert (4, 5) == (dropped["dropped"], dropped["without_undo"])
-    assert [("acme", 4)] == [(row["actor"], row["entries"]) for row in dropped["dropped_early"]]
+    total, summary = api.get("/v1/audit").json()["notes"]
+    assert "the audit log has dropped 4 older entries" == total
+    assert summary.startswith("dropped 4 entries of acme, ")
+    assert summary.endswith(": zone.changed, example.org.")
     oldest = api.get("/v1/audit?actor=acme").json()["items"][-1]
     assert ["_acme-challenge.example.org TXT"] == [change["name"] for change in oldest["changes"]]
     assert "_acme-challenge.example.org TXT was changed" in api.get("/audit").text

@@ -41,14 +41,19 @@ def test_later_changes_prevent_undo(run_commands: RunCommands, cluster: FakeClus
 
 def test_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.state.changes.audit_log.ACTOR_ENTRIES_MAX", 1)
-    *_, dropped, filtered = run_commands(
-        *(f"record set a.example.org A 192.0.2.{last}" for last in (1, 2)),
-        "event audit --dropped",
-        "event audit --dropped --actor bob",
+    *_, newest, exported, of_other, until_earlier = run_commands(
+        *(f"record set {name}.example.org A 192.0.2.1" for name in "abc"),
+        "event audit -n 1",
+        "event audit --all -o jsonl",
+        "event audit --actor bob",
+        "event audit --until 1970-01-01T00:00:00Z",
     )
-    assert "\nDropped entries: " in dropped.out
-    assert "\nDropped early: " in dropped.out
-    assert 2 == filtered.code
+    assert "" == newest.err
+    total, *summaries = exported.err.splitlines()
+    assert total.startswith("note: the audit log has dropped ")
+    assert any(" of local, " in line and "zone.changed" in line for line in summaries)
+    assert "dropped" not in exported.out
+    assert [f"{total}\n"] * 2 == [of_other.err, until_earlier.err]
 
 
 def test_export(run_commands: RunCommands) -> None:

@@ -13,6 +13,7 @@ from node.migrate.sources.route53 import read_listing
 from node.probe.hosts.resolver import AddressAnswer
 from node.state.apply.classes import healthy_sites, match_client
 from node.state.model.command import AddressReport, CastVotes, HealthVote, ReportAddresses
+from node.state.state import has_publisher
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, rdata_to_text, type_from_text
 from tests.node.api.conftest import FakeCluster
@@ -232,7 +233,7 @@ def test_targets_without_addresses(
     write_route53(*(alias(f"www{number}", LB, type_=type_) for number in range(6) for type_ in types))
     (result,) = run_commands(f"{ROUTE53} --yes")
     assert (code, warnings) == (result.code, result.err.count(f".shop.test: {LB}")), result
-    assert from_text("www5.shop.test") in cluster.state.services
+    assert has_publisher(cluster.state, from_text("www5.shop.test"))
 
 
 def test_repeated_import_fails_until_the_target_resolves(

@@ -40,6 +40,7 @@ from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, RDATAS_MAX, RRSIG, A
+from tests.support.state.commands import restored
 from tests.support.state.hosts import (
     COM,
     KEYRING,
@@ -623,3 +624,10 @@ def test_a_plan_leaves_the_cname_of_a_service_alone(cluster):
         (PutZone(ORG, SETTINGS, (mail.changes[0].rrset,)), PutZone(COM, SETTINGS)), (put.service,)
     )
     assert not make_plan(cluster.state, desired, prune=True).steps
+
+
+def test_a_backup_whose_alias_has_no_record_is_refused(aliased):
+    row = aliased.state.aliases[ORG]
+    other = replace(row, definition=replace(row.definition, target=CDN_A))
+    with pytest.raises(AssertionError, match="does not match its records"):
+        restored(replace(aliased.state, aliases=aliased.state.aliases.set(ORG, other)))

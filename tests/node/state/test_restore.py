@@ -323,6 +323,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "catalogs",
         "secondary_zones",
         "services",
+        "aliases",
         "service_defaults",
     }
     restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage", "watchers", "publisher_ancestors"}

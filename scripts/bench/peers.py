@@ -113,10 +113,7 @@ class Bench:
         async with OursHttp(home / "ours") as ours, Etcd(home / "etcd") as etcd:
             await asyncio.sleep(2 * self._seconds)
             for system in self._turns(ours, etcd):
-                before_s, began_s = [processor_s(pid) for pid in system.pids], time.monotonic()
-                await asyncio.sleep(self._seconds)
-                used_s = [processor_s(pid) - was_s for pid, was_s in zip(system.pids, before_s, strict=True)]
-                shares = [100 * one / (time.monotonic() - began_s) for one in used_s]
+                shares = await system.idle_percents(self._seconds)
                 self._pairs["idle leader, % of a core"][system.name].append(
                     (shares.pop(await system.leader()),)
                 )

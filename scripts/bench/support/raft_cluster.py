@@ -1,5 +1,6 @@
 """A cluster on loopback that is measured: ours, or etcd."""
 
+import asyncio
 import os
 import signal
 import socket
@@ -99,6 +100,13 @@ class Cluster:
         self._launch(dead)
         await self._wait_ready(dead)
         return at_s - begun_s
+
+    async def idle_percents(self, seconds: float) -> list[float]:
+        """Wait, and return how much of a core each node used meanwhile."""
+        before_s, began_s = [processor_s(pid) for pid in self.pids], time.monotonic()
+        await asyncio.sleep(seconds)
+        used_s = [processor_s(pid) - was_s for pid, was_s in zip(self.pids, before_s, strict=True)]
+        return [100 * node_s / (time.monotonic() - began_s) for node_s in used_s]
 
     async def restart_s(self) -> float:
         """Kill all processes of the first node and start it; return the seconds until it serves a record."""

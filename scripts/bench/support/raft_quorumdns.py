@@ -134,9 +134,17 @@ class OursHttp(Cluster):
     name = "ours"
 
     def __init__(
-        self, folder: Path, size: int = NODES, cores: set[int] | None = None, dns_keys: str = ""
+        self,
+        folder: Path,
+        size: int = NODES,
+        cores: set[int] | None = None,
+        dns_keys: str = "",
+        *,
+        tree: Path = ROOT,
     ) -> None:
+        """``tree`` is the folder with the source code that the nodes run."""
         super().__init__(folder, size)
+        self._tree = tree
         self._dns_keys = dns_keys
         self._cores = cores or os.sched_getaffinity(0)
         self._log, self.api_port, self.port, self.tls_port = free_ports(4)
@@ -208,7 +216,7 @@ class OursHttp(Cluster):
         config = str(self._folder / "cluster.toml")
         self._processes[number] = subprocess.Popen(
             [sys.executable, "-m", "node", "run", "-c", config, "--node", f"n{number}"],
-            cwd=ROOT,
+            cwd=self._tree,
             preexec_fn=lambda: stay_on(self._cores),  # noqa: PLW1509 - other threads only wait
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,

@@ -1,0 +1,29 @@
+"""Times in JSON responses."""
+
+from datetime import UTC, datetime
+from functools import lru_cache
+
+DAY_MS = 86_400_000
+
+
+def format_time(at_ms: int) -> str | None:
+    """Write a time as RFC 3339 in UTC with milliseconds; 0 is no time."""
+    if at_ms <= 0:
+        return None
+    return f"{_format_second(at_ms // 1000)}.{at_ms % 1000:03d}Z"
+
+
+@lru_cache(maxsize=1024)
+def _format_second(at_s: int) -> str:
+    """The status has thousands of times, and votes come in bursts."""
+    return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H:%M:%S}"
+
+
+def parse_time(text: object) -> int | None:
+    """Read such a time into ms since 1970; None for anything else."""
+    if not isinstance(text, str):
+        return None
+    try:
+        return round(datetime.fromisoformat(text).timestamp() * 1000)
+    except (ValueError, OverflowError):
+        return None

@@ -1,0 +1,246 @@
+"""``qdns cluster`` with stub processes instead of nodes."""
+
+import fcntl
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from node.cli.machine import local_cluster
+from node.cli.machine import local_cluster as processes
+from node.cli.machine.local_cluster import LocalCluster
+from tests.node.cli.conftest import Qdns
+from tests.support.ports import free_ports
+
+STUB = (sys.executable, str(Path(__file__).parent / "stub_node.py"))
+DEADLINE_S = 60.0
+
+
+def wait_until(holds: Callable[[], object], what: str) -> None:
+    deadline_s = time.monotonic() + DEADLINE_S
+    while not holds():
+        assert time.monotonic() < deadline_s, f"not within {DEADLINE_S} s: {what}"
+        time.sleep(0.02)
+
+
+@pytest.fixture(name="folder")
+def fixture_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A directory with a cluster.toml of two stub nodes on free ports."""
+    ports = free_ports(4)
+    text = '[raft]\ndata_dir = "data/{node}"\n[dns]\nlisten = []\n'
+    for number in (1, 2):
+        raft, api = ports[2 * number - 2 : 2 * number]
+        text += f'[[nodes]]\nname = "ns{number}"\nraft = "127.0.0.1:{raft}"\napi = "http://127.0.0.1:{api}"\n'
+    (tmp_path / "cluster.toml").write_text(text)
+    monkeypatch.setattr(local_cluster, "NODE_COMMAND", STUB)
+    return tmp_path
+
+
+@pytest.fixture(name="cluster", autouse=True)
+def fixture_cluster(folder: Path) -> Iterator[LocalCluster]:
+    """Stops all nodes after the test."""
+    found = local_cluster.load(folder / "cluster.toml", os.environ, STUB)
+    yield found
+    processes.stop_all([member.program for member in found.members], 0.5)
+
+
+def pids(cluster: LocalCluster) -> list[int | None]:
+    return [member.program.pid() for member in cluster.members]
+
+
+def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
+    up = qdns("cluster", "up", "--detach")
+    assert (0, "") == (up.code, up.err)
+    assert "leader ns1 after " in up.out
+    assert cluster.members[0].api in up.out
+    assert None not in pids(cluster)
+
+    before = pids(cluster)
+    assert 0 == qdns("cluster", "up", "--detach").code
+    assert before == pids(cluster)
+
+    assert 0 == qdns("cluster", "kill", "ns2").code
+    assert pids(cluster)[1] is None
+    assert 0 == qdns("cluster", "up", "--detach").code
+    assert (before[0], True) == (pids(cluster)[0], pids(cluster)[1] not in (None, before[1]))
+
+    assert 0 == qdns("cluster", "kill", "ns2").code
+    assert ["ns1 running", "ns2 stopped"] == [
+        f"{line.split()[0]} {line.split()[2]}"
+        for line in qdns("cluster", "status", "--no-headers").out.splitlines()
+    ]
+    assert (6, True) == (qdns("cluster", "kill", "ns2").code, True)
+
+    back = qdns("cluster", "restart", "ns2")
+    assert (0, True) == (back.code, back.out.startswith("ns2 is ready after "))
+    down = qdns("cluster", "down")
+    assert (0, "stopped ns1, ns2\n") == (down.code, down.out)
+    assert [None, None] == pids(cluster)
+    assert "no node was running\n" == qdns("cluster", "down").out
+
+
+def test_leader_is_left_out_without_token(qdns: Qdns, folder: Path) -> None:
+    (folder / "needs-token").touch()
+    for result in (qdns("cluster", "up", "--detach"), qdns("cluster", "restart", "ns2")):
+        assert 0 == result.code
+        assert " ready after " in result.out
+        assert " leader " not in result.out
+
+
+def test_port_in_use(qdns: Qdns, cluster: LocalCluster) -> None:
+    address = cluster.members[1].listens[0][1]
+    with socket.create_server(("127.0.0.1", int(address.rpartition(":")[2]))):
+        result = qdns("cluster", "up", "--detach")
+    assert 7 == result.code
+    assert f"  ns2  tcp {address}  in use by another program\n" in result.err
+    assert [None, None] == pids(cluster)
+
+
+def test_all_nodes_stop_if_one_fails_to_start(qdns: Qdns, cluster: LocalCluster, folder: Path) -> None:
+    (folder / "ns2.refuses").touch()
+    result = qdns("cluster", "up", "--detach")
+    assert 4 == result.code
+    assert "error: ns2 stopped right after starting\n" in result.err
+    assert "node.start_failed detail='the journal is damaged'" in result.err
+    assert [None, None] == pids(cluster)
+
+
+def test_up_does_not_stop_running_nodes_after_error(qdns: Qdns, cluster: LocalCluster, folder: Path) -> None:
+    assert 0 == qdns("cluster", "up", "--detach").code
+    first = pids(cluster)[0]
+    assert 0 == qdns("cluster", "kill", "ns2").code
+    (folder / "ns2.refuses").touch()
+    assert 4 == qdns("cluster", "up", "--detach").code
+    assert [first, None] == pids(cluster)
+
+
+def test_ports_are_free_after_stop(tmp_path: Path) -> None:
+    """A killed process frees its memory first, then its ports."""
+    port = free_ports(1)[0]
+    code = f"""import socket, time
+listener = socket.create_server(("127.0.0.1", {port}))
+memory = bytearray(2**28)
+print("ready", flush=True)
+time.sleep(60)"""
+    program = local_cluster.Program("a", (sys.executable, "-c", code), tmp_path / "pid", tmp_path / "log")
+    program.start(tmp_path, os.environ)
+    wait_until(lambda: program.log_tail(1), "the program listens")
+    program.send(signal.SIGKILL)
+    processes.stop_all([program], 10)
+    socket.create_server(("127.0.0.1", port)).close()
+
+
+def test_stale_pid_file(qdns: Qdns, cluster: LocalCluster) -> None:
+    cluster.directory.mkdir(parents=True)
+    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other_process:
+        cluster.members[0].program.pid_path.write_text(f"{other_process.pid}\n")
+        assert "no node was running\n" == qdns("cluster", "down").out
+        assert other_process.poll() is None
+        assert 0 == qdns("cluster", "up", "--detach").code
+        assert other_process.pid != cluster.members[0].program.pid()
+        assert other_process.stdin is not None
+        other_process.stdin.close()
+
+
+def test_node_that_ignores_sigterm_is_killed(
+    qdns: Qdns, cluster: LocalCluster, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(local_cluster, "STOP_TIMEOUT_S", 0.3)
+    (folder / "ns1.deaf").touch()
+    assert 0 == qdns("cluster", "up", "--detach").code
+    assert "stopped ns1, ns2\n" == qdns("cluster", "down").out
+    assert [None, None] == pids(cluster)
+
+
+@pytest.mark.parametrize(("which", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 0), (signal.SIGHUP, 0)])
+def test_signal_stops_all_nodes_in_foreground(
+    which: signal.Signals, code: int, cluster: LocalCluster, folder: Path
+) -> None:
+    script = (
+        "import sys; from node.cli import main; from node.cli.machine import local_cluster;"
+        f"local_cluster.NODE_COMMAND = {STUB!r}; sys.exit(main.main(['cluster', 'up']))"
+    )
+    root = str(Path(__file__).parents[4])
+    with subprocess.Popen(
+        [sys.executable, "-c", script],
+        cwd=folder,
+        env={key: value for key, value in os.environ.items() if key != "PYTHONUNBUFFERED"}
+        | {"PYTHONPATH": root},
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as foreground:
+        try:
+            assert foreground.stdout is not None
+            lines = iter(foreground.stdout.readline, "")
+            assert any("Ctrl-C stops everything" in line for line in lines)
+            first = cluster.members[0].program.pid()
+            assert first is not None
+            os.kill(first, signal.SIGKILL)
+            assert "  ns1 was stopped by SIGKILL\n" == next(lines)
+            with cluster.locked():
+                cluster.start([cluster.members[0]])
+            assert "  ns1 is running again\n" == next(lines)
+            foreground.send_signal(which)
+            assert code == foreground.wait(DEADLINE_S)
+        finally:
+            foreground.kill()
+    assert [None, None] == pids(cluster)
+
+
+def test_concurrent_commands(qdns: Qdns, cluster: LocalCluster) -> None:
+    cluster.directory.mkdir(parents=True)
+    with (cluster.directory / "lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        result = qdns("cluster", "down")
+    assert (7, True) == (result.code, "another command is starting" in result.err)
+
+
+def test_logs(qdns: Qdns, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert 0 == qdns("cluster", "up", "--detach").code
+    wait_until(lambda: all(member.program.log_tail(1) for member in cluster.members), "both logged")
+    expected = "ns1  node.started node=ns1\nns2  node.started node=ns2\n"
+    assert expected == qdns("cluster", "logs").out
+    assert "ns2  node.started node=ns2\n" == qdns("cluster", "logs", "ns2").out
+
+    chunks = iter([b"half ", b"a line\n", None])
+
+    def grow(_: float) -> None:
+        text = next(chunks)
+        if text is None:
+            raise KeyboardInterrupt
+        with cluster.members[0].program.log_path.open("ab") as log:
+            log.write(text)
+
+    with monkeypatch.context() as patch:
+        patch.setattr("node.cli.commands.cluster.time.sleep", grow)
+        result = qdns("cluster", "logs", "ns1", "-n", "0", "--follow")
+    assert (130, "ns1  half a line\n") == (result.code, result.out)
+
+
+def test_unknown_node(qdns: Qdns) -> None:
+    result = qdns("cluster", "kill", "ns9")
+    assert (6, 'error: no node "ns9" in this cluster\nhint: one of: ns1, ns2\n') == (result.code, result.err)
+
+
+def test_missing_configuration(
+    qdns: Qdns, monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    monkeypatch.chdir(tmp_path_factory.mktemp("empty"))
+    result = qdns("cluster", "up")
+    assert (3, True) == (result.code, "hint: qdns cluster up -c FILE" in result.err)
+
+
+def test_timeout_of_wait_ready(cluster: LocalCluster) -> None:
+    member = cluster.members[0]
+    program = processes.Program("ns1", ("sleep", "60"), member.program.pid_path, member.program.log_path)
+    program.start(Path(), os.environ)
+    member_ = local_cluster.Member("ns1", member.api, (), (), program, member.data_dir)
+    with pytest.raises(local_cluster.Failure, match=r"not ready after 0\.2 s: ns1"):
+        cluster.wait_ready([member_], timeout_s=0.2)
+    processes.stop_all([program], 5.0)

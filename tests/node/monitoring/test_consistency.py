@@ -1,0 +1,71 @@
+"""What the status and the health endpoints say of data that differs between nodes."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.monitoring.replication_problems import find_consistency_problems
+from node.responses.node_status import Consistency, NodeStatus
+from raft.state_comparison import Divergence
+from raft.state_repair import RepairStatus
+from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.pages import text
+from tests.support.api.status import codes, decided, peers, read_status
+
+
+@pytest.mark.parametrize(
+    ("repair", "sentence"),
+    [
+        (RepairStatus(is_running=True), "it is repairing itself"),
+        (RepairStatus(next_attempt_s=50, repaired_s=10), "(the data differed again), the next is in 50 s"),
+        (RepairStatus(next_attempt_s=9, error="disk full"), "(disk full), the next is in 9 s"),
+    ],
+)
+def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
+    cluster = decided(api.cluster)
+    answers = peers(cluster)
+    assert 200 == api.get("/readyz").status_code
+    cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
+    status = read_status(cluster.context(), answers)
+    assert ("critical", "state_diverged") == (status["health"], codes(status)[0])
+    assert sentence in status["problems"][0]["text"]
+    assert sentence in text(api.get("/").text)
+    statuses = [api.get(path).status_code for path in ("/readyz", "/readyz?noleader", "/health", "/healthz")]
+    assert [503, 200, 503, 200] == statuses
+
+
+def test_versions_that_disagree(cluster: FakeCluster) -> None:
+    answers = peers(decided(cluster))
+    repair = RepairStatus(is_other_program=True)
+    cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
+    status = read_status(cluster.context(), answers)
+    assert ("critical", ["versions_disagree"]) == (status["health"], codes(status))
+    assert "go back to the old version" in status["problems"][0]["text"]
+
+
+def test_versions_that_disagree_without_a_majority() -> None:
+    report = Consistency({}, [["ns1"], ["ns2"]], False, 0, "", None, None)
+    nodes = [NodeStatus("ns1", version="1.0.0", consistency=report), NodeStatus("ns2", version="1.1.0")]
+    (problem,) = find_consistency_problems(nodes)
+    assert "the versions disagree: ns1 (1.0.0) and ns2 (1.1.0)" in problem.text
+
+
+def test_no_majority_leaves_all_nodes_ready(api: Api) -> None:
+    cluster = decided(api.cluster)
+    cluster.replica = replace(cluster.replica, divergence=Divergence(sides=(("ns1",), ("ns2",))))
+    status = read_status(cluster.context(), peers(cluster))
+    assert ("critical", ["states_split"]) == (status["health"], codes(status))
+    assert 200 == api.get("/readyz").status_code
+
+
+@pytest.mark.parametrize(("repaired_s", "health"), [(1, "degraded"), (600, "healthy")])
+def test_repair_is_a_warning_then_a_note(cluster: FakeCluster, repaired_s: int, health: str) -> None:
+    answers = peers(decided(cluster))
+    cluster.replica = replace(cluster.replica, repair=RepairStatus(repaired_s=repaired_s))
+    status = read_status(cluster.context(), answers)
+    assert (health, ["state_repaired"]) == (status["health"], codes(status))
+
+
+def test_skipped_entry_is_a_warning(cluster: FakeCluster) -> None:
+    status = read_status(decided(cluster).context(cluster__skipped_index=lambda: 5), peers(cluster))
+    assert ("degraded", ["entry_skipped"]) == (status["health"], codes(status))

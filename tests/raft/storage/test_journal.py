@@ -1,0 +1,593 @@
+"""The journal keeps synced entries, cuts an unfinished write and refuses damage."""
+
+import errno
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from pysyncobj.journal import MemoryJournal
+
+from raft.errors import RaftError
+from raft.storage.disk import AppendFile, RealDisk
+from raft.storage.journal import WalJournal
+from raft.storage.journal_records import MARK_BYTES, encode_mark
+from tests.support.raft.failing_disk import FailingDisk
+
+IDENTITY = ("c1", "ns1")
+ROOT = Path(__file__).parents[3]
+GOLDEN = ROOT / "tests" / "golden" / "journal-v1.bin"
+
+
+def open_journal(folder: Path, identity: tuple[str, str] = IDENTITY) -> WalJournal:
+    return WalJournal(folder / "journal", *identity)
+
+
+def contents(journal: WalJournal) -> tuple[Any, ...]:
+    return journal[:], journal.getCurrentTerm(), journal.getVotedForNodeId()
+
+
+def read_journal(folder: Path) -> tuple[Any, ...]:
+    journal = open_journal(folder)
+    try:
+        return contents(journal)
+    finally:
+        journal.close()
+
+
+def write_batches(folder: Path, batches: int = 4) -> list[tuple[int, list[Any]]]:
+    """Write some batches; return, after each, where the file ends and which entries it then holds."""
+    journal = open_journal(folder)
+    journal.setCurrentTerm(3, "ns2")
+    steps = [(journal.bytes_on_disk, journal[:])]
+    for number in range(1, batches + 1):
+        if number == 3:
+            journal.deleteEntriesFrom(len(journal) - 1)
+        for _ in range(2):
+            journal.add(b"command %d" % number, journal[-1][1] + 1 if len(journal) else 1, number)
+        journal.setRaftCommitIndex(number)
+        journal.sync()
+        steps.append((journal.bytes_on_disk, journal[:]))
+    journal.close()
+    return steps
+
+
+def test_synced_entries_survive_a_restart(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"", 1, 0)
+    journal.setCurrentTerm(7, "ns3")
+    journal.add(b"\0one", 2, 7)
+    journal.setRaftCommitIndex(2)
+    journal.sync()
+    journal.add(b"only gathered", 3, 7)
+    shutil.copy(tmp_path / "journal", tmp_path / "copy")
+    journal.close()
+    (tmp_path / "copy").replace(tmp_path / "journal")
+    again = open_journal(tmp_path)
+    assert ([(b"", 1, 0), (b"\0one", 2, 7)], 7, "ns3") == contents(again)
+    assert 2 == again.getRaftCommitIndex()
+    again.close()
+
+
+def test_term_and_vote_are_synced_when_the_call_returns(tmp_path: Path) -> None:
+    """Raft, figure 2: persistent state"""
+    disk = FailingDisk()
+    journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
+    for term, vote in ((1, None), (2, "ns1"), (3, None)):
+        journal.setCurrentTerm(term, vote)
+        (tmp_path / "seen").mkdir(exist_ok=True)
+        shutil.copy(tmp_path / "journal", tmp_path / "seen" / "journal")
+        assert ([], term, vote) == read_journal(tmp_path / "seen")
+    disk.fails = "fdatasync"
+    with pytest.raises(RaftError, match="could not be written"):
+        journal.setCurrentTerm(4, "ns1")
+    journal.close()
+
+
+def test_commit_index_is_limited_to_the_last_entry(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"one", 1, 1)
+    journal.setRaftCommitIndex(9)
+    journal.close()
+    again = open_journal(tmp_path)
+    assert 1 == again.getRaftCommitIndex()
+    again.close()
+
+
+def test_timer_writes_a_new_commit_index_once(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"one", 1, 1)
+    journal.sync()
+    journal.setRaftCommitIndex(1)
+    journal.onOneSecondTimer()
+    size = journal.bytes_on_disk
+    journal.onOneSecondTimer()
+    journal.sync()
+    assert size == journal.bytes_on_disk == (tmp_path / "journal").stat().st_size
+    (tmp_path / "seen").mkdir()
+    shutil.copy(tmp_path / "journal", tmp_path / "seen" / "journal")
+    journal.close()
+    seen = open_journal(tmp_path / "seen")
+    assert 1 == seen.getRaftCommitIndex()
+    seen.close()
+
+
+OPERATIONS = st.lists(
+    st.one_of(
+        st.tuples(st.just("add"), st.binary(max_size=40)),
+        st.tuples(st.just("from"), st.integers(0, 12)),
+        st.tuples(st.just("to"), st.integers(0, 12)),
+        st.tuples(st.just("prepare"), st.integers(0, 12)),
+        st.tuples(st.just("to prepared"), st.none()),
+        st.tuples(st.just("clear"), st.none()),
+        st.tuples(st.just("commit"), st.integers(1, 3)),
+        st.tuples(st.just("term"), st.sampled_from([None, "ns1", "ns2"])),
+        st.tuples(st.just("sync"), st.none()),
+        st.tuples(st.just("reopen"), st.none()),
+        st.tuples(st.just("reset"), st.none()),
+    ),
+    max_size=40,
+)
+
+
+@given(OPERATIONS)
+def test_same_contents_as_the_memory_journal_of_pysyncobj(operations: list[tuple[str, Any]]) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        journal, model = open_journal(Path(folder)), MemoryJournal()
+        index = term = prepared = commit = 0
+        for what, value in operations:
+            if what == "add":
+                index += 1
+                for each in (journal, model):
+                    each.add(value, index, term)
+            elif what == "from" and value <= len(model):
+                for each in (journal, model):
+                    each.deleteEntriesFrom(value)
+                index = model[-1][1] if len(model) else index
+            elif what == "to" and value <= len(model):
+                for each in (journal, model):
+                    each.deleteEntriesTo(value)
+            elif what == "prepare" and value <= len(model):
+                prepared = value
+                journal.prepare_cut(prepared)()
+            elif what == "to prepared" and prepared <= len(model):
+                for each in (journal, model):
+                    each.deleteEntriesTo(prepared)
+            elif what == "commit":
+                commit = min(commit + value, index)
+                journal.setRaftCommitIndex(commit)
+            elif what == "clear":
+                journal.clear()
+                model.clear()
+            elif what == "reset":
+                index += 10
+                entries = [(b"", index - 1, term), (b"", index, term)]
+                journal.reset(entries)
+                model.clear()
+                for entry in entries:
+                    model.add(*entry)
+            elif what == "term":
+                term += 1
+                journal.setCurrentTerm(term, value)
+                model.setCurrentTerm(term, value)
+            elif what == "sync":
+                journal.sync()
+            elif what == "reopen":
+                journal.close()
+                journal = open_journal(Path(folder))
+            commit = journal.getRaftCommitIndex()
+            expected = (model[:], model.getCurrentTerm(), model.getVotedForNodeId())
+            assert expected == contents(journal)
+            assert journal.bytes_on_disk >= (Path(folder) / "journal").stat().st_size
+        journal.close()
+        assert expected == read_journal(Path(folder)) if operations else True
+
+
+def test_truncated_journal_keeps_complete_batches(tmp_path: Path) -> None:
+    steps = write_batches(tmp_path)
+    data = (tmp_path / "journal").read_bytes()
+    for size in range(steps[0][0], len(data) + 1, 5):
+        (tmp_path / "journal").write_bytes(data[:size])
+        whole = [entries for end, entries in steps if end <= size][-1]
+        journal = open_journal(tmp_path)
+        assert (whole, 3, "ns2") == contents(journal)
+        after = (b"after", whole[-1][1] + 1 if whole else 1, 9)
+        journal.add(*after)
+        journal.close()
+        assert [*whole, after] == read_journal(tmp_path)[0]
+
+
+def test_truncated_header_is_refused(tmp_path: Path) -> None:
+    write_batches(tmp_path)
+    data = (tmp_path / "journal").read_bytes()
+    for size in range(30):
+        (tmp_path / "journal").write_bytes(data[:size])
+        with pytest.raises(RaftError, match="cannot be used") as caught:
+            open_journal(tmp_path)
+        assert caught.value.exit_code == 70
+
+
+def test_flipped_bit_is_refused(tmp_path: Path) -> None:
+    """The seal at the end is the exception: it may be unfinished after a crash."""
+    write_batches(tmp_path, batches=3)
+    path = tmp_path / "journal"
+    data = path.read_bytes()
+    whole = read_journal(tmp_path)
+    seal_begins = len(data) - MARK_BYTES
+    for position in range(0, 8 * len(data), 7):
+        damaged = bytearray(data)
+        damaged[position // 8] ^= 1 << position % 8
+        path.write_bytes(damaged)
+        if position // 8 >= seal_begins:
+            assert whole == read_journal(tmp_path)
+            continue
+        with pytest.raises(RaftError, match=str(path)) as caught:
+            open_journal(tmp_path)
+        assert caught.value.exit_code in (3, 70)
+
+
+@pytest.mark.parametrize("how", ["a quiet second", "a compaction", "a clean end", "a start after a cut"])
+def test_damage_to_a_sealed_batch_is_refused(tmp_path: Path, how: str) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"first", 1, 1)
+    journal.sync()
+    journal.add(b"promised", 2, 1)
+    journal.sync()
+    if how == "a quiet second":
+        journal.onOneSecondTimer()
+    elif how == "a compaction":
+        journal.deleteEntriesTo(1)
+    data = (tmp_path / "journal").read_bytes()
+    journal.close()
+    if how == "a clean end":
+        data = (tmp_path / "journal").read_bytes()
+    elif how == "a start after a cut":
+        (tmp_path / "journal").write_bytes(data[:-3])
+        assert [(b"first", 1, 1)] == read_journal(tmp_path)[0]
+        data = (tmp_path / "journal").read_bytes()
+    path = tmp_path / "journal"
+    promised = b"first" if how == "a start after a cut" else b"promised"
+    path.write_bytes(data.replace(promised, b"x" * len(promised)))
+    with pytest.raises(RaftError, match="is damaged"):
+        open_journal(tmp_path)
+    path.write_bytes(data[:-1])
+    assert promised == read_journal(tmp_path)[0][-1][0]
+
+
+def test_damage_up_to_the_end_of_the_file_is_refused(tmp_path: Path) -> None:
+    """Later batches exist, so this one was complete."""
+    journal = open_journal(tmp_path)
+    for index in (1, 2, 3):
+        journal.add(b"promised", index, 1)
+        journal.sync()
+    data = (tmp_path / "journal").read_bytes()
+    journal.close()
+    begin = data.index(b"promised")
+    (tmp_path / "journal").write_bytes(data[:begin] + bytes(len(data) - begin))
+    with pytest.raises(RaftError, match="is damaged"):
+        open_journal(tmp_path)
+
+
+def test_torn_write_is_cut(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"promised", 1, 1)
+    journal.sync()
+    promised = (tmp_path / "journal").read_bytes()
+    journal.add(b"y" * 700, 2, 1)
+    journal.setCurrentTerm(2, "ns2")
+    data = (tmp_path / "journal").read_bytes()
+    journal.close()
+    rng = random.Random(3)
+    for _ in range(60):
+        torn = bytearray(data)
+        begin = rng.randrange(len(promised), len(data))
+        end = rng.randrange(begin, len(data)) + 1
+        torn[begin:end] = rng.choice([bytes(end - begin), rng.randbytes(end - begin)])
+        (tmp_path / "journal").write_bytes(torn)
+        entries, term, vote = read_journal(tmp_path)
+        assert (b"promised", 1, 1) == entries[0]
+        assert entries[1:] in ([], [(b"y" * 700, 2, 1)])
+        assert (term, vote) in ((0, None), (2, "ns2"))
+
+
+def test_error_names_offset_and_solution(tmp_path: Path) -> None:
+    steps = write_batches(tmp_path)
+    path = tmp_path / "journal"
+    data = bytearray(path.read_bytes())
+    data[steps[1][0] - 12] ^= 0xFF
+    path.write_bytes(data)
+    with pytest.raises(RaftError, match=r"damaged at offset \d+: .*qdns node replace") as caught:
+        open_journal(tmp_path)
+    assert caught.value.exit_code == 70
+
+
+def test_overwritten_range_is_refused_or_cut(tmp_path: Path) -> None:
+    steps = write_batches(tmp_path, batches=12)
+    path = tmp_path / "journal"
+    data = path.read_bytes()
+    rng = random.Random(5)
+    refused = 0
+    for _ in range(60):
+        damaged = bytearray(data)
+        begin = rng.randrange(len(data))
+        damaged[begin : begin + rng.randrange(1, 700)] = rng.randbytes(rng.randrange(1, 700))
+        path.write_bytes(damaged)
+        try:
+            entries = read_journal(tmp_path)[0]
+        except RaftError:
+            refused += 1
+        else:
+            assert entries in [held for _, held in steps]
+    assert refused > 45
+
+
+def test_zeroed_sectors_are_cut_only_from_the_last_batch(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"x" * 2000, 1, 1)
+    journal.sync()
+    first_end = journal.bytes_on_disk
+    journal.add(b"y" * 2000, 2, 1)
+    journal.sync()
+    journal.close()
+    path = tmp_path / "journal"
+    data = bytearray(path.read_bytes())
+    torn = bytearray(data)
+    torn[3072:3584] = bytes(512)
+    path.write_bytes(torn[:-MARK_BYTES])  # the seal was never written
+    assert [(b"x" * 2000, 1, 1)] == read_journal(tmp_path)[0]
+    assert first_end <= path.stat().st_size < 3072
+    data[1024:1536] = bytes(512)
+    path.write_bytes(data)
+    with pytest.raises(RaftError, match="is damaged"):
+        open_journal(tmp_path)
+
+
+def test_command_cannot_imitate_a_batch_mark(tmp_path: Path) -> None:
+    """Marks contain a random salt."""
+    other = open_journal(tmp_path / "other")
+    guessed_salt = other._header.salt
+    other.close()
+    journal = open_journal(tmp_path)
+    journal.add(b"first", 1, 1)
+    journal.sync()
+    end = journal.bytes_on_disk
+    journal.add(encode_mark(guessed_salt) * 20, 2, 1)
+    journal.sync()
+    journal.close()
+    path = tmp_path / "journal"
+    path.write_bytes(path.read_bytes()[: end + 200])
+    assert [(b"first", 1, 1)] == read_journal(tmp_path)[0]
+
+
+@pytest.mark.parametrize(
+    ("identity", "words"),
+    [
+        (("c2", "ns1"), "belongs to the node ns1 of the cluster c1, not to ns1 of c2"),
+        (("c1", "ns2"), "belongs to the node ns1 of the cluster c1, not to ns2 of c1"),
+    ],
+)
+def test_journal_of_another_node_or_cluster_is_refused(
+    tmp_path: Path, identity: tuple[str, str], words: str
+) -> None:
+    write_batches(tmp_path)
+    before = (tmp_path / "journal").read_bytes()
+    with pytest.raises(RaftError, match=words) as caught:
+        open_journal(tmp_path, identity)
+    assert 3 == caught.value.exit_code
+    assert before == (tmp_path / "journal").read_bytes()
+
+
+def test_newer_format_is_refused(tmp_path: Path) -> None:
+    write_batches(tmp_path)
+    data = bytearray((tmp_path / "journal").read_bytes())
+    data[8] = 2
+    (tmp_path / "journal").write_bytes(data)
+    with pytest.raises(
+        RaftError, match=r"has format 2, and this version reads formats up to 1: install the newer version"
+    ) as caught:
+        open_journal(tmp_path)
+    assert 3 == caught.value.exit_code
+
+
+def test_journal_is_locked(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    with pytest.raises(RaftError, match="Another process uses") as caught:
+        open_journal(tmp_path)
+    assert 3 == caught.value.exit_code
+    journal.close()
+    journal.close()
+    read_journal(tmp_path)
+
+
+@pytest.mark.parametrize("what", ["write", "fdatasync"])
+@pytest.mark.parametrize("number", [errno.EIO, errno.ENOSPC])
+def test_no_write_after_a_disk_error(tmp_path: Path, what: str, number: int) -> None:
+    disk = FailingDisk()
+    journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
+    journal.add(b"kept", 1, 1)
+    journal.sync()
+    journal.add(b"lost", 2, 1)
+    disk.fails, disk.number = what, number
+    with pytest.raises(RaftError, match=os.strerror(number)) as caught:
+        journal.sync()
+    assert 70 == caught.value.exit_code
+    calls = disk.calls_after_failure
+    for again in (
+        journal.sync,
+        lambda: journal.add(b"x", 3, 1),
+        lambda: journal.setCurrentTerm(2, "ns1"),
+        lambda: journal.deleteEntriesTo(1),
+        lambda: journal.deleteEntriesFrom(1),
+        journal.clear,
+        lambda: journal.reset([(b"", 5, 1)]),
+    ):
+        with pytest.raises(RaftError, match=os.strerror(number)):
+            again()
+    assert calls == disk.calls_after_failure
+    journal.close()
+    assert (b"kept", 1, 1) == read_journal(tmp_path)[0][0]
+
+
+def test_prepared_compaction_includes_later_changes(tmp_path: Path) -> None:
+    disk = CountingDisk()
+    journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
+    for index in range(1, 9):
+        journal.add(b"old", index, 1)
+    journal.sync()
+    copy = journal.prepare_cut(4)
+    journal.add(b"dropped", 9, 1)
+    journal.sync()
+    copy()
+    journal.setCurrentTerm(2, "ns2")
+    journal.deleteEntriesFrom(8)
+    journal.add(b"new", 9, 2)
+    journal.setRaftCommitIndex(9)
+    disk.created = 0
+    journal.deleteEntriesTo(4)
+    assert 0 == disk.created
+    assert not journal.needs_sync
+    expected = [*((b"old", index, 1) for index in range(5, 9)), (b"new", 9, 2)]
+    journal.close()
+    again = open_journal(tmp_path)
+    assert (expected, 2, "ns2", 9) == (*contents(again), again.getRaftCommitIndex())
+    again.close()
+
+
+class CountingDisk(RealDisk):
+    """Counts created files."""
+
+    created = 0
+
+    def create(self, path: Path) -> AppendFile:
+        self.created += 1
+        return super().create(path)
+
+
+@pytest.mark.parametrize("what", ["create", "write", "fdatasync", "replace", "sync_directory"])
+def test_failed_compaction_loses_nothing(tmp_path: Path, what: str) -> None:
+    disk = FailingDisk()
+    journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
+    journal.setCurrentTerm(4, "ns2")
+    entries = [(b"%d" % index, index, 4) for index in range(1, 9)]
+    for entry in entries:
+        journal.add(*entry)
+    journal.sync()
+    disk.fails = what
+    with pytest.raises(RaftError) as caught:
+        journal.deleteEntriesTo(5)
+    assert 70 == caught.value.exit_code
+    journal.close()
+    found, term, vote = read_journal(tmp_path)
+    assert (4, "ns2") == (term, vote)
+    assert found in (entries, entries[5:])
+
+
+def test_compaction_keeps_entries_that_are_not_synced(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    for index in range(1, 10):
+        journal.add(b"old", index, 1)
+    journal.sync()
+    journal.deleteEntriesFrom(7)
+    journal.add(b"new", 8, 2)
+    journal.deleteEntriesTo(4)
+    assert not journal.needs_sync
+    assert journal.bytes_on_disk == (tmp_path / "journal").stat().st_size
+    expected = [(b"old", 5, 1), (b"old", 6, 1), (b"old", 7, 1), (b"new", 8, 2)]
+    assert expected == journal[:]
+    journal.add(b"newer", 9, 2)
+    journal.deleteEntriesTo(1)
+    journal.close()
+    assert [*expected[1:], (b"newer", 9, 2)] == read_journal(tmp_path)[0]
+
+
+def test_gap_between_entries_is_an_error(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.add(b"", 1, 1)
+    with pytest.raises(ValueError, match="entry 3 does not follow entry 1"):
+        journal.add(b"", 3, 1)
+    journal.close()
+
+
+def test_journal_of_format_1_is_read(tmp_path: Path) -> None:
+    shutil.copy(GOLDEN, tmp_path / "journal")
+    journal = open_journal(tmp_path)
+    assert [(b"", 40, 2), (b"kept", 41, 2), (b"\x00\xff" * 300, 42, 5), (b"last", 43, 5)] == journal[:]
+    assert (5, "ns3", 42) == (
+        journal.getCurrentTerm(),
+        journal.getVotedForNodeId(),
+        journal.getRaftCommitIndex(),
+    )
+    journal.close()
+
+
+WRITER = """
+import sys
+from pathlib import Path
+from raft.storage.journal import WalJournal
+journal = WalJournal(Path(sys.argv[1]) / "journal", "c1", "ns1")
+index = journal[-1][1] if len(journal) else 0
+while True:
+    for _ in range(20):
+        index += 1
+        journal.add(b"%d" % index, index, 1)
+    journal.sync()
+    print(index, flush=True)
+    if len(journal) > 400:
+        journal.deleteEntriesTo(300)
+"""
+
+
+def test_killed_process_loses_no_synced_entry(tmp_path: Path) -> None:
+    rng = random.Random(1)
+    for _ in range(5):
+        command = [sys.executable, "-c", WRITER, str(tmp_path)]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=ROOT) as process:
+            assert process.stdout is not None
+            confirmed = [process.stdout.readline() for _ in range(rng.randrange(20, 120))]
+            process.send_signal(signal.SIGKILL)
+            confirmed += process.stdout.readlines()
+        last = int([line for line in confirmed if line.endswith("\n")][-1])
+        entries = read_journal(tmp_path)[0]
+        assert last <= entries[-1][1]
+        assert all(entry == (b"%d" % entry[1], entry[1], 1) for entry in entries)
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Any:
+    folder = tmp_path / "small"
+    folder.mkdir()
+    mounted = subprocess.run(
+        ["mount", "-t", "tmpfs", "-o", "size=256k", "tmpfs", folder], capture_output=True, check=False
+    )
+    if mounted.returncode:
+        pytest.skip("a small file system cannot be mounted here; the injected disk covers the rule")
+    yield folder
+    subprocess.run(["umount", folder], check=True)
+
+
+@pytest.mark.live
+def test_full_disk_keeps_synced_entries(small_disk: Path) -> None:
+    journal = open_journal(small_disk)
+    confirmed = 0
+
+    def fill() -> None:
+        nonlocal confirmed
+        for index in range(1, 10_000):
+            journal.add(b"x" * 1000, index, 1)
+            journal.sync()
+            confirmed = index
+
+    with pytest.raises(RaftError, match="No space left on device") as caught:
+        fill()
+    assert 70 == caught.value.exit_code
+    assert confirmed > 100
+    journal.close()
+    assert confirmed <= len(read_journal(small_disk)[0])

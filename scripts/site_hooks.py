@@ -31,7 +31,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     for name, site_name in ROOT_PAGES.items():
         text = (ROOT / name).read_text().replace("](docs/", "](")
         files.append(File.generated(config, site_name, content=text))
-    icon = ROOT / "node" / "api" / "dashboard" / "static" / "icon.svg"
+    icon = ROOT / "node" / "dashboard" / "static" / "icon.svg"
     files.append(File.generated(config, "icon.svg", abs_src_path=str(icon)))
     return files
 

@@ -10,14 +10,13 @@ and their clients get through over TCP.
 """
 
 import mmap
-from dataclasses import dataclass
 from enum import Enum
+from typing import NamedTuple
 
 from node.util.addresses import Network, prefix_of, read_plain
 
 
-@dataclass(frozen=True, slots=True)
-class LimiterSettings:
+class LimiterSettings(NamedTuple):
     """Rates over UDP; clients with a valid cookie and on TCP are never limited."""
 
     responses_per_s: int

@@ -9,7 +9,6 @@ import sqlite3
 import threading
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.stats import database
@@ -35,16 +34,16 @@ class StoreError(Exception):
     """The figures since the previous flush are lost, or with a damaged file all. The message is for operators."""
 
 
-@dataclass(slots=True)
 class _Batch:
     """What has arrived since the previous flush."""
 
-    tables: Tables = field(default_factory=lambda: defaultdict(TopKeys))
-    counts: Counter[tuple[str, str]] = field(default_factory=Counter)
-    recent: deque[Sample] = field(default_factory=lambda: deque(maxlen=RECENT_MAX))
-    sample_count: int = 0
-    bits: dict[int, int] = field(default_factory=dict)
-    """The bits of queried names as one number, by day."""
+    def __init__(self) -> None:
+        self.tables: Tables = defaultdict(TopKeys)
+        self.counts: Counter[tuple[str, str]] = Counter()
+        self.recent: deque[Sample] = deque(maxlen=RECENT_MAX)
+        self.sample_count = 0
+        self.bits: dict[int, int] = {}
+        """The bits of queried names as one number, by day."""
 
 
 class Store:

@@ -1,7 +1,6 @@
 """The most frequent keys of a stream, in bounded memory (lossy counting; Manku and Motwani, VLDB 2002)."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 
 KEYS_MAX = 1_000
 KEYS_MIN = 10
@@ -10,15 +9,19 @@ CHARACTERS_PER_KEY = 64
 """Average length for which a table has space. An escaped name can have 1,000 characters."""
 
 
-@dataclass(slots=True)
 class TopKeys:
     """Counts by key. A count is exact if its key was never dropped, and too low otherwise."""
 
-    counts: dict[str, int] = field(default_factory=dict)
-    credits: dict[str, int] = field(default_factory=dict)
-    """How often a key may have occurred before it entered the table; only where that is not 0."""
-    floor: int = 0
-    """How often a key that is not in the table may have occurred."""
+    __slots__ = ("counts", "credits", "floor")
+
+    def __init__(
+        self, counts: dict[str, int] | None = None, key_credits: dict[str, int] | None = None, floor: int = 0
+    ) -> None:
+        self.counts = counts or {}
+        self.credits = key_credits or {}
+        """How often a key may have occurred before it entered the table; only where that is not 0."""
+        self.floor = floor
+        """How often a key that is not in the table may have occurred."""
 
     def add(self, key: str, count: int) -> None:
         if key in self.counts:

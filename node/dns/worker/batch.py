@@ -9,7 +9,7 @@ import mmap
 import socket
 import struct
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from node.dns.worker.backlog import NO_TICKET, Backlog, datagram_flow
 from node.dns.worker.native import BATCH, PACKET_BYTES_MAX, BatchHeader, NativeReader
@@ -24,8 +24,7 @@ _PKTINFO_BYTES = {socket.AF_INET: socket.CMSG_SPACE(12), socket.AF_INET6: socket
 _CMSG = struct.Struct("=Qii")
 
 
-@dataclass(frozen=True, slots=True)
-class Sender:
+class Sender(NamedTuple):
     """Address of a client and the ancillary data for the response."""
 
     name: bytes
@@ -111,7 +110,7 @@ class SocketBatch:
         for number in range(count):
             packet, sender = self._packet(number), self._sender(number, NO_TICKET)
             ticket = self.backlog.admit(datagram_flow(packet, sender.packed_address, lambda _: 0))
-            self._forward(self.number, packet, replace(sender, ticket=ticket))
+            self._forward(self.number, packet, sender._replace(ticket=ticket))
         return max(count, 0)
 
     def _packet(self, number: int) -> bytes:

@@ -4,22 +4,20 @@ Workers import this module, so it imports only a few small ones.
 """
 
 import ipaddress
-from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from node.dns.cookie import RollingSecrets
 from node.dns.rate_limit import LimiterSettings
 from node.util.addresses import Network
 
 
-@dataclass(frozen=True, slots=True)
-class Policy:
+class Policy(NamedTuple):
     """Rate limit, cookies and forwarding."""
 
     limiter: LimiterSettings | None = None
-    cookie_secrets: tuple[bytes, ...] = field(default=(), repr=False)
+    cookie_secrets: tuple[bytes, ...] = ()
     """Fixed secrets, of which the first makes cookies. They are used if there is no ``cookie_master``."""
-    cookie_master: bytes | None = field(default=None, repr=False)
+    cookie_master: bytes | None = None
     """Master secret of ``RollingSecrets``, which replace ``cookie_secrets``."""
     require_cookies: bool = False
     forward_for: tuple[Network, ...] = ()
@@ -27,6 +25,11 @@ class Policy:
     client_subnet: bool = False
     nsid: str = ""
     """The server identifier (RFC 5001); without one, the main process answers queries for it."""
+
+    def __repr__(self) -> str:
+        """Leave out the secrets."""
+        shown = {name: value for name, value in self._asdict().items() if not name.startswith("cookie_")}
+        return f"Policy({shown})"
 
     def secrets_at(self, now_s: int, rolling: RollingSecrets | None) -> tuple[bytes, ...]:
         """Return the cookie secrets at a time; ``rolling`` comes from ``roll``."""
@@ -41,7 +44,7 @@ def to_row(policy: Policy) -> dict[str, Any]:
     """Return a policy in a form that JSON can encode."""
     limiter = policy.limiter
     return {
-        "limiter": None if limiter is None else asdict(limiter) | {"exempt": list(map(str, limiter.exempt))},
+        "limiter": None if limiter is None else limiter._asdict() | {"exempt": list(map(str, limiter.exempt))},
         "cookie_secrets": [secret.hex() for secret in policy.cookie_secrets],
         "cookie_master": None if policy.cookie_master is None else policy.cookie_master.hex(),
         "client_subnet": policy.client_subnet,

@@ -3,7 +3,7 @@
 import errno
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
+from typing import NamedTuple
 
 MACHINES = {"x86_64": 0xC000_003E, "aarch64": 0xC000_00B7}
 """The supported machines, with their AUDIT_ARCH."""
@@ -82,8 +82,7 @@ _UNKNOWN = 0x0005_0000 | errno.ENOSYS
 _Instruction = tuple[int, int, int, int]
 
 
-@dataclass(frozen=True, slots=True)
-class SyscallRule:
+class SyscallRule(NamedTuple):
     """Permits a system call; with ``values``, only if these bits of one 32-bit argument have one of them."""
 
     name: str

@@ -14,6 +14,7 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.leader_contact import LeaderContact
 from node.cluster.startup import waits_for
+from node.util.timers import next_period
 from raft.status import RaftStatus
 
 logger = structlog.get_logger()
@@ -120,7 +121,7 @@ class Freshness:
         """Save the last contact regularly, until cancelled."""
         saved_s = float("-inf")
         while True:
-            await asyncio.sleep(SAVE_INTERVAL_S_MIN)
+            await next_period(SAVE_INTERVAL_S_MIN)
             limit_s = self._limit_s()
             interval_s = SAVE_INTERVAL_S_MAX
             if limit_s is not None:

@@ -13,6 +13,7 @@ from node.state.state import State
 from node.util.faults import Fault, faults
 from node.util.files import replace_file
 from node.util.tasks import start_task
+from node.util.timers import next_period
 
 OBSERVE_S = 1.0
 SAVE_S = 300.0
@@ -58,7 +59,7 @@ class HistoryRecorder:
             if time.monotonic() >= saved_s + SAVE_S:
                 await asyncio.wrap_future(self._thread.submit(self._save))
                 saved_s = time.monotonic()
-            await asyncio.sleep(OBSERVE_S)
+            await next_period(OBSERVE_S)
 
     def _load(self) -> None:
         for path, tracks in self._files.items():

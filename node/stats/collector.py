@@ -82,7 +82,7 @@ def read_sample(record: bytes, classes: dict[int, str], now_s: float) -> Sample 
 def take_samples(memory: CaptureMemory, classes: dict[int, str], now_s: float) -> list[Sample]:
     """Remove the waiting samples from the rings, and return them."""
     samples: list[Sample] = []
-    for line in memory.lines:
+    for line in memory.list_active_lines():
         records, position = line.samples.peek(_SAMPLE_BYTES_MAX)
         line.samples.release(position)
         samples += filter(None, (read_sample(record, classes, now_s) for record in records))
@@ -92,7 +92,7 @@ def take_samples(memory: CaptureMemory, classes: dict[int, str], now_s: float) -
 def take_counts(memory: CaptureMemory) -> Counts:
     """Return the responses since the last call, also that of an earlier collector."""
     counts: Counter[tuple[str, str]] = Counter()
-    for line in memory.lines:
+    for line in memory.list_active_lines():
         for wire, rcode, count in line.take_counts():
             zone = _name_text(wire) if len(counts) < _ZONES_PER_ROUND_MAX else None
             counts[zone or NO_ZONE, rcode] += count

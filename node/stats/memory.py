@@ -208,4 +208,14 @@ class CaptureMemory:
 
     def dnstap_dropped(self) -> int:
         """Return the number of queries that are missing in dnstap because a ring was full."""
-        return sum(line.dnstap.dropped for line in self.lines)
+        return sum(self._column(_LINE_DNSTAP + _DROPPED))
+
+    def list_active_lines(self) -> list[CaptureLine]:
+        """Return the lines with samples or counts that the collector has not taken. Most lines have no process."""
+        places = (LINE_ANSWERS, _LINE_ANSWERS_SEEN, _LINE_SAMPLES + _HEAD, _LINE_SAMPLES + _TAIL)
+        rows = zip(self.lines, *map(self._column, places), strict=True)
+        return [line for line, answers, seen, head, tail in rows if answers != seen or head != tail]
+
+    def _column(self, place: int) -> memoryview:
+        """Return one word of each line."""
+        return self.words[_FIRST_LINE_WORD + place :: _LINE_WORDS][: len(self.lines)]

@@ -2,8 +2,10 @@
 
 import contextlib
 import gc
+import importlib
 import os
 import sys
+import warnings
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -137,11 +139,23 @@ def _prepare_process() -> None:
     with contextlib.suppress(AttributeError):
         for parameter in (_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD):
             ctypes.CDLL(None).mallopt(parameter, _KEPT_BYTES_MAX)
-    if "rich" not in sys.modules:  # structlog would load it for a kind of tracebacks that we do not use
-        sys.modules["rich"] = None  # type: ignore[assignment]
-        import structlog  # noqa: F401
+    # structlog would load these for a kind of tracebacks, and for contexts of greenlets; we use neither.
+    _import_without("structlog", ("rich", "greenlet"))
+    # requests would load these to guess the encoding of a text that does not name it. It then assumes UTF-8.
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "Unable to find acceptable character detection")
+        _import_without("requests", ("chardet", "charset_normalizer"))
 
-        del sys.modules["rich"]
+
+def _import_without(library: str, optional_modules: tuple[str, ...]) -> None:
+    """Import a library as if its optional modules were not installed. Others can import them later."""
+    hidden = [name for name in optional_modules if name not in sys.modules]
+    sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]  # None makes an import fail
+    try:
+        importlib.import_module(library)
+    finally:
+        for name in hidden:
+            del sys.modules[name]
 
 
 def _announce(lines: Iterable[str]) -> None:

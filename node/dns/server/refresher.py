@@ -43,6 +43,7 @@ from node.state.model.secondary_types import (
 from node.state.state import Refused, State
 from node.util.addresses import host_of
 from node.util.text import one_line
+from node.util.timers import next_period
 from node.util.times import is_in_future
 from node.zone.catalog import new_owner, read_members
 from node.zone.name import Name, plain
@@ -146,7 +147,7 @@ class Refresher:
 
     async def _keep_timers(self) -> None:
         while True:
-            await asyncio.sleep(_RETRY_S)
+            await next_period(_RETRY_S)
             if not self._is_leader():
                 self._overdue_since_s.clear()
                 self._confirmed.clear()

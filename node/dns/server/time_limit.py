@@ -59,10 +59,12 @@ class TimeLimit:
                 return _refuse(packet, zone, view)
         began_s, processor_s = self._clock_s(), time.thread_time()
         outcome = respond()
-        is_expensive = time.thread_time() - processor_s > EXPENSIVE_S
+        elapsed_s = self._clock_s() - began_s
+        # The elapsed time comes first: only that clock needs no system call.
+        is_expensive = elapsed_s > EXPENSIVE_S and time.thread_time() - processor_s > EXPENSIVE_S
         if is_expensive and (zone := zone or _find_zone(packet, view)):
             # Others wait for the elapsed time. On a busy machine the whole process may get less than the share.
-            self._charge(zone, self._clock_s() - began_s)
+            self._charge(zone, elapsed_s)
         return outcome
 
     def _charge(self, zone: Name, spent_s: float) -> None:

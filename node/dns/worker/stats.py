@@ -77,8 +77,10 @@ class Stats:
         return self.words[number * LINE_WORDS : (number + 1) * LINE_WORDS]
 
     def sums(self) -> list[int]:
-        words = self.words.tolist()
-        return [sum(words[place::LINE_WORDS]) for place in range(LINE_WORDS)]
+        empty = bytes(8 * LINE_WORDS)  # most lines have no worker
+        lines = map(self.line, range(len(self.words) // LINE_WORDS))
+        used = [line.tolist() for line in lines if line.tobytes() != empty]
+        return list(map(sum, zip([0] * LINE_WORDS, *used, strict=True)))
 
     def total(self, place: int) -> int:
         """Return one of the ``sums``."""

@@ -3,8 +3,13 @@
 import subprocess
 import sys
 
+import pytest
+
 _IDLE_NODE = """
 import asyncio, signal, sys
+from node.cli.commands.run import _prepare_process
+
+_prepare_process()
 from node.api.peers import Peers
 from node.daemon.run import run_dev
 from node.daemon.settings import DevSettings
@@ -22,10 +27,13 @@ def loaded_modules(script: str) -> set[str]:
 
 def test_imports_of_idle_node() -> None:
     unused = {"aiosmtplib", "apprise", "authlib", "jinja2", "maxminddb", "prometheus_client"}
+    unused |= {"charset_normalizer", "rich"}
     unused |= {"dns.dnssec", "dns.message", "dns.query", "dns.resolver", "dns.zone"}
     assert set() == unused & loaded_modules(_IDLE_NODE)
 
 
-def test_imports_of_udp_worker() -> None:
-    unused = {"asyncio", "logging", "ssl", "subprocess"}
-    assert set() == unused & loaded_modules("import node.dns.worker.udp_worker")
+@pytest.mark.parametrize("module", ["node.dns.worker.udp_worker", "node.stats.collector"])
+def test_imports_of_small_processes(module: str) -> None:
+    """``dataclasses`` alone takes more than 1 MB in each of them."""
+    unused = {"asyncio", "dataclasses", "logging", "ssl", "subprocess"}
+    assert set() == unused & loaded_modules(f"import {module}")

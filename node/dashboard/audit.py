@@ -13,22 +13,21 @@ from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
 from node.api.v1.audit import (
-    AuditVerification,
     audit_page,
     plan_entry_undo,
     propose_undo,
     read_entry_filter,
-    verify_hashes,
 )
 from node.api.v1.bulk import change_row, plan_row
 from node.dashboard.layout import form, page, redirect_with_message, render_page
 from node.dashboard.login import OWN_PAGE
-from node.dashboard.sentences import CHANGES_BYTES_MAX, describe_entry
+from node.dashboard.sentences import event_summaries
 from node.responses.field_types import Row
 from node.responses.times import format_time
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry, AuditLog, State
+from node.state.texts.sentences import CHANGES_BYTES_MAX, describe_request
 from node.state.zone_view import find_readable_entry, readable_audit
 from node.util.cancellation import raise_if_cancelled
 
@@ -55,7 +54,7 @@ def _read_filters(request: Request) -> tuple[dict[str, str], dict[str, str]]:
     return values, values | times | {"limit": str(ENTRIES_SHOWN)}
 
 
-def _audit_page(context: ApiContext, request: Request, verified: AuditVerification | None = None) -> Response:
+def _audit_page(context: ApiContext, request: Request) -> Response:
     values, query = _read_filters(request)
     log = readable_audit(context.state())
     after = read_count(request, "after", log.next)
@@ -65,8 +64,8 @@ def _audit_page(context: ApiContext, request: Request, verified: AuditVerificati
     except Problem as problem:  # such as half a name, while somebody types it
         error = problem.detail
     return render_page(
-        "audit.html.j2", context, request, part="activity", tab="audit", command=f"qdns event {'verify' if verified else 'audit'}",
-        entries=entries, values=values, older=older, verified=verified, error=error,
+        "audit.html.j2", context, request, part="activity", tab="audit", command="qdns event audit",
+        entries=entries, values=values, older=older, error=error,
     )  # fmt: skip
 
 
@@ -90,20 +89,14 @@ def _entry_row(entry: AuditEntry, *, can_undo: bool) -> Row:
     return {
         "index": entry.index,
         "at": format_time(entry.at_ms),
-        "text": describe_entry(entry),
+        "text": describe_request(entry),
         "actor": entry.actor,
         "reason": entry.reason,
         "changes": [change_row(difference) for difference in differences[:LINES_SHOWN]],
         "more": max(0, len(differences) - LINES_SHOWN),
-        "summaries": [f"{subject.removesuffix('.')}: {text}" for _, subject, text in entry.events if text],
+        "summaries": event_summaries(entry),
         "can_undo": can_undo,
     }
-
-
-@page("/audit/verify")
-def get_verification(context: ApiContext, request: Request) -> Compute:
-    """Verify the hashes of the audit log."""
-    return Compute(lambda: _audit_page(context, request, verify_hashes(context.state().audit, "")))
 
 
 @page("/audit/export")
@@ -136,7 +129,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
     entry = find_readable_entry(state, int(index))
     return render_page(
         "records_plan.html.j2", context, request, part="activity", command=f"qdns undo {index}",
-        title="Undo a change", about=describe_entry(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
+        title="Undo a change", about=describe_request(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
         kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
         sent={"plan": row.plan}, submit_label="Undo this change",
@@ -150,7 +143,7 @@ def post_undo(context: ApiContext, request: Request) -> Reply:
     is_partial = any(change.change == "left" for change in plan_row(plan, state.index).changes)
     if "plan" not in request.form and (is_partial or not plan.steps):
         return RedirectResponse(request.path, 303)
-    reply = propose_undo(plan, state, request.form.get("plan", ""))
+    reply = propose_undo(request, plan, state, request.form.get("plan", ""))
     if not isinstance(reply, Proposal):
         return reply
     path = request.form.get("next", "")

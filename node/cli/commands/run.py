@@ -139,8 +139,7 @@ def _prepare_process() -> None:
     with contextlib.suppress(AttributeError):
         for parameter in (_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD):
             ctypes.CDLL(None).mallopt(parameter, _KEPT_BYTES_MAX)
-    # structlog would load these for a kind of tracebacks, and for contexts of greenlets; we use neither.
-    _import_without("structlog", ("rich", "greenlet"))
+    _import_without("structlog", ("rich",))  # it is for a kind of tracebacks that we do not use
     # requests would load these to guess the encoding of a text that does not name it. It then assumes UTF-8.
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "Unable to find acceptable character detection")

@@ -9,21 +9,27 @@ from node.cluster import proposal_batch
 from node.cluster.proposal_batch import ProposalBatch
 
 
-async def test_batch_ends_when_a_turn_brings_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_ends_when_a_turn_brings_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposal_batch, "GATHER_S_MAX", 600.0)
     batch, submitted = ProposalBatch(), list[int]()
-    for first in (0, 5):
-        for number in range(first, first + 5):
+
+    async def propose_one_in_each_turn(numbers: range) -> None:
+        for number in numbers:
             batch.add(partial(submitted.append, number))
             await asyncio.sleep(0)
-        assert first == len(submitted)
+        assert numbers.start == len(submitted)
         await asyncio.sleep(0)
-        assert list(range(first + 5)) == submitted
+        assert list(range(numbers.stop)) == submitted
+
+    asyncio.run(propose_one_in_each_turn(range(5)))
+    asyncio.run(propose_one_in_each_turn(range(5, 10)))
 
 
-async def test_steady_proposals_do_not_wait_for_ever() -> None:
-    batch, submitted = ProposalBatch(), asyncio.Event()
-    async with asyncio.timeout(30):
+def test_steady_proposals_do_not_wait_for_ever() -> None:
+    async def propose_until_submitted() -> None:
+        batch, submitted = ProposalBatch(), asyncio.Event()
         while not submitted.is_set():
             batch.add(submitted.set)
             await asyncio.sleep(0)
+
+    asyncio.run(asyncio.wait_for(propose_until_submitted(), 30))

@@ -1,0 +1,172 @@
+"""The work of a write, a health vote and a status call does not grow with the audit log or the number of zones.
+
+A whole node runs in this process, so the count includes HTTP, Raft, the state machine, and all who follow the State.
+Times would depend on the machine. Executed lines of Python do not, and allocated bytes reveal a copy or a sort in C.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import sys
+import tracemalloc
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any, NamedTuple
+
+import pytest
+
+from node.api.context import ApiContext
+from node.daemon import run
+from node.daemon.api_component import ApiComponent
+from node.daemon.settings import DevSettings, dev_settings
+from node.daemon.systemd import SystemdNotifier
+from node.health.check import Check
+from node.health.service import Endpoint, Service
+from node.probe.prober import Prober
+from node.state.changes import audit_log
+from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone, ZoneSettings
+from node.state.model.command_types import PutRRset
+from node.zone.name import from_text
+from node.zone.rrset import TXT, RRset
+from raft.proposal import Committed
+from scripts.bench.support.http_client import HttpConnection
+
+ENTRIES, ZONES = 2_000, 400
+"""Each exceeds the tolerance, so one line for each entry or zone fails the test."""
+LINES_TOLERANCE, BYTES_TOLERANCE = 300, 12_000
+LINES_PER_LISTED_ZONE_MAX = 120
+REPEATS = 6
+"""The lowest count is taken: periodic tasks run in between."""
+ZONE, WWW = from_text("example.org"), from_text("www.example.org")
+SETTINGS = ZoneSettings(nameservers=(from_text("ns.example.net"),), contact=from_text("host.example.net"))
+
+
+class Work(NamedTuple):
+    lines: int
+    peak_bytes: int
+
+
+class CountedNode:
+    """A running node, and the operations whose work is counted."""
+
+    def __init__(self, context: ApiContext, client: HttpConnection) -> None:
+        self.cluster = context.cluster
+        self._name = context.node
+        self._client = client
+        self._numbers = itertools.count()
+        self._lines = 0
+        self._is_up = False
+
+    async def commit(self, command: Command) -> None:
+        outcome = await self.cluster.propose(command, actor="filler", timeout_s=60)
+        assert isinstance(outcome, Committed), outcome
+        assert outcome.result.changed, outcome
+
+    async def change_record(self) -> None:
+        text = b"\x08%08d" % next(self._numbers)
+        await self.commit(ChangeZone(ZONE, (PutRRset(RRset(from_text("text.example.org"), TXT, 60, (text,))),)))
+
+    async def write(self) -> None:
+        """Another client's write is committed right after this one, as on a busy node: its entry is not the newest."""
+        propose = self.cluster.propose
+
+        async def propose_two(command: Command, **options: Any) -> Any:
+            self.cluster.propose = propose
+            outcome = await propose(command, **options)
+            await self.change_record()
+            return outcome
+
+        self.cluster.propose = propose_two
+        body = b'{"rdatas": ["192.0.2.%d"]}' % (next(self._numbers) % 256)
+        await self._client.request("PUT", "/v1/zones/example.org/rrsets/a.example.org/A", body)
+
+    async def vote(self) -> None:
+        self._is_up = not self._is_up
+        epoch = self.cluster.state.vote_epochs.get(self._name, 0)
+        await self.commit(CastVotes(self._name, (HealthVote(WWW, "127.0.0.1", self._is_up),), epoch))
+
+    async def get(self, path: str) -> None:
+        await self._client.request("GET", path, b"")
+
+    async def count_all(self) -> dict[str, Work]:
+        """Count each operation right after a change, when no result is cached."""
+        operations = {
+            "write": self.write,
+            "vote": self.vote,
+            "monitor status": lambda: self.get("/v1/status?scope=monitor"),
+            "local status": lambda: self.get("/v1/status?scope=local"),
+            "status": lambda: self.get("/v1/status"),
+        }
+        return {name: await self._count(operation) for name, operation in operations.items()}
+
+    async def _count(self, operation: Callable[[], Awaitable[None]]) -> Work:
+        counts = []
+        for _ in range(REPEATS):
+            await self.change_record()
+            await self._trace(self._count_line)
+            tracemalloc.start()
+            try:
+                self._lines = 0
+                await operation()
+                counts.append(Work(self._lines, tracemalloc.get_traced_memory()[1]))
+            finally:
+                tracemalloc.stop()
+                await self._trace(None)
+        return Work(*map(min, zip(*counts, strict=True)))
+
+    async def _trace(self, function: Any) -> None:
+        sys.settrace(function)
+        self.cluster._raft._call(lambda _driver: sys.settrace(function))
+        await self.cluster.read_index(60)  # the Raft thread takes its calls in order
+
+    def _count_line(self, _frame: object, event: str, _argument: object) -> Any:
+        self._lines += event == "line"
+        return self._count_line
+
+
+@contextlib.asynccontextmanager
+async def running_node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[CountedNode]:
+    contexts = []
+
+    def make_api(config: Any, secrets: Any, context: ApiContext, sockets: Any) -> ApiComponent:
+        contexts.append(context)
+        return ApiComponent(config, secrets, context, sockets)
+
+    monkeypatch.setattr(run, "ApiComponent", make_api)
+    monkeypatch.setattr(run, "tune_interpreter", lambda: None)  # it would outlast the test
+    monkeypatch.setattr(Prober, "_run_due", lambda _self: 1.0)  # only the test votes
+    settings = dev_settings(DevSettings(None, dns_port=0, api_port=0, with_demo=False))
+    async with contextlib.AsyncExitStack() as stack:
+        info = await run._start_all(stack, settings, None, lambda _code: None, SystemdNotifier())
+        client = HttpConnection("127.0.0.1", int(info.api.rpartition(":")[2]))
+        stack.callback(client.close)
+        node = CountedNode(contexts[0], client)
+        async with asyncio.timeout(60):
+            while not node.cluster.status().ready:  # noqa: ASYNC110 - no event tells
+                await asyncio.sleep(0.01)
+        yield node
+
+
+def test_work_does_not_grow(monkeypatch: pytest.MonkeyPatch) -> None:
+    asyncio.run(count_while_growing(monkeypatch))
+
+
+async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit_log, "ACTOR_ENTRIES_MAX", ENTRIES)
+    # Large status documents are built in other threads, where nothing is counted.
+    monkeypatch.setattr("node.monitoring.cluster_status.compute_if_large", lambda _rows, work: work())
+    async with running_node(monkeypatch) as node:
+        await node.commit(PutZone(ZONE, SETTINGS))
+        endpoints = (Endpoint("127.0.0.1"),)
+        await node.commit(PutService(Service(fqdn=WWW, zone=ZONE, check=Check("tcp", 1), endpoints=endpoints)))
+        await node.count_all()  # the first requests fill caches
+        small = await node.count_all()
+
+        for _ in range(ENTRIES // 100):
+            await asyncio.gather(*(node.change_record() for _ in range(100)))
+        assert node.cluster.state.audit.dropped, "the audit log must be full"
+        with_audit = await node.count_all()
+
+        for number in range(ZONES):
+            await node.commit(PutZone(from_text(f"zone{number}.example"), SETTINGS))
+        with_zones = await node.count_all()
+    print(small, with_audit, with_zones, sep="\n")

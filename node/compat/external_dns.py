@@ -22,12 +22,12 @@ from node.api.http.routes import Route
 from node.compat.powerdns.contents import record_content
 from node.compat.powerdns.handlers import no_content
 from node.compat.powerdns.rows import Row
-from node.state.apply.aliases import alias_service
+from node.state.apply.aliases import read_alias
 from node.state.apply.signing import find_own_rrset, own_rrset, own_rrsets
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
 from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
 from node.state.model.token_scopes import Need, allows
-from node.state.state import Refused, State, is_read_only, is_service
+from node.state.state import Refused, State, is_read_only
 from node.state.zone_defaults import default_ttl
 from node.util.cancellation import until_cancelled
 from node.zone.name import ROOT, Name, plain
@@ -72,7 +72,7 @@ class WebhookChanges(Body, rename="camel"):
     delete: list[WebhookRRset] | None = None
 
 
-def _route(method: str, path: str) -> Route:
+def _route(method: str, path: str, *, accepts_zone_scopes: bool = False) -> Route:
     bytes_max = ENTRY_BYTES_MAX if method == "POST" else None
     return Route(
         method,
@@ -81,6 +81,7 @@ def _route(method: str, path: str) -> Route:
         documented=False,
         body_bytes_max=bytes_max,
         render_problem=_render_problem,
+        accepts_zone_scopes=accepts_zone_scopes,
     )
 
 
@@ -92,13 +93,13 @@ def _render_problem(problem: Problem, _state: State) -> Response:
     return problem_response(problem)
 
 
-@_route("GET", "")
+@_route("GET", "", accepts_zone_scopes=True)
 def negotiate(_context: ApiContext, _request: Request) -> Response:
     """Return an empty domain filter: external-dns asks only at its start, and would miss new zones."""
     return Response(b"{}", media_type=MEDIA_TYPE)
 
 
-@_route("GET", "/records")
+@_route("GET", "/records", accepts_zone_scopes=True)
 def list_rrsets(context: ApiContext, request: Request) -> Reply:
     """List the RRsets that the client may change."""
     state = context.state()
@@ -114,7 +115,7 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     return compute_if_large(rrset_count, lambda: _list_response(encoded_rows()))
 
 
-@_route("POST", "/adjustendpoints")
+@_route("POST", "/adjustendpoints", accepts_zone_scopes=True)
 def adjust_rrsets(context: ApiContext, request: Request) -> Response:
     """Return the desired RRsets as they will be listed. Wrong ones stay as they are, so that a typo deletes nothing."""
     state, rows, problems = context.state(), [], []
@@ -138,7 +139,7 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
     return _list_response(rows)
 
 
-@_route("POST", "/records")
+@_route("POST", "/records", accepts_zone_scopes=True)
 def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
     """Apply all changes or none. Names outside of writable zones are ignored: ownership records of an apex can be there."""
     state, body = context.state(), read_model(WebhookChanges, request)
@@ -189,7 +190,7 @@ def _refuse(refused: Refused, _state: State) -> Problem:
 def _writable_zone(state: State, request: Request, name: Name, type_: int) -> Zone | None:
     """Return the zone of an RRset if the client may change it. Addresses of services follow their health checks."""
     zone = closest_zone(state, name)
-    is_managed = is_service(state, name) and type_ in (A, AAAA, CNAME, ALIAS)
+    is_managed = name in state.services and type_ in (A, AAAA, CNAME, ALIAS)
     if zone is None or type_ not in _TYPES or is_managed or is_read_only(state, zone):
         return None
     return zone if allows(request.identity.scopes, Need(_WRITE, zone.name, name, type_)) else None
@@ -207,7 +208,7 @@ def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
             raise Problem("invalid", "a CNAME must be the only record of its name")
     if type_ == ALIAS and len(set(rdatas)) > 1:
         raise Problem("invalid", "an ALIAS has only one target")
-    if type_ == ALIAS and alias_service(zone.name, make_rrset(name, type_, 0, rdatas)) is None:
+    if type_ == ALIAS and read_alias(zone.name, make_rrset(name, type_, 0, rdatas)) is None:
         raise Problem("invalid", "the target of an ALIAS must be a host name")
     present = find_own_rrset(state, zone, name, type_)
     if present is None:

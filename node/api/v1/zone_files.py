@@ -45,7 +45,6 @@ from node.state.state import (
     Accepted,
     Refused,
     State,
-    is_alias,
     is_served,
 )
 from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
@@ -81,6 +80,7 @@ _SERVICES_COMMENT = (
             "true: write the current addresses of an ALIAS and of automatic hints, and the ALIAS as a comment",
         ),
     ),
+    accepts_zone_scopes=True,
 )
 def get_file(context: ApiContext, request: Request) -> Download:
     """Show a zone as a zone file."""
@@ -116,11 +116,11 @@ def _flatten(state: State, zone: Zone, rrsets: Iterator[RRset]) -> Iterator[RRse
             yield served_rrset(rrset)
             continue
         yield msgspec.structs.replace(rrset, disabled=True)
-        if is_alias(state, rrset.name):
+        if rrset.name in state.aliases:
             yield from filter(None, (zone.get(rrset.name, type_) for type_ in (A, AAAA)))
 
 
-@Route("GET", "/v1/zones/{zone}/check", "read", returns=ZoneCheck)
+@Route("GET", "/v1/zones/{zone}/check", "read", returns=ZoneCheck, accepts_zone_scopes=True)
 def get_check(context: ApiContext, request: Request) -> Response | Compute:
     """Check a zone."""
     state = context.state()
@@ -153,7 +153,7 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
 
 def _iter_empty_aliases(state: State, zone: Zone) -> Iterator[Finding]:
     for name in sorted(zone.aliases):
-        if not is_alias(state, name):
+        if name not in state.aliases:
             yield Finding(
                 "warning", name, ALIAS, "has no effect in a secondary zone: let the primary send addresses"
             )
@@ -183,6 +183,7 @@ def require_any_scope(identity: Identity, apex: Name) -> None:
     ),
     before_body=require_zone_scope,
     body_bytes_max=FILE_BYTES_MAX,
+    accepts_zone_scopes=True,
 )
 async def put_file(context: ApiContext, request: Request) -> Response:
     """Replace a zone with a zone file.

@@ -26,7 +26,11 @@ from node.responses.zones import ZoneDetails, ZoneRow, ZoneWritten
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.state import Accepted, State
+from node.state.state import (
+    Accepted,
+    State,
+    has_publisher,
+)
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.lease import without_record
 from node.zone.name import BadName, Name, from_text, plain, relative_text
@@ -46,7 +50,14 @@ TEMPLATE_RECORDS_MAX = 300
 _TIMES = ("default_ttl", "negative_ttl", "refresh_s", "retry_s", "expire_s")
 
 
-@Route("GET", "/v1/zones", "read", returns=list[ZoneRow], query=(name_parameter("zones"),))
+@Route(
+    "GET",
+    "/v1/zones",
+    "read",
+    returns=list[ZoneRow],
+    query=(name_parameter("zones"),),
+    accepts_zone_scopes=True,
+)
 def list_zones(context: ApiContext, request: Request) -> Reply:
     """List the zones."""
     state = context.state()
@@ -61,7 +72,7 @@ def _page(state: State, request: Request) -> Response:
     return json_response(list_response(request, items, after), state.index)
 
 
-@Route("GET", "/v1/zones/{zone}", "read", returns=ZoneDetails)
+@Route("GET", "/v1/zones/{zone}", "read", returns=ZoneDetails, accepts_zone_scopes=True)
 def get_zone(context: ApiContext, request: Request) -> Response:
     """Show a zone."""
     state = context.state()
@@ -74,7 +85,7 @@ def get_zone(context: ApiContext, request: Request) -> Response:
     return live_object_response(row, settings_index(zone), state.index)
 
 
-@Route("PUT", "/v1/zones/{zone}", "records:write", ZoneBody, returns=ZoneWritten)
+@Route("PUT", "/v1/zones/{zone}", "records:write", ZoneBody, returns=ZoneWritten, accepts_zone_scopes=True)
 def put_zone(context: ApiContext, request: Request) -> Proposal:
     """Create a zone or change its settings."""
     apex = read_name(request.values["zone"])
@@ -152,7 +163,7 @@ def _iter_copied(state: State, template: Zone) -> Iterator[RRset]:
     leases = [key for key in state.leases if key.zone == template.name]
     for rrset in template.iter_rrsets():
         is_own = rrset.name == template.name and rrset.type in (SOA, NS)
-        is_managed = rrset.type in SERVICE_TYPES and rrset.name in state.services
+        is_managed = rrset.type in SERVICE_TYPES and has_publisher(state, rrset.name)
         kept: RRset | None = None if is_own or is_managed or rrset.type in SIGNING_TYPES else rrset
         for key in leases:
             if key.covers(template.name, rrset.name, rrset.type):
@@ -161,7 +172,7 @@ def _iter_copied(state: State, template: Zone) -> Iterator[RRset]:
             yield kept
 
 
-@Route("DELETE", "/v1/zones/{zone}", "records:write")
+@Route("DELETE", "/v1/zones/{zone}", "records:write", accepts_zone_scopes=True)
 def delete_zone(context: ApiContext, request: Request) -> Proposal:
     """Delete a zone with all its records."""
     apex = read_name(request.values["zone"])

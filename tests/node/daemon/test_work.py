@@ -1,4 +1,4 @@
-"""The work of a write, a health vote and a status call does not grow with the audit log or the number of zones.
+"""The work of a write, a health vote and a status call does not grow with the audit log or the zones.
 
 A whole node runs in this process, so the count includes HTTP, Raft, the state machine, and all who follow the State.
 Times would depend on the machine. Executed lines of Python do not, and allocated bytes reveal a copy or a sort in C.
@@ -23,18 +23,27 @@ from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.probe.prober import Prober
 from node.state.changes import audit_log
-from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone, ZoneSettings
+from node.state.model.command import (
+    CastVotes,
+    ChangeZone,
+    Command,
+    HealthVote,
+    PutService,
+    PutZone,
+    ZoneSettings,
+)
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import TXT, RRset
 from raft.proposal import Committed
 from scripts.bench.support.http_client import HttpConnection
 
-ENTRIES, ZONES = 2_000, 400
-"""Each exceeds the tolerance, so one line for each entry or zone fails the test."""
-LINES_TOLERANCE, BYTES_TOLERANCE = 300, 12_000
-LINES_PER_LISTED_ZONE_MAX = 120
-REPEATS = 6
+ENTRIES, ZONES = 4_000, 1_000
+LINES_TOLERANCE, BYTES_TOLERANCE = 900, 25_000
+"""One line for each zone or entry exceeds these, and so does a list of the entries."""
+LINES_PER_ZONE_MAX = {"local status": 40, "status": 160}
+"""These responses have a digest of all zones, and the second one also lists them. Nothing periodic asks for them."""
+REPEATS = 5
 """The lowest count is taken: periodic tasks run in between."""
 ZONE, WWW = from_text("example.org"), from_text("www.example.org")
 SETTINGS = ZoneSettings(nameservers=(from_text("ns.example.net"),), contact=from_text("host.example.net"))
@@ -146,11 +155,8 @@ async def running_node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Counted
         yield node
 
 
-def test_work_does_not_grow(monkeypatch: pytest.MonkeyPatch) -> None:
-    asyncio.run(count_while_growing(monkeypatch))
-
-
-async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Work]]:
+    """Return the work by operation: of a new node, then with a full audit log, then also with many zones."""
     monkeypatch.setattr(audit_log, "ACTOR_ENTRIES_MAX", ENTRIES)
     # Large status documents are built in other threads, where nothing is counted.
     monkeypatch.setattr("node.monitoring.cluster_status.compute_if_large", lambda _rows, work: work())
@@ -166,7 +172,17 @@ async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> None:
         assert node.cluster.state.audit.dropped, "the audit log must be full"
         with_audit = await node.count_all()
 
-        for number in range(ZONES):
-            await node.commit(PutZone(from_text(f"zone{number}.example"), SETTINGS))
-        with_zones = await node.count_all()
-    print(small, with_audit, with_zones, sep="\n")
+        for first in range(0, ZONES, 100):
+            names = (from_text(f"zone{number}.example") for number in range(first, first + 100))
+            await asyncio.gather(*(node.commit(PutZone(name, SETTINGS)) for name in names))
+        return [small, with_audit, await node.count_all()]
+
+
+def test_work_does_not_grow(monkeypatch: pytest.MonkeyPatch) -> None:
+    small, with_audit, with_zones = asyncio.run(count_while_growing(monkeypatch))
+    for name, work in small.items():
+        assert work.lines > LINES_TOLERANCE, f"{name} is not counted"
+        assert with_audit[name].lines <= work.lines + LINES_TOLERANCE, f"{name} reads the audit log"
+        assert with_audit[name].peak_bytes <= work.peak_bytes + BYTES_TOLERANCE, f"{name} copies the audit log"
+        lines_max = work.lines + LINES_TOLERANCE + ZONES * LINES_PER_ZONE_MAX.get(name, 0)
+        assert with_zones[name].lines <= lines_max, f"{name} visits the zones"

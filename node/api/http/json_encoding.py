@@ -10,6 +10,7 @@ from node.util.cancellation import raise_if_cancelled
 JSON = "application/json"
 PROBLEM = "application/problem+json"
 _ROWS_PER_PART = 100
+_OBJECT_TYPES = (dict, msgspec.Struct)
 
 
 def as_dict(row: msgspec.Struct | Mapping[str, Any]) -> Mapping[str, Any]:
@@ -24,10 +25,17 @@ def encode(value: object) -> bytes:
     return b"".join(_encoded(value)) + b"\n"
 
 
+def _may_be_long(member: object) -> bool:
+    return len(member) > _ROWS_PER_PART if isinstance(member, list) else isinstance(member, _OBJECT_TYPES)
+
+
 def _encoded(value: object) -> Iterator[bytes]:
     raise_if_cancelled()
-    members = as_dict(value) if isinstance(value, dict | msgspec.Struct) else {}
-    if any(isinstance(member, list) for member in members.values()):
+    members = as_dict(value) if isinstance(value, _OBJECT_TYPES) else {}
+    has_list = any(isinstance(member, list) for member in members.values())
+    if has_list and isinstance(value, msgspec.Struct) and not any(map(_may_be_long, members.values())):
+        yield msgspec.json.encode(members)
+    elif has_list:
         for number, (key, member) in enumerate(members.items()):
             yield b"%s%s:" % (b"," if number else b"{", msgspec.json.encode(str(key)))
             yield from _encoded(member)

@@ -63,7 +63,7 @@ class _PeerNode(Node):  # type: ignore[misc]  # the library has no types
 
     id = property(attrgetter("_name"))
     # Python calls what it finds under ``__hash__``. Here that is the method of the name, so the hash is that of a ``Node``.
-    __hash__ = property(attrgetter("_name.__hash__"))  # type: ignore[assignment]
+    __hash__ = property(attrgetter("_name.__hash__"))
 
     def __init__(self, name: str, address: str, role: Role) -> None:
         super().__init__(name, address=address, role=role)

@@ -10,7 +10,7 @@ import asyncio, signal, sys
 from node.cli.commands.run import _prepare_process
 
 _prepare_process()
-from node.api.peers import Peers
+from node.cluster.peers import Peers
 from node.daemon.run import run_dev
 from node.daemon.settings import DevSettings
 

@@ -7,27 +7,32 @@ follower, and both threads lose their caches. With 16 clients that send updates,
 import asyncio
 from collections.abc import Callable
 
-GATHER_S_MAX = 0.01
+GATHER_S_MAX = 0.025
 """A batch that is this old waits for no further turn of the event loop."""
+QUIET_TURNS = 3
+"""A batch ends after this many turns without a proposal. An update takes as many from its socket to its proposal."""
 
 
 class ProposalBatch:
-    """Gathers proposals while each turn of the event loop brings more. It uses no timer, so a single one hardly waits."""
+    """Gathers proposals while the turns of the event loop bring more. It uses no timer, so a single one hardly waits."""
 
     def __init__(self) -> None:
         self._submits: list[Callable[[], None]] = []
+        self._turns_left = 0
 
     def add(self, submit: Callable[[], None]) -> None:
         """Call ``submit`` in a later turn of the running event loop, in the order of these calls. It must not raise."""
         if not self._submits:
             loop = asyncio.get_running_loop()
-            loop.call_soon(self._submit_or_wait, 0, loop.time() + GATHER_S_MAX)
+            loop.call_soon(self._submit_or_wait, loop.time() + GATHER_S_MAX)
         self._submits.append(submit)
+        self._turns_left = QUIET_TURNS
 
-    def _submit_or_wait(self, count_before: int, until_s: float) -> None:
+    def _submit_or_wait(self, until_s: float) -> None:
         loop = asyncio.get_running_loop()
-        if len(self._submits) > count_before and loop.time() < until_s:
-            loop.call_soon(self._submit_or_wait, len(self._submits), until_s)
+        if self._turns_left and loop.time() < until_s:
+            self._turns_left -= 1
+            loop.call_soon(self._submit_or_wait, until_s)
             return
         submits, self._submits = self._submits, []
         for submit in submits:

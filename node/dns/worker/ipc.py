@@ -18,7 +18,7 @@ from zlib import crc32
 from node.dns.table import layout
 from node.dns.worker.batch import Sender
 
-FORMAT = 10
+FORMAT = 11
 """Version of these messages; increase it with every change.
 
 ``HELLO``, ``PING`` and ``STOP`` must stay as they are: the next version uses them to replace the workers of this one.
@@ -48,6 +48,8 @@ TABLE = b"T"
 POLICY = b"L"
 ANSWER = b"A"
 """The worker is to send this response to a QUESTION, unless it is empty, and to release the ticket."""
+RELEASE = b"F"
+"""The worker is to release these tickets. Their responses come later, or never."""
 STOP = b"S"
 PING = b"I"
 PING_AND_CLEAR = PING + b"C"
@@ -57,6 +59,7 @@ CERTIFICATE = b"K"
 
 TEXT_BYTES_MAX = 4000
 
+TICKET = struct.Struct("<I")
 _ENVELOPE = struct.Struct("<BBBI")
 """Number of the socket, sizes of the sender's address and of the ancillary data, and the ticket."""
 

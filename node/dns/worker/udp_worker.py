@@ -187,6 +187,9 @@ class UdpWorker:
                 bound = self._bound(number)
                 if packet and bound is not None and not send_one(bound, packet, sender):
                     self._line[stats.UNSENT] += 1
+            case ipc.RELEASE:
+                for (ticket,) in ipc.TICKET.iter_unpack(message[1:]):
+                    self._backlog.release(ticket)
             case ipc.SETUP:
                 self._set_up(fds, ipc.read_fields(message))
             case ipc.TABLE:

@@ -9,7 +9,7 @@ from node.cluster import proposal_batch
 from node.cluster.proposal_batch import ProposalBatch
 
 
-def test_batch_ends_when_a_turn_brings_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_ends_when_no_more_proposals_come(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposal_batch, "GATHER_S_MAX", 600.0)
     batch, submitted = ProposalBatch(), list[int]()
 
@@ -18,7 +18,8 @@ def test_batch_ends_when_a_turn_brings_nothing(monkeypatch: pytest.MonkeyPatch) 
             batch.add(partial(submitted.append, number))
             await asyncio.sleep(0)
         assert numbers.start == len(submitted)
-        await asyncio.sleep(0)
+        for _ in range(proposal_batch.QUIET_TURNS):
+            await asyncio.sleep(0)
         assert list(range(numbers.stop)) == submitted
 
     asyncio.run(propose_one_in_each_turn(range(5)))

@@ -159,7 +159,7 @@ async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> list[dict[str,
     """Return the work by operation: of a new node, then with a full audit log, then also with many zones."""
     monkeypatch.setattr(audit_log, "ACTOR_ENTRIES_MAX", ENTRIES)
     # Large status documents are built in other threads, where nothing is counted.
-    monkeypatch.setattr("node.monitoring.cluster_status.compute_if_large", lambda _rows, work: work())
+    monkeypatch.setattr("node.api.v1.status.compute_if_large", lambda _rows, work: work())
     async with running_node(monkeypatch) as node:
         await node.commit(PutZone(ZONE, SETTINGS))
         endpoints = (Endpoint("127.0.0.1"),)

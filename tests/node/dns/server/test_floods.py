@@ -169,6 +169,22 @@ def test_worker_without_the_compiled_reader_truncates(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.usefixtures("reader")
+def test_messages_without_an_immediate_response_free_their_places(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run() -> None:
+        node, dropped = Node(has_workers=True), list[bytes]()
+        monkeypatch.setattr(node.server, "answer_datagram", lambda packet, _address: dropped.append(packet))
+        async with running(node, tmp_path) as client:
+            for count in range(10, PLACES, 10):
+                for _ in range(10):
+                    client.send(FLOOD)
+                await until(lambda: len(dropped) + node.shed_count() == count)  # noqa: B023
+            assert 0 == node.shed_count()
+
+    asyncio.run(run())
+
+
 def test_pings_free_places_only_when_nothing_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Else each worker adds a whole backlog again and again, and the main process does nothing but read."""
     monkeypatch.setattr(supervisor, "_CLEARING_INTERVAL_S", math.inf, raising=False)

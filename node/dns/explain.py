@@ -12,14 +12,8 @@ from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
 from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import format_some, names_without_records
 from node.state.apply.leases import describe_lease
-from node.state.service_explanation import (
-    EndpointExplanation,
-    Explanation,
-    Line,
-    delivery_lines,
-    explain_publisher,
-    fallback_lines,
-)
+from node.state.explanation_types import EndpointExplanation, Explanation, Line
+from node.state.service_explanation import delivery_lines, explain_publisher, fallback_lines
 from node.state.state import (
     AliasState,
     Publisher,

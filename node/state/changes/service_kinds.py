@@ -7,9 +7,9 @@ set and undo them apart from its definition.
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.service import Maintenance, Override, Service, ServiceDefaults
 from node.state.apply.health_evaluation import describe_changes
-from node.state.apply.overrides import OVERRIDE_TEXTS
 from node.state.changes.plan_difference import PlanDifference, make_difference
 from node.state.kinds import BaseKind, Change
 from node.state.model.command import DeleteService, PutService, SetServiceDefaults, Step
@@ -56,8 +56,8 @@ class _ServiceKind(BaseKind[Service]):
         text = describe_changes(before, after)
         if text:
             yield make_difference(self.label, name, before, after, text)
-        old = {endpoint.address: endpoint for endpoint in before.endpoints}
-        new = {endpoint.address: endpoint for endpoint in after.endpoints}
+        old = {endpoint.key: endpoint for endpoint in before.endpoints}
+        new = {endpoint.key: endpoint for endpoint in after.endpoints}
         for address in dict.fromkeys((*old, *new)):
             was, now = old.get(address), new.get(address)
             if was != now:

@@ -1,0 +1,13 @@
+"""Lists, which the API returns in pages."""
+
+import msgspec
+
+from node.responses.field_types import Row
+
+
+class Page(msgspec.Struct):
+    """One page of a list."""
+
+    items: list[Row]
+    next: str | None = None
+    """The value of ``after`` for the next page; None on the last one."""

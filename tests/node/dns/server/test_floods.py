@@ -185,6 +185,7 @@ def test_messages_without_an_immediate_response_free_their_places(
     asyncio.run(run())
 
 
+@pytest.mark.usefixtures("reader")
 def test_pings_free_places_only_when_nothing_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Else each worker adds a whole backlog again and again, and the main process does nothing but read."""
     monkeypatch.setattr(supervisor, "_CLEARING_INTERVAL_S", math.inf, raising=False)

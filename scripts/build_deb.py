@@ -38,7 +38,7 @@ def build_package(wheel: Path, work: Path, python: str) -> Path:
     copy(stage)
     documents(stage)
     control(stage, python)
-    version = project()["version"]
+    version = debian_version(project()["version"])
     package = work / f"quorumdns_{version}_{architecture()}.deb"
     settle(stage)
     run("dpkg-deb", "--root-owner-group", "-Zzstd", "-z12", "--build", str(stage), str(package))
@@ -114,7 +114,7 @@ def control(stage: Path, python: str) -> None:
         file.stat().st_size for file in stage.rglob("*") if file.is_file() and not file.is_symlink()
     )
     values = {
-        "VERSION": project()["version"],
+        "VERSION": debian_version(project()["version"]),
         "ARCHITECTURE": architecture(),
         "SIZE": str(size_bytes // 1024),
         "PYTHON": f"python3 (>= {major}.{minor}), python3 (<< {major}.{minor + 1})",
@@ -151,6 +151,11 @@ def project() -> dict[str, str]:
 def architecture() -> str:
     """Return Debian's name for the architecture of this machine."""
     return run("dpkg", "--print-architecture").strip()
+
+
+def debian_version(version: str) -> str:
+    """Return ``1.0.0~rc1`` for ``1.0.0rc1``. Without the tilde, dpkg would take 1.0.0 for the older version."""
+    return re.sub(r"(?<=\d)(?=(a|b|rc)\d)", "~", version)
 
 
 def own_version(python: str) -> tuple[int, int]:

@@ -1,47 +1,48 @@
 """Record the journals, snapshots and a backup of this version in ``tests/releases``: ``python -m scripts.freeze_release``.
 
-All later versions must read and apply them alike; see "Releases" in CONTRIBUTING.md.
+All later versions must read and apply them alike; see "Files of releases" in CONTRIBUTING.md.
 """
 
 import argparse
 import json
 import lzma
+import re
 import shutil
+from collections.abc import Iterable
 
 from node.state import backup, snapshot
 from node.util.version import version
 from raft.formats import FORMAT
-from tests.node.state.examples import command_fields
 from tests.support.releases import histories
-from tests.support.releases.files import CLUSTER, NODE, RELEASES, History
-from tests.support.releases.rules import RULES_FILE, list_rules
+from tests.support.releases.files import (
+    CLUSTER,
+    NODE,
+    RELEASES,
+    Branch,
+    History,
+    apply_record,
+    describe,
+    iter_branch_states,
+)
+from tests.support.releases.histories import Recorder
+from tests.support.releases.limit_search import find_branches
+from tests.support.releases.schema import list_types
+from tests.support.repository import list_tags
 
 
-def write_rules() -> None:
-    RULES_FILE.write_text("".join(f"{line}\n" for line in list_rules()))
+def minor_version(full_version: str) -> str:
+    """Return ``1.0`` for ``1.0.2`` and ``1.0.0rc1``."""
+    return ".".join(full_version.split(".")[:2])
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--replace", action="store_true", help="record again; only before the version is released"
-    )
-    parser.add_argument(
-        "--rules", action="store_true", help="only write rules.txt, after a review of the changes"
-    )
-    arguments = parser.parse_args()
-    if arguments.rules and arguments.replace:
-        parser.error("--replace also writes rules.txt; give only one of the options")
-    if arguments.rules:
-        write_rules()
-        return
-    major, minor, *_ = version().split(".")
-    folder = RELEASES / f"{major}.{minor}"
-    if folder.exists() and not arguments.replace:
-        parser.error(
-            f"{folder} exists. If {folder.name} is released, raise the version in pyproject.toml; if not, add --replace"
-        )
+def find_release_tag(full_version: str, tags: Iterable[str]) -> str | None:
+    """Return a tag that forbids recording: that of the version itself, or of a release that shares its folder."""
+    pattern = rf"v({re.escape(full_version)}|{re.escape(minor_version(full_version))}\.\d+)"
+    return next((tag for tag in tags if re.fullmatch(pattern, tag)), None)
 
+
+def record_histories() -> tuple[dict[str, Recorder], bytes]:
+    """Return the histories by name, and a backup file."""
     examples, keys = histories.record_examples(), histories.record_keys()
     state = examples.snapshot_state
     header = backup.make_header(state, CLUSTER, NODE, version(), histories.START_MS)
@@ -59,18 +60,46 @@ def main() -> None:
     }
     for seed, (name, weights) in enumerate(histories.WEIGHTS.items(), 1):
         logs[name] = histories.record_generated(seed, weights)
+    return logs, backup_file
+
+
+def with_lines(branches: list[Branch], log: Recorder) -> list[Branch]:
+    """Add what the last entry of each branch does. The search ran rewritten code, so its results are not used."""
+    described = []
+    for branch, state in iter_branch_states(branches, log.states):
+        line = describe(branch.records[-1], apply_record(state, branch.records[-1]))
+        described.append(Branch(branch.index, branch.records, line))
+    return described
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument(
+        "--replace", action="store_true", help="record again; refused if the version has a git tag"
+    )
+    arguments = parser.parse_args()
+    folder, tags = RELEASES / minor_version(version()), list_tags()
+    if tags is None:
+        parser.error("only the git tags tell whether this version is released: run this in a git clone")
+    if tag := find_release_tag(version(), tags):
+        parser.error(f"{tag} is released, so {folder} must stay as it is: raise the version in pyproject.toml")
+    if folder.exists() and not arguments.replace:
+        parser.error(f"{folder} exists: add --replace")
+
+    logs, backup_file = record_histories()
+    branches = {name: with_lines(found, logs[name]) for name, found in find_branches(logs).items()}
+    release = {"format": FORMAT, "types": list_types(FORMAT)}
 
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     for name, log in logs.items():
         History(folder / name).write(log.records, log.lines, log.snapshot_state)
+        History(folder / name).write_branches(branches[name])
     (folder / "backup.xz").write_bytes(lzma.compress(backup_file))
-    release = {"format": FORMAT, "fields": command_fields(), "tables": sorted(snapshot.ROW_TABLES)}
     (folder / "release.json").write_text(json.dumps(release, indent=1) + "\n")
-    write_rules()
     entries = sum(len(log.records) for log in logs.values())
     size = sum(path.stat().st_size for path in folder.iterdir())
-    print(f"{folder}: {entries} entries, {size // 1024} KiB")
+    print(f"{folder}: {entries} entries, {sum(map(len, branches.values()))} branches, {size // 1024} KiB")
 
 
 if __name__ == "__main__":

@@ -31,9 +31,11 @@ from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX, SEALED_KINDS
 from node.state.apply.settings import OIDC, OIDC_SECRET, SETTINGS
 from node.state.kinds import Kind
+from node.state.model.command import format_of
 from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import State
+from node.util.fields import keys_of
 from node.util.tls import client_context
 from node.zone.dnssec.keys import CannotDecrypt
 from node.zone.name import ROOT, Name, plain
@@ -222,7 +224,11 @@ class ClusterTables:
             about = _describe(table)
         except SecretError:
             raise invalid_body([_SECRET_FAULTS[data.get("type", kind)]]) from None
-        return self._encrypt(kind, table.name, purpose(kind, table.name), msgspec.json.encode(data), about)
+        # The previous version cannot use a table with a key that it does not know, even one that has its default.
+        needed, keys = format_of(table), keys_of(type(table))
+        known = {name: value for name, value in data.items() if keys[name].key.since <= needed}
+        sealed = self._encrypt(kind, table.name, purpose(kind, table.name), msgspec.json.encode(known), about)
+        return msgspec.structs.replace(sealed, format=needed)
 
     def change(self, sealed: SealedTable, changes: Mapping[str, Any]) -> SealedTable:
         """Return a receiver or TSIG key with other values for some keys; None removes a key. Raises ``Problem``."""

@@ -75,11 +75,11 @@ def _next_step(nodes: list[NodeStatus], *, is_unfinished: bool) -> tuple[Upgrade
 
 
 def _release(node: NodeStatus) -> tuple[int, tuple[int, ...], bool, str]:
-    """Return a key that sorts 1.9.0 before 1.10.0rc1, and that before 1.10.0."""
+    """Return a key that gives the order 1.9.0, 1.10.0rc2, 1.10.0rc10, 1.10.0."""
     version = node.version or ""
     suffix = version.lstrip("0123456789.")
     numbers = tuple(map(int, re.findall(r"[0-9]{1,9}", version.removesuffix(suffix))))
-    return node.reads_format or 0, numbers, not suffix, suffix
+    return node.reads_format or 0, numbers, not suffix, re.sub(r"[0-9]+", lambda n: n[0].zfill(9), suffix)
 
 
 def find_data_conflict(nodes: Iterable[NodeStatus]) -> str:

@@ -22,11 +22,12 @@ from node.state.apply.health_evaluation import describe_changes
 from node.state.apply.zones import check_index
 from node.state.changes.plan_difference import PlanDifference, change_word, make_difference
 from node.state.draft import Draft
-from node.state.model.command import Step
+from node.state.model.command import Step, decode_as, format_of
 from node.state.model.command_types import Delete, Put, Row
 from node.state.state import TABLES, Refused, Result, State
 from node.util import stable_msgpack
 from node.zone.name import Name, plain, to_text
+from raft.formats import FORMAT
 
 S = TypeVar("S", bound=msgspec.Struct)
 Verb = Literal["put", "delete"]
@@ -141,14 +142,14 @@ class BaseKind(ABC, Generic[S]):
         row = getattr(state, self.table).get(key)
         return 0 if row is None else int(row.index)
 
-    def decode_spec(self, data: bytes) -> S:
-        """Decode a spec. Raises one of ``DECODING_ERRORS``."""
+    def decode_spec(self, data: bytes, format_: int = FORMAT) -> S:
+        """Decode a spec as the version of this format does. Raises one of ``DECODING_ERRORS``."""
         stable_msgpack.require_shallow(data)
-        return msgspec.msgpack.decode(data, type=self.spec)
+        return decode_as(data, self.spec, format_)
 
-    def decode_key(self, data: bytes) -> Any:
-        """Decode a key. Raises one of ``DECODING_ERRORS``."""
-        return msgspec.msgpack.decode(data, type=self.key_type)
+    def decode_key(self, data: bytes, format_: int = FORMAT) -> Any:
+        """Decode a key as the version of this format does. Raises one of ``DECODING_ERRORS``."""
+        return decode_as(data, self.key_type, format_)
 
     def redact(self, spec: S) -> S:
         """Return a spec as the audit log keeps it."""
@@ -194,6 +195,8 @@ class Kind(BaseKind[S]):
     as ``backup``, ``plan`` and ``undo`` do for classes and secondary zones.
     """
 
+    since: int = 1
+    """The format that added the kind and its table; see ``node.util.since``."""
     noun: str
     """The words for one object in messages."""
     key: Callable[[S], Any] = attrgetter("name")
@@ -247,11 +250,11 @@ class Kind(BaseKind[S]):
 
     def put(self, spec: S, if_index: int | None = None, *, force: bool = False) -> Put:
         """Return the command that creates or replaces an object."""
-        return Put(self.name, _encode(spec), if_index, force)
+        return Put(self.name, _encode(spec), if_index, force, max(self.since, format_of(spec)))
 
     def delete(self, key: Any, if_index: int | None = None, *, force: bool = False) -> Delete:
         """Return the command that deletes an object."""
-        return Delete(self.name, _encode(key), if_index, force)
+        return Delete(self.name, _encode(key), if_index, force, self.since)
 
     def command(self, change: Change[S], state: State, /) -> Step:
         """Return the ``Put`` or ``Delete`` of a plan. It fails if the object changes after this State."""

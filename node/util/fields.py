@@ -47,6 +47,8 @@ class Key(Limits):
     _: KW_ONLY
     name: str = ""
     """Name of the key, if it is not that of the field."""
+    since: int = 1
+    """The format that added the key; see ``node.util.since``."""
     public: bool = False
     """Whether the value is never a secret, so that bug reports and clients that only read may see it."""
     hide: Callable[[Any], Any] | None = None

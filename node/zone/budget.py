@@ -5,7 +5,8 @@ they multiply: 10,000 changes of an RRset with 1,000 records. So code whose cost
 calls ``charge``, before the work if it can. Outside a ``Budget`` that does nothing.
 The DNS server also uses budgets, for dynamic updates and for queries of zones that have used up their time.
 
-A step takes about a microsecond. ``python -m scripts.bench entries`` shows how well the charges match the processor time.
+Steps are prices, not measurements: making code faster does not change them. A price is set to about one step for each
+microsecond when its code is new. ``python -m scripts.bench entries`` compares the prices with the processor time.
 
 All nodes must count the same steps, or they would disagree about a refusal:
 
@@ -14,7 +15,7 @@ All nodes must count the same steps, or they would disagree about a refusal:
 - Do not charge inside a loop that goes through a set or a ``Map``: their order differs by node, and a refusal names the
   steps up to where it stopped.
 - Do not charge by the length of a message, which another version words differently.
-- A release that changes a charge or a limit changes what commands do. See ``node.state.model.command``.
+- A release that changes a charge or a limit changes what commands do. That needs a new format.
 """
 
 from collections.abc import Sized

@@ -16,3 +16,9 @@ def list_files() -> list[str]:
         subprocess.run(["git", "init", "--quiet", "--bare", folder], check=True)
         words = ["git", f"--git-dir={folder}", "--work-tree=.", "ls-files", "--others", "--exclude-standard"]
         return subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True).stdout.splitlines()
+
+
+def list_tags() -> list[str] | None:
+    """Return the git tags, or None outside a clone."""
+    tags = subprocess.run(["git", "tag", "--list"], cwd=ROOT, check=False, capture_output=True, text=True)
+    return tags.stdout.split() if tags.returncode == 0 else None

@@ -62,7 +62,7 @@ def _iter_own_zones(draft: Draft, command: Command) -> Iterator[Name]:
     ):  # a catalog takes its members along, and their ALIAS records begin to work
         yield from (name for name in draft.changed_zones if _is_member(draft, command.zone, name))
     elif isinstance(command, Put | Delete) and KINDS[command.kind].is_zone:
-        _, name, _ = read_command(command)
+        _, name, _ = read_command(command, draft.state.format)
         yield name
     yield from command.own_zones()
     # These are the zones from before the entry. A batch names those of its new services itself.

@@ -7,11 +7,12 @@ import msgspec
 from node.state.apply import join_tokens, services
 from node.state.changes.audit import finish_with_audit
 from node.state.draft import Draft
-from node.state.model.command import Entry, Member, Seed
+from node.state.model.command import Entry, Member, Seed, decode_as
 from node.state.state import Applied, Learner, State
 from node.util import stable_msgpack
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import ROOT
+from raft.formats import FORMAT
 
 
 class ClusterNode(msgspec.Struct, frozen=True):
@@ -35,11 +36,11 @@ def encode_note(note: MemberNote) -> bytes:
     return msgspec.msgpack.encode(note)
 
 
-def decode_note(data: bytes) -> MemberNote:
+def decode_note(data: bytes, format_: int = FORMAT) -> MemberNote:
     """Decode a note; an invalid one is empty, as the membership change applies anyway."""
     try:
         stable_msgpack.require_shallow(data)
-        return msgspec.msgpack.decode(data, type=MemberNote) if data else MemberNote()
+        return decode_as(data, MemberNote, format_) if data else MemberNote()
     except (msgspec.DecodeError, ValueError):
         return MemberNote()
 
@@ -53,7 +54,7 @@ def change_members(
     keyring: Keyring = NO_KEYRING,
 ) -> Applied:
     """Make the Raft membership the State's list of nodes. Raises ``CannotSign``."""
-    details = decode_note(note)
+    details = decode_note(note, state.format)
     draft = Draft(state, index, Entry(Seed(()), at_ms, details.actor, details.reason), keyring)
     by_name = {
         member.name: member for member in (*state.members, *(learner.member for learner in state.learners))

@@ -3,14 +3,14 @@
 A command states the wanted result, never a difference, so applying it twice changes nothing more. An ``Entry`` adds
 the actor, the reason and the cluster's time as the proposer knew it.
 
-A release that adds a kind of command or a field raises ``raft.formats.FORMAT``, and gives the command that
-``needed_format``. Nodes refuse it until the operator has finished the upgrade (``SetFormat``).
+A release that adds a command or a field raises ``raft.formats.FORMAT``, and marks the addition as
+``node.util.since`` describes. Nodes refuse it until the operator has finished the upgrade (``SetFormat``).
 """
 
 from collections.abc import Iterable
 from functools import reduce
 from operator import or_
-from typing import TYPE_CHECKING, Literal, Self, TypeAlias
+from typing import TYPE_CHECKING, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -24,11 +24,14 @@ from node.state.model.command_types import (
     Put,
 )
 from node.util import stable_msgpack
+from node.util.since import ContentFormat, decode_in_format, needed_format
 from node.zone.lease import LeaseKey
 from node.zone.name import Name
 from node.zone.rrset import DEFAULT_TTL, RRset
 from node.zone.serial import Policy
 from raft.formats import FORMAT
+
+T = TypeVar("T")
 
 ENTRY_BYTES_MAX = 4 * 1024 * 1024
 
@@ -389,7 +392,7 @@ class StartRestore(BaseCommand, frozen=True):
     """Checksum of the backup file."""
     members: tuple[Member, ...]
     """The members of this cluster, not those in the backup."""
-    format: int
+    format: ContentFormat
     """Format of the State in the backup."""
     serial_step: int
     """Added to each zone's serial; see ``node.cluster.cluster.restore``."""
@@ -482,19 +485,25 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Entry)
 
 
-def format_of(command: Command) -> int:
-    """Return the format that a node must read to understand the command, with all its steps."""
-    steps = command.steps if isinstance(command, BatchCommand) else ()
-    return max(part.needed_format() for part in (command, *steps))
+def format_of(content: msgspec.Struct) -> int:
+    """Return the format that the cluster must have for an entry, a command or a part of one."""
+    return 1 if FORMAT == 1 else needed_format(content)  # nothing has a ``since`` while there is one format
+
+
+def decode_as(data: bytes | msgspec.Raw, type_: type[T], format_: int) -> T:
+    """Decode msgpack that an entry brings, as the version of this format does. Raises decoding errors."""
+    if format_ >= FORMAT:
+        return msgspec.msgpack.decode(data, type=type_)
+    return decode_in_format(data, type_, format_)
 
 
 def encode(entry: Entry) -> bytes:
     """Encode an entry: one byte of format, then msgpack."""
-    return bytes((format_of(entry.command),)) + _encoder.encode(entry)
+    return bytes((format_of(entry),)) + _encoder.encode(entry)
 
 
 def decode(data: bytes, newest: int = FORMAT) -> Entry:
-    """Decode an entry of a format up to ``newest``. Raises ``BadCommand``."""
+    """Decode an entry as the version whose newest format is ``newest`` does. Raises ``BadCommand``."""
     if not data or not 1 <= data[0] <= newest:
         format_text = f"format {data[0]}" if data else "no format"
         raise BadCommand(
@@ -503,6 +512,6 @@ def decode(data: bytes, newest: int = FORMAT) -> Entry:
     try:
         body = data[1:]
         stable_msgpack.require_shallow(body)
-        return _decoder.decode(body)
+        return _decoder.decode(body) if newest >= FORMAT else decode_in_format(body, Entry, newest)
     except (msgspec.DecodeError, ValueError) as error:  # ValueError: too deep, or text that is not UTF-8
         raise BadCommand(f"not a command: {error}") from None

@@ -25,7 +25,7 @@ class BaseCommand(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op
     """A command in the log."""
 
     since_format: ClassVar[int] = 1
-    """The format that added the command."""
+    """The format that added the command; see ``node.util.since``."""
     scope: ClassVar[str | None] = "cluster:admin"
     """The scope that a client needs for it, or None; see ``node.api.auth.authorization``."""
     is_step: ClassVar[bool] = False
@@ -44,10 +44,6 @@ class BaseCommand(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op
     """It may change every zone. Only nodes propose such commands."""
     gives_access: ClassVar[bool | None] = None
     """It can give access that outlives a session, so a person must confirm it. None: if it needs an administrator."""
-
-    def needed_format(self) -> int:
-        """Return the format that the cluster must have. Override it if a later format added a field."""
-        return self.since_format
 
     def own_zones(self) -> Iterable[Name]:
         """Return the zones that it may change, besides those of its services; see ``node.state.apply.effects``."""

@@ -15,6 +15,7 @@ from node.state.model.target_types import TARGET_TITLES, TARGET_TYPES, TargetTyp
 from node.util.addresses import parse_server, parse_url
 from node.util.field_types import Duration, Percent, Word
 from node.util.fields import HIDDEN, Key, Spec, Typed, type_problems
+from node.util.since import ContentFormat
 from node.util.validation import Listed, Text
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.field_types import DomainName, KeyNameOrEmpty
@@ -46,6 +47,8 @@ class Put(BaseCommand, frozen=True):
     if_index: int | None = None
     force: bool = False
     """Skip the kind's checks for likely mistakes, such as removing the last administrator."""
+    format: ContentFormat = 1
+    """The format that the kind and the spec need."""
 
 
 class Delete(BaseCommand, frozen=True):
@@ -58,6 +61,7 @@ class Delete(BaseCommand, frozen=True):
     key: bytes
     if_index: int | None = None
     force: bool = False
+    format: ContentFormat = 1
 
 
 class ApiToken(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -207,6 +211,8 @@ class SealedTable(msgspec.Struct, frozen=True, omit_defaults=True):
     """JSON, encrypted by the purpose ``purpose``."""
     about: str = ""
     """For events, without secrets."""
+    format: ContentFormat = 1
+    """The format that the encrypted keys need."""
 
 
 def purpose(kind: str, name: str) -> bytes:

@@ -20,6 +20,7 @@ import dns.rrset
 import pytest
 
 from node.util.version import version
+from scripts.build_deb import debian_version
 from tests.docs.commands import ROOT, blocks
 from tests.live.deploy.conftest import needs
 from tests.live.deploy.machines import boot, boot_without_systemd, overlay
@@ -32,12 +33,12 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(1800), pytest.mark.xdist_gro
 
 PAGE = ROOT / "docs" / "tutorial.md"
 WEB_SERVERS = (Lab.extra(1), Lab.extra(2))
-NEXT_VERSION = f"{version()}.1"
+NEXT_VERSION = "99.0.0"
 REPLACEMENTS = {
     **{f"192.0.2.{number}": Lab.address(number) for number in (1, 2, 3, 4)},
     "203.0.113.10": WEB_SERVERS[0],
     "203.0.113.11": WEB_SERVERS[1],
-    "1.0.0_amd64": "this",
+    f"{debian_version(version())}_amd64": "this",
     "1.0.1_amd64": "next",
 }
 
@@ -55,8 +56,9 @@ def next_package(package: Path, folder: Path) -> Path:
     stage, result = folder / "stage", folder / "next.deb"
     run("dpkg-deb", "--raw-extract", package, stage)
     (metadata,) = stage.glob("usr/lib/quorumdns/lib/*/site-packages/quorumdns-*.dist-info/METADATA")
-    for path in (metadata, stage / "DEBIAN/control"):
-        path.write_text(path.read_text().replace(f"\nVersion: {version()}\n", f"\nVersion: {NEXT_VERSION}\n"))
+    for path, present in ((metadata, version()), (stage / "DEBIAN/control", debian_version(version()))):
+        assert f"\nVersion: {present}\n" in path.read_text()
+        path.write_text(path.read_text().replace(f"\nVersion: {present}\n", f"\nVersion: {NEXT_VERSION}\n"))
     run("dpkg-deb", "-Znone", "--build", stage, result)
     shutil.rmtree(stage)
     return result

@@ -1,9 +1,5 @@
 """Every kind of command with every field filled, and a log; ``scripts/freeze_release.py`` records both."""
 
-from typing import Any
-
-import msgspec
-
 from node.health.check import Check, Part
 from node.health.service import Endpoint, Service, ServiceDefaults, make_alias
 from node.state.all_kinds import KINDS
@@ -284,28 +280,3 @@ HISTORY: tuple[Command, ...] = (
     UseJoinToken(b"\x03" * 32, b"\x04" * 32, "ns9", "192.0.2.9:7300"),
 )
 """A log that leads to a State with something of everything."""
-
-
-def command_fields() -> dict[str, list[str]]:
-    """Return the fields of all structs that commands are made of, by tag, or by the field that holds the struct."""
-    fields_by_name: dict[str, list[str]] = {}
-    visited: set[type] = set()
-
-    def visit(type_: Any, path: str) -> None:
-        if isinstance(type_, msgspec.inspect.StructType):
-            if type_.cls in visited:
-                return
-            visited.add(type_.cls)
-            name = str(type_.tag) if type_.tag else path
-            fields_by_name[name] = [field.name for field in type_.fields]
-            for field in type_.fields:
-                visit(field.type, f"{name}.{field.name}")
-        for part in ("types", "item_types", "item_type", "key_type", "value_type"):
-            inner = getattr(type_, part, ())
-            for each in inner if isinstance(inner, tuple) else (inner,):
-                visit(each, path)
-
-    visit(msgspec.inspect.type_info(Command), "")
-    for kind in KINDS.values():
-        visit(msgspec.inspect.type_info(kind.spec), f"put.{kind.name}")
-    return fields_by_name

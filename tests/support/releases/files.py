@@ -1,10 +1,11 @@
 """Write, read and replay the files in ``tests/releases/VERSION``.
 
-``release.json`` has the format, the fields of all commands, and the tables. Each history has three files:
+``release.json`` has the format, and the types of all commands and tables. Each history has four files:
 
 - ``NAME.journal.xz``: the journal of a node, from its first entry on.
 - ``NAME.snapshot.xz``: its snapshot after one of the entries.
 - ``NAME.txt``: a line for each entry; see ``describe``.
+- ``NAME.branches.xz``: entries at the limits of the rules, which branch off from the journal; see ``Branch``.
 
 ``backup.xz`` is a backup of the history ``examples``.
 """
@@ -13,9 +14,11 @@ import json
 import lzma
 import tempfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+
+import msgspec
 
 from node.cluster.cluster import Machine
 from node.state import machine, snapshot
@@ -71,6 +74,32 @@ def describe(record: bytes, applied: Applied) -> str:
     return f"{applied.state.index} {command_name(record)} {outcome} {applied.steps} {checksums}"
 
 
+class Branch(msgspec.Struct, frozen=True, order=True, array_like=True):
+    """Entries that follow the entry ``index`` of a history in place of its own, and the ``line`` of the last one."""
+
+    index: int
+    records: tuple[bytes, ...]
+    line: str = ""
+
+
+def iter_branch_states(branches: Iterable[Branch], states: Sequence[State]) -> Iterator[tuple[Branch, State]]:
+    """Yield each branch with the State before its last entry. ``states`` has those of the history, by index."""
+    previous, path = Branch(-1, ()), [State()]
+    for branch in sorted(branches):
+        # Branches share their start: one has 1,000 new users, the next one 1,001.
+        shared = previous.records[:-1]
+        if (
+            branch.index != previous.index
+            or branch.records[: len(shared)] != shared
+            or not branch.records[len(shared) :]
+        ):
+            path = [states[branch.index]]
+        for record in branch.records[len(path) - 1 : -1]:
+            path.append(apply_record(path[-1], record).state)
+        yield branch, path[-1]
+        previous = branch
+
+
 @dataclass(frozen=True)
 class History:
     """The files of one history; ``path`` has no suffix."""
@@ -101,6 +130,13 @@ class History:
             for file in ("journal", "snapshot"):
                 self.path.with_suffix(f".{file}.xz").write_bytes(lzma.compress((folder / file).read_bytes()))
         self.path.with_suffix(".txt").write_text("".join(f"{line}\n" for line in lines))
+
+    def write_branches(self, branches: list[Branch]) -> None:
+        self.path.with_suffix(".branches.xz").write_bytes(lzma.compress(msgspec.msgpack.encode(branches)))
+
+    def read_branches(self) -> list[Branch]:
+        data = lzma.decompress(self.path.with_suffix(".branches.xz").read_bytes())
+        return msgspec.msgpack.decode(data, type=list[Branch])
 
     def read_lines(self) -> list[str]:
         return self.path.with_suffix(".txt").read_text().splitlines()
@@ -135,8 +171,8 @@ class Release:
 
     folder: Path
     format: int
-    fields: dict[str, list[str]]
-    tables: list[str]
+    types: dict[str, str]
+    """See ``tests.support.releases.schema``."""
 
     def __str__(self) -> str:
         return self.folder.name

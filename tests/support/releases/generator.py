@@ -95,7 +95,7 @@ _NUMBERS_AT_LIMITS = (
     2**32,
 )
 _LENGTHS_AT_LIMITS = (0, 1, 63, 64, 65, 100, 101, 200, 201, 255, 256, 257, 500, 501, 1_001)
-_ODD_TEXTS = ("Bücher", "\U0001fae8", "a\nb", "a b", "::ffff:192.0.2.1", "192.0.2.01", "2001:DB8::1", "local")
+ODD_TEXTS = ("Bücher", "\U0001fae8", "a\nb", "a b", "::ffff:192.0.2.1", "192.0.2.01", "2001:DB8::1", "local")
 _WAITS_MS = (0, 1, 300, 1_000, 1_000, 2_500, 9_000, 31_000)
 
 _JUMPS_MS = (3_600_000, 3_600_000, 3 * 86_400_000, 3 * 86_400_000, -60_000, -2 * 86_400_000)
@@ -151,6 +151,11 @@ class Generator:
             chosen = effective if effective is not None and self._chance(0.85) else chosen
         self._previous = chosen
         return chosen
+
+    def any_entry(self, state: State, now_ms: int, class_: type) -> Entry:
+        """Return an entry with a command of this class, whatever its result."""
+        self._state, self.now_ms = state, now_ms
+        return self._candidate(class_)
 
     def _candidate(self, class_: type) -> Entry:
         command = self._command(class_)
@@ -299,7 +304,7 @@ class Generator:
             case inspect.IntType():
                 return self._pick(_NUMBERS_AT_LIMITS)
             case inspect.StrType():
-                return self._pick(_ODD_TEXTS) if self._chance(0.4) else "x" * self._pick(_LENGTHS_AT_LIMITS)
+                return self._pick(ODD_TEXTS) if self._chance(0.4) else "x" * self._pick(_LENGTHS_AT_LIMITS)
             case inspect.BytesType():
                 return self._pick((b"", b"\x00", b"\x03WWW" + self._zone, from_text("other.test"), bytes(33)))
             case inspect.VarTupleType():
@@ -328,6 +333,7 @@ class Generator:
             ),
             Failback: lambda: pick((Failback("manual"), Failback("after", 10_000))),
             FlapLimit: lambda: FlapLimit(pick((2, 3)), pick((60_000, 600_000)), 30_000),
+            "format": lambda: 1,
             "zone": lambda: self._zone,
             "zones": lambda: (self._zone,),
             "fqdn": lambda: self._fqdn,

@@ -102,6 +102,7 @@ class Recorder:
 
     def __init__(self) -> None:
         self.state = State()
+        self.states = [self.state]
         self.records: list[bytes] = []
         self.lines: list[str] = []
         self.now_ms = START_MS
@@ -112,6 +113,7 @@ class Recorder:
     def add(self, record: bytes) -> Applied:
         applied = apply_record(self.state, record)
         self.state = applied.state
+        self.states.append(applied.state)
         self.records.append(record)
         self.lines.append(describe(record, applied))
         return applied

@@ -16,6 +16,7 @@ import structlog
 from node.api.http.body_data import read_data
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.oidc_client import secret_problem
+from node.certificates.client import client_context
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import Secret, SecretError
@@ -27,6 +28,7 @@ from node.notify.notifier import Notifier
 from node.notify.settings import Chat, NotifierSettings, Receiver, receiver_of
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings, token_key
+from node.responses.tsig import TsigTestResult
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX, SEALED_KINDS
 from node.state.apply.settings import OIDC, OIDC_SECRET, SETTINGS
@@ -36,7 +38,6 @@ from node.state.model.command_types import SealedKind, SealedTable, Target, purp
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import State
 from node.util.fields import keys_of
-from node.util.tls import client_context
 from node.zone.dnssec.keys import CannotDecrypt
 from node.zone.name import ROOT, Name, plain
 
@@ -67,14 +68,6 @@ class TsigKey:
     algorithm: str
     grant: tuple[str, ...]
     transfer: bool
-
-
-class TsigTestResult(msgspec.Struct):
-    """Whether a server has the same TSIG key."""
-
-    server: str
-    ok: bool
-    detail: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,5 +1,6 @@
 """This version reads the files of every release, and applies their entries as that release did."""
 
+import difflib
 import io
 import lzma
 import sys
@@ -16,17 +17,25 @@ from node.state.backup import BackupReader
 from node.state.model.command import decode
 from node.state.model.command_base import command_classes
 from node.state.state import Refused, State
+from node.util.since import FORMAT_MAX
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT, OLDEST_FORMAT
-from tests.node.state.examples import command_fields
-from tests.support.releases.files import History, Release, apply_record, describe, iter_releases
+from tests.support.releases.files import (
+    History,
+    Release,
+    apply_record,
+    describe,
+    iter_branch_states,
+    iter_releases,
+)
 from tests.support.releases.histories import Recorder, restore_commands
+from tests.support.releases.schema import list_types
 
 RELEASES = [release for release in iter_releases() if release.format >= OLDEST_FORMAT]
 HISTORIES = [history for release in RELEASES for history in release.histories]
 FREEZE = 'see "Example: a new command or a changed rule" in CONTRIBUTING.md'
 DIFFERENCE = """\
-Entry {index} of {history} now has another effect. Nodes of this version would disagree with those of the release,
+{place} now has another effect. Nodes of this version would disagree with those of the release,
 and would change acknowledged writes when they replay their journal.
 
               index, command, outcome, serial, steps, events, digest
@@ -35,36 +44,54 @@ and would change acknowledged writes when they replay their journal.
     entry:    {entry}
     result:   {result}
 
-Do not record the files again. Keep the old rule, and use the new one only "if draft.state.format >= {format}";
-{freeze}."""
+If that version has a git tag, keep the old rule, and use the new one only "if draft.state.format >= {format}";
+{freeze}. If it has none, run: python -m scripts.freeze_release --replace"""
+TYPE_DIFFERENCE = """\
+Format {format} is not what version {release} knows as that format:
+
+{difference}
+
+That version would ignore an unknown field, and refuse an unknown command, kind, table or value. If it has a git tag,
+raise FORMAT and give each addition a "since"; {freeze}.
+If it has none, run: python -m scripts.freeze_release --replace"""
+
+
+def apply_as_recorded(state: State, record: bytes, expected: str, place: str) -> State:
+    """Apply an entry; fail if its line is not the expected one."""
+    applied = apply_record(state, record)
+    actual = describe(record, applied)
+    if actual != expected:
+        is_command = record.startswith(REGULAR) and "unreadable" not in actual
+        text = DIFFERENCE.format(
+            place=place,
+            expected=expected,
+            actual=actual,
+            entry=repr(decode(record[1:]) if is_command else record)[:2_000],
+            result=applied.result,
+            format=max(release.format for release in RELEASES) + 1,
+            freeze=FREEZE,
+        )
+        pytest.fail(text, pytrace=False)
+    return applied.state
 
 
 def replay(history: History, state: State, records: list[bytes]) -> Iterator[State]:
     """Apply the entries after the State; fail at the first one that differs."""
     for record, expected in list(zip(records, history.read_lines(), strict=True))[state.index :]:
-        applied = apply_record(state, record)
-        state, actual = applied.state, describe(record, applied)
-        if actual != expected:
-            is_command = record.startswith(REGULAR) and "unreadable" not in actual
-            text = DIFFERENCE.format(
-                index=state.index,
-                history=history,
-                expected=expected,
-                actual=actual,
-                entry=repr(decode(record[1:]) if is_command else record)[:2_000],
-                result=applied.result,
-                format=max(release.format for release in RELEASES) + 1,
-                freeze=FREEZE,
-            )
-            pytest.fail(text, pytrace=False)
+        state = apply_as_recorded(state, record, expected, f"Entry {state.index + 1} of {history}")
         yield state
 
 
 @pytest.mark.parametrize("history", HISTORIES, ids=str)
 def test_entries_have_the_same_effect(history: History, tmp_path: Path) -> None:
-    """Replay the whole journal, and then its end after the snapshot, as a node does at its start."""
+    """Replay the whole journal and its branches, and then its end after the snapshot, as a node does at its start."""
     records = history.read_records(tmp_path)
     states = list(replay(history, State(), records))
+    for branch, state in iter_branch_states(history.read_branches(), [State(), *states]):
+        place = (
+            f"The last of {len(branch.records)} entries that branch off after entry {branch.index} of {history}"
+        )
+        apply_as_recorded(state, branch.records[-1], branch.line, place)
     loaded = history.read_snapshot(tmp_path)
     *_, last = replay(history, loaded, records)
     assert contents(last) == contents(states[-1])
@@ -93,13 +120,21 @@ def test_backup_is_restored(release: Release, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_new_commands_fields_and_tables_have_a_new_format(release: Release) -> None:
-    """A node of the release would ignore an unknown field, and refuse an unknown command or table."""
-    if release.format == FORMAT:
-        assert (release.fields, release.tables) == (command_fields(), sorted(snapshot.ROW_TABLES)), FREEZE
-    for command in command_classes():
-        is_known = command.__struct_config__.tag in release.fields
-        assert is_known == (command.since_format <= release.format), f"{command.__name__}: {FREEZE}"
+def test_additions_have_a_since(release: Release) -> None:
+    """Without all that is marked with a later format, the types must be those of the release."""
+    recorded, present = (
+        [f"{path}: {type_}" for path, type_ in types.items()]
+        for types in (release.types, list_types(release.format))
+    )
+    if difference := "\n".join(difflib.unified_diff(recorded, present, str(release), "now", n=0, lineterm="")):
+        text = TYPE_DIFFERENCE.format(
+            format=release.format, release=release, difference=difference, freeze=FREEZE
+        )
+        pytest.fail(text, pytrace=False)
+
+
+def test_no_since_is_later_than_the_format() -> None:
+    assert list_types(FORMAT_MAX) == list_types(FORMAT), f"raise FORMAT in raft/formats.py; {FREEZE}"
 
 
 def test_every_command_was_accepted_in_some_release() -> None:

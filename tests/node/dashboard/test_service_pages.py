@@ -58,8 +58,8 @@ def test_overview_says_why_an_endpoint_is_down(cluster: FakeCluster) -> None:
         history.observe(cluster.state)
         cluster.now_ms += 5000
     shown = text(api.get(SERVICE).text).partition("Last 24 hours")
-    assert "100 % No downtime, measured for 5 min" in shown[0]
-    assert re.search(r"^ Actions 2001:db8::12 .*Down HTTP 503 for 6 min ns1 down ns2 down ns3 down", shown[2])
+    assert "100 % No downtime, measured for 5m" in shown[0]
+    assert re.search(r"^ Actions 2001:db8::12 .*Down HTTP 503 for 6m ns1 down ns2 down ns3 down", shown[2])
     assert "Up timeout from ns3 only ns1 up ns2 up ns3 down 17 ms" in shown[2]
     assert "ns3 Down timeout" in text(api.get(f"{SERVICE}/endpoints/192.0.2.11").text)
     assert "2001:db8::12 is down (2 of 3 nodes: HTTP 503)" in text(api.get(f"{SERVICE}/history").text)
@@ -174,7 +174,7 @@ def test_add_check_replaces_the_records_in_one_entry_with_undo(api: Api) -> None
 def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     check = {"url": "https://{}/", "headers": {"X": "y"}, "tls": {"warn_expiry": "7d", "verify": False}}
     api.put(
-        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check, "min_up": 1}
+        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check, "fail_open": 1}
     ).raise_for_status()
     form = {
         "kind": "https",
@@ -188,7 +188,7 @@ def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     service = stored(api)
     assert Check("https", 81, headers=(("X", "y"),), warn_expiry_days=7) == service.check
     assert (1, Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (
-        service.min_up,
+        service.fail_open.count,
         service.rule,
         service.flap_limit,
     )

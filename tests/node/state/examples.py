@@ -1,6 +1,7 @@
 """Every kind of command with every field filled, and a log; ``scripts/freeze_release.py`` records both."""
 
 from node.health.check import Check, Part
+from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service, ServiceDefaults, make_alias
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
@@ -123,7 +124,7 @@ _SERVICE = Service(
     recheck_ms=250,
     rise=3,
     fall=4,
-    fail_open_percent=75,
+    fail_open=FailOpen(75),
 )
 _COMPOSITE = Service(
     WWW, ZONE, Check("composite", 0, parts=(_PART,), min_passing=1), (Endpoint("2001:db8::1"),)

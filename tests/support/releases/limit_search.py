@@ -226,7 +226,7 @@ class _Search:
                 if part.size is None or part.value == ():
                     continue
                 done.add(part.field)
-                for key in (field.key for field in keys_of(struct).values() if field.attribute == attribute):
+                for key in (known.key for known in keys_of(struct).values() if known.attribute == attribute):
                     limits = (key.ge, key.le, key.min_length, key.max_length)
                     for size in {limit + step for limit in limits if limit is not None for step in (-1, 0, 1)}:
                         command = replaced(case.entry.command, part.path, resized(part.value, size))

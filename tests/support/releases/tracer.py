@@ -3,6 +3,7 @@
 import ast
 import operator
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from tests.support.releases.mutations import Module, Site, run_changed_trees
@@ -95,7 +96,7 @@ class Tracer:
         return result
 
     def _chain(self, first_site: int, *operands: Any) -> bool:
-        pairs = enumerate(zip(operands, operands[1:], strict=False), first_site)
+        pairs = enumerate(pairwise(operands), first_site)
         return all(self._compare(site, left, right) for site, (left, right) in pairs)
 
     def _sum(self, site: int, operand: Any) -> Any:

@@ -12,6 +12,7 @@ import itertools
 import multiprocessing
 import random
 import sys
+import traceback
 from collections import defaultdict
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
@@ -163,7 +164,9 @@ class _Search:
         name = f"{type(case.entry.command).__name__} raises {type(error).__name__}"
         if name not in self._crashes:
             self._crashes.add(name)
-            print(f"bug: {name}: {error}; in {case.history}: {repr(case.entry)[:1_000]}", file=sys.stderr)
+            place = traceback.extract_tb(error.__traceback__)[-1]
+            name += f" at {place.filename}:{place.lineno}"
+            print(f"bug: {name}: {error}; in {case.history}: {repr(case.entry)[:400]}", file=sys.stderr)
 
     def _note(self, case: _Case, reached: set[int], operands: dict[int, tuple[int, int]]) -> None:
         for function in dict.fromkeys(self._tracer.sites[site].function for site in sorted(reached)):
@@ -180,14 +183,11 @@ class _Search:
         """Yield the mutations that change the line. Most change nothing, so they are tried together, then by halves."""
 
         def describe_mutated() -> str:
-            self._tracer.reset(frozenset(mutations))
-            applied = apply_record(state, record)
-            self._tracer.reset()
+            with self._tracer.mutated(mutations):
+                applied = apply_record(state, record)
             return describe(record, applied)
 
-        is_equal = result_or_none(describe_mutated, _MUTATED_S_MAX) == line
-        self._tracer.reset()
-        if is_equal:
+        if result_or_none(describe_mutated, _MUTATED_S_MAX) == line:
             return
         if len(mutations) == 1:
             yield mutations[0]

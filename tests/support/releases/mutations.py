@@ -134,12 +134,17 @@ def _iter_code(parent: CodeType, counts: Counter[tuple[str, int]]) -> Iterator[t
             yield from _iter_code(code, counts)
 
 
-def clear_caches() -> None:
-    """Empty the caches of ``functools`` in ``node``, so that their functions run again."""
+def find_caches() -> list[Any]:
+    """Return the functions in ``node`` that have a cache of ``functools``."""
     cache_type = type(functools.cache(int))
-    for function in gc.get_objects():
-        if type(function) is cache_type and str(function.__module__).startswith("node."):
-            function.cache_clear()
+    caches = (function for function in gc.get_objects() if type(function) is cache_type)
+    return [cache for cache in caches if str(cache.__module__).startswith("node.")]
+
+
+def clear_caches() -> None:
+    """Let cached functions run again."""
+    for cache in find_caches():
+        cache.cache_clear()
 
 
 class Endless(BaseException):

@@ -28,7 +28,7 @@ from node.state.state import Accepted, State
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT
 from tests.node.api.conftest import SEED, Api, FakeCluster
-from tests.node.api.test_cluster_tables import Node
+from tests.support.api.cluster_tables import Node
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, service
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import apply_record, describe

@@ -1,12 +1,13 @@
 """Watch the comparisons, sums and numbers of the state machine, and switch mutations of them on and off."""
 
 import ast
+import contextlib
 import operator
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from tests.support.releases.mutations import Module, Site, run_changed_trees
+from tests.support.releases.mutations import Module, Site, find_caches, run_changed_trees
 
 _OPERATORS: dict[type, Callable[[Any, Any], Any]] = {
     ast.Lt: operator.lt,
@@ -54,11 +55,10 @@ class Tracer:
         rewriter = _Rewriter(sites)
         modules: list[Module] = list(dict.fromkeys(site.function.module for site in sites))
         for module in modules:
-            module.names.update(
-                _compare=self._compare, _chain=self._chain, _sum=self._sum, _number=self._number
-            )
+            module.names["_tracer"] = self
             rewriter.visit(module.tree)
         run_changed_trees(modules)
+        self._caches = find_caches()
 
     def _mutations_of(self, number: int) -> list[Mutation]:
         if not self._is_ordering[number]:
@@ -70,6 +70,19 @@ class Tracer:
         """Forget what was seen, and run with these mutations from now on."""
         self.active, self.reached, self.triggered, self.operands = active, set(), set(), {}
 
+    @contextlib.contextmanager
+    def mutated(self, mutations: list[Mutation]) -> Iterator[None]:
+        """Run a block with mutations. Nothing that it calculates stays in a cache."""
+        misses = [cache.cache_info().misses for cache in self._caches]
+        self.reset(frozenset(mutations))
+        try:
+            yield
+        finally:
+            self.reset()
+            for cache, count in zip(self._caches, misses, strict=True):
+                if cache.cache_info().misses != count:
+                    cache.cache_clear()
+
     def close(self, mutation: Mutation) -> None:
         self.open[mutation.site].remove(mutation)
 
@@ -77,7 +90,7 @@ class Tracer:
         self.triggered.add(mutation)
         return mutation in self.active
 
-    def _compare(self, site: int, left: Any, right: Any) -> Any:
+    def compare(self, site: int, left: Any, right: Any) -> Any:
         result = self._operators[site](left, right)
         mutations = self.open[site]
         if not mutations:
@@ -95,18 +108,18 @@ class Tracer:
                 return not result
         return result
 
-    def _chain(self, first_site: int, *operands: Any) -> bool:
+    def chain(self, first_site: int, *operands: Any) -> bool:
         pairs = enumerate(pairwise(operands), first_site)
-        return all(self._compare(site, left, right) for site, (left, right) in pairs)
+        return all(self.compare(site, left, right) for site, (left, right) in pairs)
 
-    def _sum(self, site: int, operand: Any) -> Any:
+    def sum(self, site: int, operand: Any) -> Any:
         if mutations := self.open[site]:
             self.reached.add(site)
             if operand != 0 and self._trigger(mutations[0]):
                 return -operand
         return operand
 
-    def _number(self, site: int, number: int) -> int:
+    def number(self, site: int, number: int) -> int:
         if mutations := self.open[site]:
             self.reached.add(site)
             return number + self._trigger(mutations[0])
@@ -114,7 +127,7 @@ class Tracer:
 
 
 class _Rewriter(ast.NodeTransformer):
-    """Turns ``a < b + 5`` into ``_compare(0, a, b + _sum(1, _number(2, 5)))``."""
+    """Turns ``a < b + 5`` into ``_tracer.compare(0, a, b + _tracer.sum(1, _tracer.number(2, 5)))``."""
 
     def __init__(self, sites: list[Site]) -> None:
         self._numbers = {site.node: number for number, site in enumerate(sites) if site.position == 0}
@@ -125,16 +138,16 @@ class _Rewriter(ast.NodeTransformer):
             return node
 
         def call(function: str, *arguments: Any) -> ast.Call:
-            name, number = ast.Name(function, ast.Load()), ast.Constant(self._numbers[node])
-            return ast.copy_location(ast.Call(name, [number, *arguments], []), node)
+            method = ast.Attribute(ast.Name("_tracer", ast.Load()), function, ast.Load())
+            return ast.copy_location(ast.Call(method, [ast.Constant(self._numbers[node]), *arguments], []), node)
 
         match node:
             case ast.Compare():
-                return call("_compare" if len(node.ops) == 1 else "_chain", node.left, *node.comparators)
+                return call("compare" if len(node.ops) == 1 else "chain", node.left, *node.comparators)
             case ast.BinOp():
-                node.right = call("_sum", node.right)
+                node.right = call("sum", node.right)
             case ast.AugAssign():
-                node.value = call("_sum", node.value)
+                node.value = call("sum", node.value)
             case _:
-                return call("_number", node)
+                return call("number", node)
         return node

@@ -8,15 +8,17 @@ What it keeps are plain entries. Their replay does not depend on the code that w
 """
 
 import contextlib
+import gc
 import itertools
 import multiprocessing
 import random
 import sys
 import traceback
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -43,7 +45,9 @@ _ITEMS_MAX = 10_001
 _REPEATS_MAX = 2_100
 _DEPTH_MAX = 6
 _SAMPLE_SIZE = 12
-_MUTATED_S_MAX = 3.0
+_SURE_TRIES = 8
+_MUTATED_S_MAX, _STEP_S_MAX = 0.15, 30e-6
+"""A mutation that takes longer, for the entry and for each of its steps, loops for ever."""
 _YEAR_2001_S = 10**9
 
 _logs: dict[str, Recorder] = {}
@@ -67,6 +71,7 @@ def _search_part(part: int) -> dict[str, set[Branch]]:
     functions = [function for module in load_modules() for function in module.functions]
     sites = [site for function in functions[part::PROCESSES] for site in function.iter_sites()]
     search = _Search(Tracer(sites), part)
+    gc.freeze()  # a collection that goes through all States would look like an endless loop
     search.replay_histories()
     if part == 0:
         search.try_limits_of_keys()
@@ -125,6 +130,7 @@ class _Search:
         self._values: dict[tuple[Any, ...], dict[bytes, Any]] = defaultdict(dict)
         """The values that each field has in the histories, by their encoding."""
         self._accepted: list[_Case] = []
+        self._trigger_counts = Counter[Mutation]()
         self._crashes: set[str] = set()
 
     # --- running a case ---------------------------------------------------------------------------
@@ -149,13 +155,21 @@ class _Search:
             self._note(case, reached, operands)
         if is_slow:
             triggered = [mutation for mutation in triggered if mutation.site in operands]
-        if triggered:
-            revealed = list(self._iter_revealed(case.state, record, describe(record, applied), triggered))
+        if self._is_worth_trying(triggered):
+            has_effect = partial(self._has_effect, case.state, record, applied)
+            revealed = list(self._iter_revealed(has_effect, triggered))
             for mutation in revealed:
                 tracer.close(mutation)
             if revealed and is_new:
                 self._keep(case)
         return applied, operands
+
+    def _is_worth_trying(self, triggered: list[Mutation]) -> bool:
+        """A mutation that many entries have triggered without an effect probably has none, so it is tried less often."""
+        self._trigger_counts.update(triggered)
+        return any(
+            self._random.random() * self._trigger_counts[mutation] < _SURE_TRIES for mutation in triggered
+        )
 
     def _keep(self, case: _Case) -> None:
         self.branches[case.history].add(Branch(case.index, (*case.before, REGULAR + encode(case.entry))))
@@ -178,22 +192,27 @@ class _Search:
                 self._closest[site] = case, pair
 
     def _iter_revealed(
-        self, state: State, record: bytes, line: str, mutations: list[Mutation]
+        self, has_effect: Callable[[list[Mutation]], bool], mutations: list[Mutation]
     ) -> Iterator[Mutation]:
-        """Yield the mutations that change the line. Most change nothing, so they are tried together, then by halves."""
-
-        def describe_mutated() -> str:
-            with self._tracer.mutated(mutations):
-                applied = apply_record(state, record)
-            return describe(record, applied)
-
-        if result_or_none(describe_mutated, _MUTATED_S_MAX) == line:
+        """Yield the mutations that have an effect. Most have none, so they are tried together, and then by halves."""
+        if not has_effect(mutations):
             return
         if len(mutations) == 1:
             yield mutations[0]
         else:
-            yield from self._iter_revealed(state, record, line, mutations[: len(mutations) // 2])
-            yield from self._iter_revealed(state, record, line, mutations[len(mutations) // 2 :])
+            yield from self._iter_revealed(has_effect, mutations[: len(mutations) // 2])
+            yield from self._iter_revealed(has_effect, mutations[len(mutations) // 2 :])
+
+    def _has_effect(self, state: State, record: bytes, applied: Applied, mutations: list[Mutation]) -> bool:
+        def differs() -> bool:
+            with self._tracer.mutated(mutations):
+                mutated = apply_record(state, record)
+            # Digests take longer than both of these comparisons.
+            if mutated.steps != applied.steps or type(mutated.result) is not type(applied.result):
+                return True
+            return mutated != applied and describe(record, mutated) != describe(record, applied)
+
+        return result_or_none(differs, _MUTATED_S_MAX + applied.steps * _STEP_S_MAX) is not False
 
     # --- the three passes -------------------------------------------------------------------------
 
@@ -211,7 +230,8 @@ class _Search:
                 outcome = self._run(case, is_new=False)
                 if outcome is not None and isinstance(outcome[0].result, Accepted):
                     self._accepted.append(case)
-                for part in iter_parts(entry):
+                # The end of a long history has few new values.
+                for part in iter_parts(entry) if index < 400 else ():
                     if len(self._values[part.field]) < 40:
                         self._values[part.field].setdefault(msgspec.msgpack.encode(part.value), part.value)
 

@@ -15,10 +15,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from types import CodeType, FunctionType
-from typing import Any, Literal, NoReturn
+from typing import Any, Literal, NoReturn, TypeVar
 
 from tests.support.imports import imported_modules, module_name
 from tests.support.repository import ROOT
+
+T = TypeVar("T")
 
 ORDERINGS = (ast.Lt, ast.LtE, ast.Gt, ast.GtE)
 _MEMORY_BYTES_MAX = 3 * 2**30
@@ -100,14 +102,17 @@ def _iter_outermost_functions(parent: ast.AST) -> Iterator[ast.FunctionDef | ast
 
 
 def load_modules() -> list[Module]:
-    """Return ``node.state.machine`` and all modules of ``node`` that it imports, also indirectly."""
+    """Return ``node.state.machine`` and all modules of ``node`` that it imports, also indirectly.
+
+    ``node.util.since`` is left out: it only runs for an older format than that of the recording.
+    """
     paths = {module_name(path): path for path in (ROOT / "node").rglob("*.py")}
     names, waiting = set(), {"node.state.machine"}
     while waiting:
         name = waiting.pop()
         names.add(name)
         waiting |= imported_modules(paths[name].read_text(), set(paths)) - names
-    return [Module(name, paths[name]) for name in sorted(names)]
+    return [Module(name, paths[name]) for name in sorted(names - {"node.util.since"})]
 
 
 def run_changed_trees(modules: list[Module]) -> None:
@@ -161,7 +166,7 @@ def limit_resources() -> None:
     signal.signal(signal.SIGVTALRM, interrupt)
 
 
-def result_or_none(function: Callable[[], str], limit_s: float) -> str | None:
+def result_or_none(function: Callable[[], T], limit_s: float) -> T | None:
     """Return the result of mutated code; None if it raises or exceeds this processor time. See ``limit_resources``."""
     with contextlib.suppress(Exception, Endless):
         signal.setitimer(signal.ITIMER_VIRTUAL, limit_s)

@@ -58,7 +58,8 @@ class Tracer:
             module.names["_tracer"] = self
             rewriter.visit(module.tree)
         run_changed_trees(modules)
-        self._caches = find_caches()
+        # Caches without a limit hold what follows from types, which is slow to find again.
+        self._caches = [cache for cache in find_caches() if cache.cache_info().maxsize is not None]
 
     def _mutations_of(self, number: int) -> list[Mutation]:
         if not self._is_ordering[number]:
@@ -139,7 +140,9 @@ class _Rewriter(ast.NodeTransformer):
 
         def call(function: str, *arguments: Any) -> ast.Call:
             method = ast.Attribute(ast.Name("_tracer", ast.Load()), function, ast.Load())
-            return ast.copy_location(ast.Call(method, [ast.Constant(self._numbers[node]), *arguments], []), node)
+            return ast.copy_location(
+                ast.Call(method, [ast.Constant(self._numbers[node]), *arguments], []), node
+            )
 
         match node:
             case ast.Compare():

@@ -1,7 +1,7 @@
 """The Activity pages: what happened in sentences, all events, and the details of one log entry."""
 
 from collections.abc import Iterator
-from itertools import dropwhile, groupby, islice
+from itertools import dropwhile, groupby
 from operator import attrgetter
 from shlex import quote
 
@@ -14,9 +14,10 @@ from node.api.http.query_params import read_count
 from node.api.v1.event_rows import event_row
 from node.api.v1.events import entry_row, read_patterns
 from node.dashboard.layout import page, render_page
-from node.dashboard.sentences import ActivityLine, describe_event, entry_lines
+from node.dashboard.sentences import ActivityLine, entry_lines
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State, event_matches
+from node.state.texts.sentences import describe_event
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
 
@@ -45,7 +46,7 @@ _TOPICS_OF_NOUNS = {
 _HEALTH_ENDINGS = (".up", ".down", "failed", "resolved", ".expired", ".abandoned", "_started", "_ended")
 
 
-@page("/activity")
+@page("/activity", accepts_zone_scopes=True)
 def get_activity(context: ApiContext, request: Request) -> Compute:
     """Show one sentence for each change or failure, newest first; with ``at`` what a log entry changed."""
     index = read_count(request, "at", 0)
@@ -61,7 +62,9 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
     words = request.query.get("q", "").strip().lower()
 
     def is_wanted(cause: Event) -> bool:
-        return topic in ("", _topic_of(cause)) and _mentions(cause, words)
+        # An undo or a configuration file can be about any topic.
+        is_general = cause.kind in ("change.undone", "configuration.applied") and topic != "health"
+        return (is_general or topic in ("", _topic_of(cause))) and _mentions(cause, words)
 
     lines: list[ActivityLine] = []
     older = None
@@ -99,7 +102,7 @@ def _can_undo(state: State, index: int) -> bool:
     return entry is not None and bool(entry.changes)
 
 
-@page("/activity/events")
+@page("/activity/events", accepts_zone_scopes=True)
 def get_events(context: ApiContext, request: Request) -> Compute:
     """Show all events, also votes and other routine, newest first."""
     return Compute(lambda: _events_page(context, request))
@@ -127,18 +130,13 @@ def _events_page(context: ApiContext, request: Request) -> Response:
 
 def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
     state = context.state()
+    entry = entry_row(context, state, index)
     events = [event for event in iter_kept_events(state) if event.index == index]
     events.reverse()
-    try:
-        entry = entry_row(context, state, index)
-    except Problem:
-        if not events:
-            raise
-        entry = None  # Events are kept for longer than the history that explains them.
     texts = [line.text for line in entry_lines(state, events)] or [describe_event(events[0])]
     title = texts[0] if len(texts) == 1 else f"{texts[0]}, and {len(texts) - 1} more"
     return render_page(
         "event.html.j2", context, request, part="activity", command=f"qdns event show {index}", entry=entry,
         title=title, can_undo=_can_undo(state, index),
-        events=[event_row(event) for event in islice(events, EVENTS_SHOWN)], event_count=len(events),
+        events=entry.events[:EVENTS_SHOWN], event_count=len(events),
     )  # fmt: skip

@@ -29,7 +29,7 @@ AUDIT_ENTRIES_READ = 20_000
 T = TypeVar("T")
 
 
-@page("/zones")
+@page("/zones", accepts_zone_scopes=True)
 def list_zones(context: ApiContext, request: Request) -> Compute:
     """Show the zones whose names contain ``q``."""
     context.record_indexes.prepare(context.state)
@@ -81,7 +81,7 @@ def _last_changes(state: State, names: Collection[Name]) -> dict[Name, AuditEntr
 def zones_of_entry(entry: AuditEntry) -> Collection[str]:
     """Return the zones that an entry changed, with final dots."""
     return entry.zones or [
-        subject for kind, subject, _ in entry.events if kind.startswith(("zone.", "dnssec."))
+        event.subject for event in entry.events if event.kind.startswith(("zone.", "dnssec."))
     ]
 
 

@@ -10,7 +10,6 @@ from node.notify.settings import Mail, NotifierSettings, Receiver, Subscription
 from node.state.notification import SEVERITIES, event_name, event_severity, local_event, matches
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Event, ReceiverProgress, State
-from node.util.text import pluralize
 from node.zone.name import BadName, from_text
 
 _MUTED = (
@@ -263,10 +262,9 @@ def _due_from_older(
     if not dropped:
         return events, wanted[-1] + 1 if wanted else first
     oldest = state.events[first]
-    text = (
-        f"{pluralize(dropped, 'event')} {'was' if dropped == 1 else 'were'} dropped before they could be sent"
+    missed = local_event(
+        "events.missed", oldest.index, oldest.at_ms, "cluster", str(since), dropped=str(dropped)
     )
-    missed = local_event("events.missed", oldest.index, oldest.at_ms, "cluster", text, str(since))
     return (missed, *events[: limit - 1]), end
 
 

@@ -1,7 +1,6 @@
 """/v1/audit: who changed what, when and why; undo."""
 
-import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Annotated
 
 from msgspec import Struct
@@ -21,17 +20,19 @@ from node.responses.field_types import Index, Timestamp, doc
 from node.responses.plans import AppliedPlan, PlanChange, PlanRow
 from node.responses.times import format_time, parse_time
 from node.state.changes.audit import is_about
-from node.state.changes.audit_log import chain_start, first_changed, iter_newest, recorded_hash
+from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.undo import find_differences, plan_undo
+from node.state.model.command import Purpose
 from node.state.state import AuditEntry, AuditLog, AuditSummary, State
+from node.state.texts.events import event_text
+from node.state.texts.sentences import describe_request
 from node.state.zone_view import find_readable_entry, readable_audit
 from node.util.cancellation import raise_if_cancelled
 
 PAGE_CHANGES_MAX = 2_000
 """A page ends after this number of changes, whatever its limit is."""
 _TIME = {"type": "string", "format": "date-time"}
-_HASH = re.compile(r"([0-9]{1,18}):([0-9a-f]{40})")
 
 
 class AuditEvent(Struct):
@@ -39,6 +40,15 @@ class AuditEvent(Struct):
 
     kind: str
     subject: str
+    text: str
+
+
+class AuditRequest(Struct):
+    """What the author of an entry asked for."""
+
+    kind: Annotated[str, doc("that of an event, or one such as change.undone")]
+    subject: str
+    data: Mapping[str, str]
     text: str
 
 
@@ -50,10 +60,10 @@ class AuditEntryRow(Struct):
     at: Timestamp
     actor: str
     reason: str
+    request: AuditRequest
     events: Annotated[list[AuditEvent], doc("the first 20")]
     changes: list[PlanChange]
     can_undo: bool
-    hash: Annotated[str, doc("covers this entry and the earlier ones, back to a dropped one")]
 
 
 @Route(
@@ -68,6 +78,7 @@ class AuditEntryRow(Struct):
         Parameter("since", _TIME, "time of the oldest change"),
         Parameter("until", _TIME, "time of the newest change"),
     ),
+    accepts_zone_scopes=True,
 )
 def list_audit(context: ApiContext, request: Request) -> Compute:
     """List who changed what, when and why, newest first."""
@@ -103,7 +114,8 @@ def read_entry_filter(request: Request) -> Callable[[AuditEntry], bool]:
     def is_selected(entry: AuditEntry) -> bool:
         if not since_ms <= entry.at_ms <= until_ms or query.get("actor", entry.actor) != entry.actor:
             return False
-        if patterns and not any(pattern.matches(kind) for pattern in patterns for kind, _, _ in entry.events):
+        kinds = [event.kind for event in (entry.request, *entry.events)] if patterns else []
+        if patterns and not any(pattern.matches(kind) for pattern in patterns for kind in kinds):
             return False
         return name is None or is_about(entry, name)
 
@@ -119,16 +131,17 @@ def _read_time(request: Request, key: str, default_ms: int) -> int:
 
 
 def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> AuditEntryRow:
+    request = entry.request
     return AuditEntryRow(
         number=number,
         index=entry.index,
         at=format_time(entry.at_ms),
         actor=entry.actor,
         reason=entry.reason,
-        events=[AuditEvent(kind=kind, subject=subject, text=text) for kind, subject, text in entry.events],
+        request=AuditRequest(request.kind, request.subject, request.data, describe_request(entry)),
+        events=[AuditEvent(event.kind, event.subject, event_text(event)) for event in entry.events],
         changes=[change_row(difference) for difference in find_differences(entry, raise_if_cancelled)],
         can_undo=number >= log.first_own and bool(entry.changes),
-        hash=f"{number}:{entry.hash.hex()}",
     )
 
 
@@ -143,47 +156,23 @@ class AuditSummaryRow(Struct):
     zones: Annotated[list[str], doc("the first 16")]
 
 
-class AuditVerification(Struct):
-    """Result of a verification of the audit log."""
+class DroppedEntries(Struct):
+    """What the audit log no longer has."""
 
-    entries: int
-    oldest: Annotated[int, doc("number of the oldest entry")]
-    hash: Annotated[str, doc("hash of the newest entry")]
-    problem: Annotated[str, doc("what was changed; empty if nothing was")]
-    chained: Annotated[int, doc("entries that the given hash covers, or else the newest")]
     dropped: Annotated[int, doc("entries that are no longer kept")]
     without_undo: Annotated[int, doc("entries whose previous values are no longer kept")]
     dropped_early: list[AuditSummaryRow]
 
 
-@Route(
-    "GET",
-    "/v1/audit/verify",
-    "read",
-    returns=AuditVerification,
-    query=(Parameter("hash", {"type": "string"}, "hash of an entry that you recorded earlier"),),
-)
-def verify_audit(context: ApiContext, request: Request) -> Compute:
-    """Verify the hashes of the audit log."""
+@Route("GET", "/v1/audit/dropped", "read", returns=DroppedEntries)
+def get_dropped(context: ApiContext, _request: Request) -> Compute:
+    """Show what the audit log has dropped."""
     log = context.state().audit
-    return Compute(lambda: json_response(verify_hashes(log, request.query.get("hash", ""))))
+    return Compute(lambda: json_response(_dropped_entries(log)))
 
 
-def verify_hashes(log: AuditLog, noted: str) -> AuditVerification:
-    """Verify the chain of hashes, and a hash that was noted earlier unless it is empty. Raises ``Problem``."""
-    changed = first_changed(log, raise_if_cancelled)
-    problem = "" if changed is None else f"entry {changed} was modified after it was written"
-    newest = log.next - 1
-    if not problem and newest != len(log.entries) + log.dropped:
-        problem = f"{newest} entries were made and {log.dropped} dropped, but the log has {len(log.entries)}"
-    number, digest = _read_noted(noted) if noted else (newest, log.hash.hex())
-    first = chain_start(log, number) if number in log.entries else number + 1
-    return AuditVerification(
-        entries=len(log.entries),
-        oldest=log.oldest,
-        hash=f"{newest}:{log.hash.hex()}",
-        problem=problem or _compare_noted(log, number, digest),
-        chained=number + 1 - first,
+def _dropped_entries(log: AuditLog) -> DroppedEntries:
+    return DroppedEntries(
         dropped=log.dropped,
         without_undo=sum(entry.lost_changes for entry in log.entries.values()),
         dropped_early=[_summary_row(log.summaries[key]) for key in sorted(log.summaries)],
@@ -201,28 +190,10 @@ def _summary_row(summary: AuditSummary) -> AuditSummaryRow:
     )
 
 
-def _read_noted(noted: str) -> tuple[int, str]:
-    """Return the number and the digits of a hash that was noted earlier. Raises ``Problem``."""
-    match = _HASH.fullmatch(noted)
-    if match is None:
-        raise Problem("bad_request", f"{noted} is not the hash of an entry, such as 812:{'0' * 40}")
-    return int(match[1]), match[2]
-
-
-def _compare_noted(log: AuditLog, number: int, digest: str) -> str:
-    """Return how the log differs from the hash of an entry. Raises ``Problem``."""
-    if number >= log.next:
-        return f"the log ends at entry {log.next - 1}: entry {number} is missing"
-    present = recorded_hash(log, number)
-    if present is None:
-        raise Problem("gone", f"entry {number} is no longer kept", "qdns event verify, without --hash")
-    return "" if present.hex() == digest else f"entry {number} or an earlier one was changed since"
-
-
 # --- undo -------------------------------------------------------------------------------------------
 
 
-@Route("GET", "/v1/audit/{index}/undo", "read", returns=PlanRow)
+@Route("GET", "/v1/audit/{index}/undo", "read", returns=PlanRow, accepts_zone_scopes=True)
 def get_undo(context: ApiContext, request: Request) -> Compute:
     """Show what it would change to undo a log entry."""
 
@@ -233,21 +204,29 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
     return Compute(show, kind="past")
 
 
-@Route("POST", "/v1/audit/{index}/undo", "read", UndoBody, returns=AppliedPlan, is_heavy=True)
+@Route(
+    "POST",
+    "/v1/audit/{index}/undo",
+    "read",
+    UndoBody,
+    returns=AppliedPlan,
+    is_heavy=True,
+    accepts_zone_scopes=True,
+)
 def post_undo(context: ApiContext, request: Request) -> Reply:
     """Undo a log entry; needs the scopes of all changes.
 
     Later changes stay.
     """
-    return propose_undo(*plan_entry_undo(context, request), read_model(UndoBody, request).plan)
+    return propose_undo(request, *plan_entry_undo(context, request), read_model(UndoBody, request).plan)
 
 
-def propose_undo(plan: Plan, state: State, agreed: str) -> Reply:
-    """Propose the steps of a plan. Raises ``Problem`` if later changes prevent all of them."""
+def propose_undo(request: Request, plan: Plan, state: State, agreed: str) -> Reply:
+    """Propose the plan of ``plan_entry_undo``. Raises ``Problem`` if later changes prevent all of them."""
     if plan.differences and not plan.steps:
         first = plan.differences[0]
         raise Problem("conflict", f"this cannot be undone: {first.name}: {first.text}")
-    return propose_plan(plan, agreed, state)
+    return propose_plan(plan, agreed, state, Purpose("undo", int(request.values["index"])))
 
 
 def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]:
@@ -260,9 +239,9 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         since = " since the restore" if state.audit.first_own > state.audit.oldest else ""
         raise Problem("not_found", f"the audit log has no change at index {text}{since}", "qdns event audit")
     if entry.lost_changes:
-        raise Problem("gone", f"the previous values of index {index} are no longer kept", "qdns event verify")
+        raise Problem("gone", f"the previous values of index {index} are no longer kept", "qdns event audit")
     if not entry.changes:
-        raise Problem("conflict", f"{entry.events[0][0]} cannot be undone")
+        raise Problem("conflict", f"{entry.request.kind} cannot be undone")
     try:
         plan = plan_undo(state, entry, raise_if_cancelled)
     except TooManyDifferences as error:

@@ -38,7 +38,7 @@ from node.imports.zones import (
 from node.responses.imports import ImportReports
 from node.responses.writes import MissingAddresses
 from node.state.apply.zone_import import IMPORTS_MAX
-from node.state.model.command import BatchCommand, StageImport
+from node.state.model.command import BatchCommand, Purpose, StageImport
 from node.state.state import Refused, State
 from node.zone.name import Name, plain
 
@@ -55,6 +55,7 @@ _POLL_S = 0.1
     returns=ImportReports,
     query=(Parameter("dry_run", FLAG, "true: only return what would change"),),
     body_bytes_max=zone_files.FILE_BYTES_MAX,
+    accepts_zone_scopes=True,
 )
 async def put_files(context: ApiContext, request: Request) -> Response:
     """Replace many zones with zone files at once.
@@ -103,7 +104,7 @@ async def _apply_all(
         if not isinstance(command.steps[0], StageImport):  # reading and staging may have taken minutes
             with translate_import_refusal():
                 await asyncio.to_thread(require_no_new_conflicts, context.state(), plans)
-        result = await request.submit(request, command)
+        result = await request.submit(request, command, Purpose("import"))
         if isinstance(result, Refused):
             raise refusal_problem(result)
     body.index, body.changed = result.index, True

@@ -3,6 +3,7 @@
 import asyncio
 import re
 from itertools import product
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -10,7 +11,6 @@ import msgspec
 import pytest
 
 from node.api.app import stream_events
-from node.api.auth.zone_access import ZONE_PATHS
 from node.api.cluster_tables import TsigKey
 from node.api.dispatch import Dispatcher
 from node.api.http.http_types import EventStream, Request
@@ -98,7 +98,7 @@ def urls(route: Route, zone: str) -> list[str]:
     }  # fmt: skip
     parts = (values.get(each[1:-1], ["1"]) if "{" in each else [each] for each in route.pattern.split("/"))
     queries = [
-        "q=192.0.2.10", "q=*ver*", "q=ver", f"name=www.{zone}", "name=192.0.2.10", "name=192.0.2.10&at=3", "at=3",
+        "q=192.0.2.10", "q=*ver*", "q=ver", f"name=www.{zone}", "name=192.0.2.10", "at=3",
         "at=4", "done=3", "recursive=true", "scope=local", f"service=www.{zone}", "after=0",
     ]  # fmt: skip
     if route.pattern.startswith("/v1/"):
@@ -144,10 +144,15 @@ def test_the_walk_finds_what_a_reader_of_all_zones_sees(api: Api) -> None:
     assert paths == leaking(api, routes, "rival.test")
 
 
-def test_routes_are_closed_unless_they_are_listed(api: Api) -> None:
-    assert {each.pattern for each in ROUTES} >= ZONE_PATHS
+def test_only_reviewed_routes_are_open() -> None:
+    """Before you add a line to the file, read the conditions at ``Operation.accepts_zone_scopes``."""
+    reviewed = (Path(__file__).parent / "zone_routes.txt").read_text().splitlines()
+    assert set(reviewed) == {f"{route.method} {route.pattern}" for route in ROUTES if route.accepts_zone_scopes}
+
+
+def test_other_routes_are_closed(api: Api) -> None:
     for route in ROUTES:
-        if route.scope is not None and route.pattern not in ZONE_PATHS:
+        if route.scope is not None and not route.accepts_zone_scopes:
             assert api.call(route.method, urls(route, "example.org")[0], headers=OWN).status_code in (401, 403)
 
 
@@ -156,7 +161,6 @@ def test_own_zone_with_history_and_undo(api: Api) -> None:
     assert [written] == [each["index"] for each in api.get("/v1/audit", headers=OWN).json()["items"]]
     assert 200 == api.call("POST", f"/v1/audit/{written}/undo", json={}, headers=OWN).status_code
     assert "a.example.org" in api.get("/v1/events/3", headers=OWN).text
-    assert "192.0.2.10" in api.get(f"/v1/explain?name=new.example.org&at={written}", headers=OWN).text
     for path in ("/", "/services/www.example.org", "/activity", "/search?q=www", "/v1/status"):
         page = api.get(path, headers=OWN, follow_redirects=True)
         assert (200, True) == (page.status_code, "example.org" in page.text)

@@ -7,6 +7,7 @@ recorded entry enters, and those that they name, also indirectly. A mutation tha
 
 import argparse
 import ast
+import gc
 import inspect
 import os
 import random
@@ -24,6 +25,7 @@ from tests.support.releases.mutations import (
     Function,
     Site,
     clear_caches,
+    find_functions,
     limit_resources,
     load_modules,
     result_or_none,
@@ -134,6 +136,8 @@ def main() -> None:
     arguments = parser.parse_args()
     coverage = find_coverage()
     sites = [site for function in applying_functions(coverage) for site in function.iter_sites()]
+    find_functions()
+    gc.freeze()  # or each child would copy all States when it collects garbage
     for seed in arguments.seed:
         for kind in ("comparison", "sum"):
             population = [site for site in sites if site.kind == kind]

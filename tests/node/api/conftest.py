@@ -36,6 +36,7 @@ from node.state.snapshot import digest
 from node.state.state import State
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
+from raft.formats import FORMAT
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
 from tests.support.api_context import make_context, returning
@@ -90,7 +91,7 @@ class Replica(RaftStatus):
 class FakeCluster:
     """The State, the commands that were proposed, and what the next proposal comes to."""
 
-    state: State = field(default_factory=State)
+    state: State = field(default_factory=lambda: State(format=FORMAT))
     replica: Replica = field(default_factory=Replica)
     entries: list[Entry] = field(default_factory=list)
     refusal: Outcome | None = None

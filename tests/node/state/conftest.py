@@ -39,6 +39,7 @@ from node.state.state import Applied, State
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
+from raft.formats import FORMAT
 
 ZONE = from_text("example.org")
 WWW = from_text("www.example.org")
@@ -61,7 +62,7 @@ class Cluster:
 
     def __init__(self, keyring: Keyring = NO_KEYRING) -> None:
         self.keyring = keyring
-        self.state = State()
+        self.state = State(format=FORMAT)
         self.log: list[bytes] = []
 
     def do(self, command: Command, at_ms: int = 1_000) -> Applied:

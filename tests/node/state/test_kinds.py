@@ -33,6 +33,7 @@ from node.state.model.command_types import ApiToken, Delete, Put, Target
 from node.state.state import Accepted, Applied, Refused, State, ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import Name, from_text
+from raft.formats import FORMAT
 from tests.support.kind_examples import EXAMPLES, put
 
 ZONE = PutZone(from_text("example.org"), ZoneSettings((from_text("ns.test"),), from_text("host.test")))
@@ -58,7 +59,9 @@ def refusal(state: State, command: Command) -> str:
     return result.code
 
 
-EMPTY = run(State(), Seed(MEMBERS, (ZONE,)), KINDS["token"].put(ApiToken("admin", bytes(32), ("admin",))))
+EMPTY = run(
+    State(format=FORMAT), Seed(MEMBERS, (ZONE,)), KINDS["token"].put(ApiToken("admin", bytes(32), ("admin",)))
+)
 
 
 def life_of(kind: Kind[Any]) -> dict[str, tuple[State, State]]:
@@ -133,7 +136,9 @@ def test_snapshot_backup_and_restore(kind: Kind[Any]) -> None:
     _, state = life_of(kind)["change"]
     assert kind.rows(state) == kind.rows(snapshot.load(snapshot.dump(state)))
     pieces = tuple(pieces_for_log(snapshot.dump(state)))
-    restored = run(State(), StartRestore("sum", MEMBERS, 1, 1_000), RestorePieces("sum", 0, pieces))
+    restored = run(
+        State(format=FORMAT), StartRestore("sum", MEMBERS, FORMAT, 1_000), RestorePieces("sum", 0, pieces)
+    )
     if kind.name == "join-token":  # one that was used after the backup would work again
         assert (1, 0) == (len(kind.rows(state)), len(kind.rows(restored)))
         return
@@ -171,7 +176,7 @@ def test_audit_and_undo(kind: Kind[Any], action: str) -> None:
 @pytest.mark.parametrize("name", [name for name, kind in KINDS.items() if kind.in_file])
 def test_seed_and_plan(name: str) -> None:
     kind, example = KINDS[name], EXAMPLES[name]
-    state = run(State(), Seed(MEMBERS, (ZONE,), objects=(kind.put(example.spec),)))
+    state = run(State(format=FORMAT), Seed(MEMBERS, (ZONE,), objects=(kind.put(example.spec),)))
     assert [example.spec] == list(specs(kind, state).values())
     desired = DesiredState((ZONE,), objects=(kind.put(example.other_spec),))
     state = carry_out(state, make_plan(state, desired))

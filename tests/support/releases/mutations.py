@@ -10,7 +10,7 @@ import gc
 import importlib
 import resource
 import signal
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -123,11 +123,20 @@ def run_changed_trees(modules: list[Module]) -> None:
         before = dict(_iter_code(compile(module.path.read_text(), file, "exec"), Counter()))
         after = dict(_iter_code(compile(ast.fix_missing_locations(module.tree), file, "exec"), Counter()))
         changed |= {(file, code): after[key] for key, code in before.items() if key in after}
+    for module in modules:
+        for function in find_functions()[str(module.path)]:
+            function.__code__ = changed.get((str(module.path), function.__code__), function.__code__)
+    clear_caches()
+
+
+@functools.cache
+def find_functions() -> dict[str, list[FunctionType]]:
+    """Return the functions of this process by file. Call it before a fork, as the search is slow."""
+    by_file = defaultdict(list)
     for function in gc.get_objects():
         if type(function) is FunctionType:
-            code = function.__code__
-            function.__code__ = changed.get((code.co_filename, code), code)
-    clear_caches()
+            by_file[function.__code__.co_filename].append(function)
+    return by_file
 
 
 def _iter_code(parent: CodeType, counts: Counter[tuple[str, int]]) -> Iterator[tuple[Any, CodeType]]:
@@ -139,6 +148,7 @@ def _iter_code(parent: CodeType, counts: Counter[tuple[str, int]]) -> Iterator[t
             yield from _iter_code(code, counts)
 
 
+@functools.cache
 def find_caches() -> list[Any]:
     """Return the functions in ``node`` that have a cache of ``functools``."""
     cache_type = type(functools.cache(int))

@@ -39,7 +39,7 @@ def _file(folder: Path, text: str) -> Path:
 def add_setting(folder: Path, *, has_since: bool = True) -> None:
     """Add the key ``warm_up`` to services."""
     text = _section("Example: a new setting of a service")
-    _add_field(_file(folder, text), "Service", _code(text, has_since=has_since))
+    _add_field(_file(folder, text.partition("Add a field to")[2]), "Service", _code(text, has_since=has_since))
 
 
 def add_kind(folder: Path, *, has_since: bool = True) -> None:
@@ -94,11 +94,14 @@ def _imports(path: Path, code: str, source: str) -> str:
     }
     root = next(parent for parent in path.parents if (parent / "pyproject.toml").exists())
     missing, imports = used - bound, []
-    for other in (
-        *sorted(path.parent.rglob("*.py")),
-        *sorted(root.glob("node/state/*.py")),
-        *sorted(root.glob("node/util/*.py")),
-    ):
+    # The first two have what the recipe itself defines.
+    patterns = (
+        "node/state/state.py",
+        "node/state/all_kinds.py",
+        f"{path.parent.relative_to(root)}/**/*.py",
+        "node/util/*.py",
+    )
+    for other in (other for pattern in patterns for other in sorted(root.glob(pattern))):
         if missing and re.search(rf"\b({'|'.join(missing)})\b", text := other.read_text()):
             origins = _origins(ast.parse(text), ".".join(other.relative_to(root).with_suffix("").parts))
             imports += (f"from {origins[name]} import {name}\n" for name in sorted(missing & set(origins)))

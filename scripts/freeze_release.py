@@ -8,12 +8,17 @@ import json
 import lzma
 import re
 import shutil
+import subprocess
+import sys
+import tempfile
 from collections.abc import Iterable
+
+import msgspec
 
 from node.state import backup, snapshot
 from node.util.version import version
 from raft.formats import FORMAT
-from tests.support.releases import histories
+from tests.support.releases import harvest, histories
 from tests.support.releases.files import (
     CLUSTER,
     NODE,
@@ -27,7 +32,7 @@ from tests.support.releases.files import (
 from tests.support.releases.histories import Recorder
 from tests.support.releases.limit_search import find_branches
 from tests.support.releases.schema import list_types
-from tests.support.repository import list_tags
+from tests.support.repository import ROOT, list_tags
 
 
 def minor_version(full_version: str) -> str:
@@ -86,8 +91,14 @@ def main() -> None:
     if folder.exists() and not arguments.replace:
         parser.error(f"{folder} exists: add --replace")
 
-    logs, backup_file = record_histories()
-    branches = {name: with_lines(found, logs[name]) for name, found in find_branches(logs).items()}
+    with tempfile.NamedTemporaryFile() as file:
+        words = [sys.executable, "-m", harvest.__name__, file.name]
+        with subprocess.Popen(words, cwd=ROOT, stdout=subprocess.DEVNULL) as harvesting:
+            logs, backup_file = record_histories()
+        if harvesting.returncode:
+            sys.exit(f"the entries of the tests cannot be collected; see {' '.join(words)}")
+        tree = msgspec.msgpack.decode(file.read(), type=harvest.Tree)
+    branches = {name: with_lines(found, logs[name]) for name, found in find_branches(logs, tree).items()}
     release = {"format": FORMAT, "types": list_types(FORMAT)}
 
     shutil.rmtree(folder, ignore_errors=True)

@@ -25,6 +25,7 @@ from tests.support.releases.mutations import (
     Function,
     Site,
     clear_caches,
+    clear_quick_caches,
     find_functions,
     limit_resources,
     load_modules,
@@ -66,6 +67,7 @@ def find_coverage() -> dict[Place, list[Recorded]]:
 
     def trace(entry: Recorded) -> State:
         entered.clear()
+        clear_quick_caches()
         sys.settrace(note_call)
         applied = apply_record(entry.state, entry.record)
         sys.settrace(None)
@@ -83,7 +85,9 @@ def find_coverage() -> dict[Place, list[Recorded]]:
         states = [State()]
         for record, line in zip(records, history.read_lines(), strict=True):
             states.append(trace(Recorded(states[-1], record, line)))
-        for branch, state in iter_branch_states(history.read_branches(), states):
+        for branch, state in iter_branch_states(
+            history.read_branches(), [State(format=release.format), *states[1:]]
+        ):
             trace(Recorded(state, branch.records[-1], branch.line))
     return coverage
 

@@ -12,19 +12,19 @@ from starlette.responses import RedirectResponse, Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Reply, Request
 from node.api.record_index import natural_key
+from node.api.traffic import RANGES_S, ask_nodes
+from node.api.v1.status import compute_with_status
 from node.dashboard.badges import health_badge
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
-from node.monitoring.cluster_status import compute_with_status
-from node.monitoring.traffic import RANGES_S, ask_nodes
 from node.probe.history import uptime_percent
 from node.responses.field_types import Row
 from node.responses.problems import StatusProblem
 from node.responses.services import ServiceSummary
 from node.responses.status import ClusterStatus
 from node.state.changes.older_events import iter_kept_events
-from node.state.state import State, ZoneView, listed_services
+from node.state.state import State, ZoneView
 from node.stats.reader import TrafficQuestion
 from node.util.text import pluralize
 from node.zone.name import plain
@@ -80,7 +80,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
 
     def show(context: ApiContext, status: ClusterStatus) -> Response:
         state = context.state()
-        tones = Counter(health_badge(stored)[1] for stored in listed_services(state).values())
+        tones = Counter(health_badge(stored)[1] for stored in state.services.values())
         words = {"ok": "healthy", "warn": "degraded", "bad": "down", "": "not checked"}
         banners = _iter_banners(status, find_names(context, request))
         return render_page(
@@ -99,7 +99,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
 
 def _service_rows(context: ApiContext, state: State) -> list[Row]:
     """Return the first services, those with failures before the others."""
-    services = listed_services(state)
+    services = state.services
     badges = {fqdn: health_badge(stored) for fqdn, stored in services.items()}
     rows: list[Row] = []
     for fqdn in sorted(

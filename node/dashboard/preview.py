@@ -14,8 +14,9 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Handler, Proposal, Request
 from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import change_row, state_after
-from node.api.v1.event_rows import EventRow, event_row
+from node.api.v1.event_rows import event_row
 from node.dashboard.layout import fields_to_repeat, redirect_after, render_page
+from node.responses.events import EventRow
 from node.responses.plans import PlanChange
 from node.state.changes.audit import read_changes
 from node.state.changes.audit_log import find_entry

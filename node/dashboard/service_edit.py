@@ -13,6 +13,7 @@ from node.api.http.body_data import read_data
 from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.names import closest_zone, read_name
 from node.api.http.problem_details import Problem, invalid_body
+from node.api.last_queried import refresh_last_queried
 from node.api.v1 import services
 from node.api.v1.service_tests import plan_trial, run_trial
 from node.dashboard import check_form
@@ -22,10 +23,9 @@ from node.dashboard.service_pages import propose_override, render_service_page, 
 from node.health.check import Check
 from node.health.combinations import PROBE_KEYS
 from node.health.service import ENDPOINTS_MAX, Endpoint, Service, canonical_endpoint, find_endpoint
-from node.monitoring.last_queried import refresh_last_queried
 from node.responses.builders.services import full_row
 from node.responses.probes import ServiceTestRow
-from node.state.state import ServiceState, State, is_service
+from node.state.state import ServiceState, State
 from node.util.fields import form_fields, keys_of, to_data
 from node.zone.name import Name, plain
 from node.zone.rrset import CNAME, RRset
@@ -109,7 +109,7 @@ def _new_service_page(context: ApiContext, request: Request, test: ServiceTestRo
 
 def _records_at(state: State, fqdn: Name) -> list[RRset]:
     zone = closest_zone(state, fqdn)
-    if zone is None or is_service(state, fqdn):
+    if zone is None or fqdn in state.services:
         return []
     return services.conflicting_records(state, zone.name, fqdn)
 
@@ -161,7 +161,7 @@ def _read_new_name(state: State, sent: Mapping[str, str]) -> Name:
         fqdn = read_name(text)
     except Problem as problem:
         raise invalid_body([("/fqdn", problem.detail)]) from None
-    if is_service(state, fqdn):
+    if fqdn in state.services:
         raise invalid_body([("/fqdn", f"{plain(fqdn)} is already a service")])
     if not sent.get("from") and "replace_records" not in sent and _records_at(state, fqdn):
         raise invalid_body(

@@ -16,11 +16,11 @@ from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request,
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import read_count, read_duration_s
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.peers import PeerAnswer
 from node.api.record_index import natural_key
 from node.api.v1 import overrides
 from node.api.v1.service_tests import plan_trial, run_trial
 from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
+from node.cluster.peers import PeerAnswer
 from node.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.sentences import activity_lines
@@ -35,7 +35,7 @@ from node.responses.field_types import Row
 from node.responses.probes import ServiceTestRow
 from node.responses.services import ServiceSummary
 from node.state.changes.older_events import iter_kept_events
-from node.state.state import Event, ServiceState, listed_services, published_addresses
+from node.state.state import Event, ServiceState, published_addresses
 from node.util.fields import Field, options, to_data
 from node.util.text import format_duration, split_list
 from node.zone.name import plain, to_text
@@ -67,7 +67,7 @@ def list_services(context: ApiContext, request: Request) -> Reply:
 
 
 def _list_page(context: ApiContext, request: Request) -> Response:
-    services = listed_services(context.state())
+    services = context.state().services
     words, wanted_state = request.query.get("q", "").lower().split(), request.query.get("state", "")
     if wanted_state not in ("", "failing", *_STATES):
         raise Problem("bad_request", f"state must be failing or one of {', '.join(_STATES)}")

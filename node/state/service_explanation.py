@@ -5,12 +5,22 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from node.health.endpoint_texts import (
+    OVERRIDE_TEXTS,
+    PREFERENCE_TEXTS,
+    SELECTION_TEXTS,
+    STATES,
+    VERDICT_KEPT,
+    describe_author,
+    describe_hold,
+)
 from node.health.fail_open import write_fail_open
-from node.health.selection import Reason, Selection, family_service, split_families
-from node.health.service import Endpoint, Maintenance, Override, Service, alias_target
-from node.health.verdict import evaluate_votes
+from node.health.selection import Selection, family_service, split_families
+from node.health.service import Endpoint, Maintenance, Override, Service
+from node.health.terms import Reason
+from node.health.verdict import is_verdict_kept
 from node.state.apply.health_evaluation import current_selection
-from node.state.apply.overrides import OVERRIDE_TEXTS
+from node.state.explanation_types import EndpointExplanation, Explanation, Line
 from node.state.host_explanation import describe_host, describe_report, is_outvoted
 from node.state.model.command import Member
 from node.state.model.command_types import RecordFailure
@@ -19,9 +29,11 @@ from node.state.state import (
     EndpointState,
     Event,
     MissingVote,
+    Publisher,
     ServiceState,
     State,
     addresses_of,
+    get_publisher,
     iter_events_after,
 )
 from node.state.texts.problems import ISOLATED
@@ -32,56 +44,19 @@ from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 _LATEST_MS = 253_402_300_799_000
 """The end of the year 9999, the last time that has a text."""
 _NAMES_MAX = 100
-_SELECTIONS = {
-    "weighted": "one endpoint, chosen at random by weight",
-    "sticky": "one endpoint, the same for all clients of a network",
-}
-_PREFERENCES = {
-    "site": "the answering node's site",
-    "nearest": "the first healthy site of the client's class",
-}
 
 
-class Line(msgspec.Struct, frozen=True):
-    """One sentence; lines of more ``depth`` explain the one above them."""
-
-    depth: int
-    text: str
-
-
-class EndpointExplanation(msgspec.Struct, frozen=True):
-    """Whether an endpoint is published, the reason in one word, and all details."""
-
-    address: str
-    published: bool
-    reason: str
-    lines: tuple[Line, ...]
-
-
-class Explanation(msgspec.Struct, frozen=True):
-    """Why a query gets its response."""
-
-    index: int
-    name: str
-    type: str
-    kind: str
-    """answer, nodata, nxdomain, referral, outside ..."""
-    rcode: int
-    records: tuple[str, ...]
-    """Records of the answer section as text, without TTL."""
-    lines: tuple[Line, ...]
-    endpoints: tuple[EndpointExplanation, ...] = ()
-    ttls: tuple[int, ...] = ()
-    """The TTL of each record of an answer."""
+def explain_publisher(state: State, publisher: Publisher) -> tuple[EndpointExplanation, ...]:
+    """Explain the endpoints of a service, or the target of an ALIAS."""
+    if isinstance(publisher, ServiceState):
+        return explain_service(state, publisher)
+    target, has_addresses = publisher.definition.target, bool(publisher.published)
+    lines = (Line(0, f"it is an ALIAS of {target}"), *_host_lines(state, publisher, target))
+    return (EndpointExplanation(target, has_addresses, "up" if has_addresses else "down", lines),)
 
 
 def explain_service(state: State, service_state: ServiceState) -> tuple[EndpointExplanation, ...]:
     """Explain every endpoint of a service, in the service's order."""
-    target = alias_target(service_state.service)
-    if target is not None:
-        alias_lines = (Line(0, f"it is an ALIAS of {target}"), *_host_lines(state, service_state, target))
-        has_addresses = bool(addresses_of(service_state, target))
-        return (EndpointExplanation(target, has_addresses, "up" if has_addresses else "down", alias_lines),)
     reasons = dict(current_selection(service_state).reasons)
     states = dict(service_state.endpoints)
     votes = sum(len(endpoint_state.votes) for _, endpoint_state in service_state.endpoints)
@@ -97,7 +72,7 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     for endpoint in service_state.service.endpoints:
         published = endpoint.address in service_state.published
         reason = reasons[endpoint.address]
-        why = "DNS is frozen during maintenance" if _is_maintained(service_state) else _HEADLINES[reason]
+        why = "DNS is frozen during maintenance" if _is_maintained(service_state) else STATES[reason].why
         lines = (
             Line(0, f"{endpoint.address} is {'' if published else 'not '}published: {why}"),
             *_host_lines(state, service_state, endpoint.address),
@@ -128,10 +103,11 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
         place = f"is in DNS at {pluralize(len(names_with_address), 'name')}{more}"
     lines = [Line(0, f"{address} {place}")]
     endpoints = []
-    for fqdn in sorted(state.services, key=sort_key):
-        service_state = state.services[fqdn]
-        keys = {key for key, _ in service_state.endpoints if address in addresses_of(service_state, key)}
-        for endpoint in explain_service(state, service_state) if keys else ():
+    for fqdn in sorted((*state.services, *state.aliases), key=sort_key):
+        publisher = get_publisher(state, fqdn)
+        candidates = dict(publisher.endpoints) if isinstance(publisher, ServiceState) else publisher.hosts
+        keys = {key for key in candidates if address in addresses_of(publisher, key)}
+        for endpoint in explain_publisher(state, publisher) if keys else ():
             if endpoint.address in keys:
                 first = Line(0, f"{plain(fqdn)}: {endpoint.lines[0].text}")
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
@@ -157,24 +133,9 @@ def _is_maintained(service_state: ServiceState) -> bool:
     return service_state.maintenance is not None and service_state.maintenance.active
 
 
-_HEADLINES: Mapping[Reason, str] = {
-    "up": "it is up",
-    "undecided": "it is undecided",
-    "down": "it is down",
-    "kept": "it is down, but stays published",
-    "standby": "other endpoints come first",
-    "flapping": "its verdict changed too often",
-    "waiting": "it is up again, but on hold",
-    "drained": "it is drained",
-    "forced up": "it is forced up",
-    "forced down": "it is forced down",
-    "unresolved": "it has no address",
-}
-
-
-def _host_lines(state: State, service_state: ServiceState, name: str) -> Iterator[Line]:
+def _host_lines(state: State, publisher: Publisher, name: str) -> Iterator[Line]:
     """Explain the addresses of an endpoint or fallback if it is a host name."""
-    host = service_state.hosts.get(name)
+    host = publisher.hosts.get(name)
     if host is None:
         return
     since = f" (since {format_time(host.unresolved_ms)})" if host.unresolved_ms else ""
@@ -214,10 +175,8 @@ def _operator_lines(service_state: ServiceState, address: str) -> Iterator[Line]
 
 def _decision_text(decision: Override | Maintenance) -> str:
     """Write who decided it, why, and until when."""
-    author = f" by {decision.author}" if decision.author else ""
-    reason = f": {decision.reason}" if decision.reason else ""
     until = format_time(decision.until_ms) if decision.until_ms else "an operator ends it"
-    return f"{author}{reason}, until {until}"
+    return f"{describe_author(decision.author, decision.reason)}, until {until}"
 
 
 # --- votes ----------------------------------------------------------------------------------------
@@ -269,8 +228,8 @@ def _verdict_lines(
         evidence = f"  {vote.evidence}" if vote.evidence else ""
         yield Line(2, f"{vote_text}{evidence}, {_since(vote.at_ms)}")
     sites = {voter.name: voter.site for voter in voters}
-    if endpoint_state.verdict != "undecided" and _decides_nothing(service, ups, sites):
-        yield Line(2, "too few votes for a change: the last verdict stays")
+    if is_verdict_kept(service.rule, ups, sites, endpoint_state.verdict, is_push=service.check.kind == "push"):
+        yield Line(2, VERDICT_KEPT)
 
 
 def _summarize_votes(up: int, down: int, voter_count: int) -> str:
@@ -295,11 +254,6 @@ def _why_silent(missing: MissingVote | None, cleared: Event | None) -> str:
     return ""
 
 
-def _decides_nothing(service: Service, votes: Mapping[str, bool], sites: Mapping[str, str]) -> bool:
-    is_push = service.check.kind == "push"
-    return evaluate_votes(service.rule, votes, sites, "undecided", is_push=is_push) == "undecided"
-
-
 def _rule_text(service: Service) -> str:
     rule = service.rule
     least = f", with at least {pluralize(rule.min_voters, 'vote')}" if rule.min_voters else ""
@@ -320,11 +274,13 @@ def _hold_lines(service: Service, endpoint_state: EndpointState) -> Iterator[Lin
     if hold.kind == "flapping" and limit is not None:
         until = until if hold.until_ms else f"for {limit.hold_ms / 1000:g} s"
         why = f"its verdict changed {limit.changes} times within {limit.per_ms / 1000:g} s"
-        yield Line(1, f"held {until}, longer if it changes again: {why} ({_since(hold.at_ms)})")
+        yield Line(
+            1, f"{describe_hold(hold.kind, until)}, longer if it changes again: {why} ({_since(hold.at_ms)})"
+        )
         return
     if not hold.until_ms and service.failback.kind == "after":
         until = f"for {service.failback.after_ms / 1000:g} s"
-    yield Line(1, f"up again {_since(hold.at_ms)}, waits {until}")
+    yield Line(1, f"up again {_since(hold.at_ms)}, {describe_hold('failback', until)}")
 
 
 # --- from verdicts to records ---------------------------------------------------------------------
@@ -380,7 +336,7 @@ def _change_lines(
         yield Line(1, "it is published earlier if no better endpoint is left")
     elif service.check.kind == "none":
         host = service_state.hosts.get(address)
-        if host is not None and host.service is not None:
+        if host is not None and host.publisher is not None:
             yield Line(1, "it is a service, and is down while all of its own endpoints are")
     elif service.check.kind == "push":
         yield Line(1, _report_text(service, endpoint.verdict))
@@ -406,38 +362,43 @@ def _report_text(service: Service, verdict: str) -> str:
     return f"it goes down when no node has received a heartbeat for {service.check.lease_s} s"
 
 
-def _concerns(failure: RecordFailure, service_state: ServiceState) -> bool:
-    return service_state.service.fqdn == failure.name or (
-        not failure.type and service_state.service.zone == failure.zone
+def _concerns(failure: RecordFailure, publisher: Publisher) -> bool:
+    return publisher.definition.fqdn == failure.name or (
+        not failure.type and publisher.definition.zone == failure.zone
     )
 
 
-def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
-    """Explain the progress of the service's push targets."""
-    index = max(service_state.index, service_state.published_index)
+def delivery_lines(state: State, publisher: Publisher) -> Iterator[Line]:
+    """Explain the progress of the push targets of a service or ALIAS, and how its records are answered."""
+    index = max(publisher.index, publisher.published_index)
     for name in sorted(state.targets):
-        if not state.targets[name].spec.covers(service_state.service.zone):
+        if not state.targets[name].spec.covers(publisher.zone):
             continue
         delivery = state.deliveries.get(name, Delivery())
         plan = delivery.applied_index
-        refused = [failure for failure in delivery.failures if _concerns(failure, service_state)]
+        refused = [failure for failure in delivery.failures if _concerns(failure, publisher)]
         if refused:
             yield Line(0, f"push target {name} rejected it: {refused[0].detail}")
         elif plan >= index:
             yield Line(0, f"push target {name} has it (last push {format_time(delivery.at_ms)})")
         else:
             yield Line(0, f"push target {name} does not have it yet")
+    if isinstance(publisher, ServiceState):
+        yield from _answer_lines(publisher)
+    definition = publisher.definition
+    yield Line(
+        0, f"resolvers may cache an old answer for {plain(definition.fqdn)} for up to {definition.ttl} s (TTL)"
+    )
+
+
+def _answer_lines(service_state: ServiceState) -> Iterator[Line]:
     if service_state.service.prefer != "none":
-        site = _PREFERENCES[service_state.service.prefer]
-        yield Line(0, f"answers come from the endpoints at {site}, or else from all published ones")
+        preferred = PREFERENCE_TEXTS[service_state.service.prefer]
+        yield Line(0, f"answers come from {preferred}, or else from all published ones")
     if service_state.service.selection != "all":
-        yield Line(0, f"each answer contains {_SELECTIONS[service_state.service.selection]}")
+        yield Line(0, f"each answer contains {SELECTION_TEXTS[service_state.service.selection]}")
     if service_state.service.ttl_min:
         yield Line(0, _ttl_text(service_state))
-    yield Line(
-        0,
-        f"resolvers may cache an old answer for {plain(service_state.service.fqdn)} for up to {service_state.service.ttl} s (TTL)",
-    )
 
 
 def _ttl_text(service_state: ServiceState) -> str:

@@ -87,7 +87,9 @@ def test_entries_have_the_same_effect(history: History, tmp_path: Path) -> None:
     """Replay the whole journal and its branches, and then its end after the snapshot, as a node does at its start."""
     records = history.read_records(tmp_path)
     states = list(replay(history, State(), records))
-    for branch, state in iter_branch_states(history.read_branches(), [State(), *states]):
+    for branch, state in iter_branch_states(
+        history.read_branches(), [State(format=states[-1].format), *states]
+    ):
         place = (
             f"The last of {len(branch.records)} entries that branch off after entry {branch.index} of {history}"
         )

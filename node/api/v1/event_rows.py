@@ -1,30 +1,13 @@
 """Events in responses and pages."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from itertools import islice
-from typing import Annotated
 
-from msgspec import Struct
-
-from node.responses.field_types import Index, Timestamp, doc
+from node.responses.events import EventRow
 from node.responses.times import format_time
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State
 from node.state.texts.events import event_text
-
-
-class EventRow(Struct):
-    """A committed event."""
-
-    index: Index
-    number: Annotated[int, doc("among the events of its index")]
-    at: Timestamp
-    kind: str
-    subject: str
-    text: str
-    actor: str
-    reason: str
-    data: Mapping[str, str]
 
 
 def event_row(event: Event) -> EventRow:

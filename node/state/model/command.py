@@ -339,7 +339,7 @@ class AddressReport(msgspec.Struct, frozen=True, omit_defaults=True):
 
     fqdn: Name
     host: str
-    """The name that was looked up; see ``node.state.state.lookup_name``."""
+    """The name that was looked up; see ``HostState.lookup``."""
     addresses: tuple[str, ...] | None
     """As ``limit_addresses`` returns them; empty for NXDOMAIN or no address.
 
@@ -395,7 +395,7 @@ class StartRestore(BaseCommand, frozen=True):
     format: ContentFormat
     """Format of the State in the backup."""
     serial_step: int
-    """Added to each zone's serial; see ``node.cluster.cluster.restore``."""
+    """Added to each zone's serial; see ``node.cluster.restore``."""
     source: str = ""
     """Name of the backup, for people."""
 

@@ -12,7 +12,7 @@ from node.api import dispatch
 from node.api.http.problem_details import Problem
 from node.api.http.worker_pool import WorkerPool, wait_forever
 from node.compat.etcd import reads
-from node.state.changes.entry_details import entry_details
+from node.responses.builders.entry_details import entry_details
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.util.cancellation import raise_if_cancelled

@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
+from node.responses.status import ClusterStatus
 from tests.node.cli.conftest import Qdns, Serve, require_golden
+from tests.node.cli.fake import complete
 from tests.support.cli.backups import backup
 from tests.support.state.backups import small_backup
 
@@ -99,7 +101,7 @@ def test_next_node_after_unreachable_one(qdns: Qdns, serve: Serve, free_url: str
 def test_node_option(qdns: Qdns, serve: Serve) -> None:
     second = serve(backup(small_backup()))
     nodes = [{"name": "ns2", "member_role": "voter", "api": second.url}]
-    first = serve({"GET /v1/status": {"body": {"nodes": nodes, "node": "ns1"}}})
+    first = serve({"GET /v1/status": {"body": complete(ClusterStatus, nodes=nodes, node="ns1")}})
     assert 0 == qdns("backup", "create", "--api", first.url, "--node", "ns2", "prod.qdns").code
     assert 6 == qdns("backup", "create", "--api", first.url, "--node", "ns9", "prod.qdns").code
 

@@ -17,6 +17,7 @@ from node.health.flap_damping import FlapLimit, read_failback
 from node.health.service import Endpoint, Service
 from node.health.verdict import read_rule
 from node.state.apply.health_evaluation import current_selection
+from node.state.explanation_types import EndpointExplanation
 from node.state.model.command import (
     CastVotes,
     ClearVotes,
@@ -38,7 +39,6 @@ from node.state.model.command_types import (
     WithdrawnVote,
     WithdrawVotes,
 )
-from node.state.service_explanation import EndpointExplanation
 from node.state.state import Refused, ServiceState
 from node.util.field_types import typed_duration
 from node.zone.name import from_text, to_text

@@ -26,6 +26,7 @@ from node.state.apply.members import ClusterNode, change_members
 from node.state.model.command import BadCommand, decode
 from node.state.model.command_types import Delete, Put
 from node.state.state import Applied, Refused, State
+from node.util import stable_msgpack
 from node.zone.dnssec.keys import Keyring
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.membership import MEMBERSHIP, decode_membership
@@ -60,7 +61,7 @@ def command_name(record: bytes) -> str:
 
 
 def describe(record: bytes, applied: Applied) -> str:
-    """Return index, command, outcome, serial, steps, a checksum of the events, and the start of the digest.
+    """Return index, command, outcome, serial, steps, a checksum of further effects, and the start of the digest.
 
     Steps count because they decide which entries are refused as too much work. The words of refusals are left out.
     """
@@ -69,13 +70,26 @@ def describe(record: bytes, applied: Applied) -> str:
         outcome = f"{result.code} -"
     else:
         outcome = f"{'changed' if result.changed else 'unchanged'} {result.serial or '-'}"
-    events = " ".join(f"{event.kind} {event.subject}" for event in applied.changed.events)
-    checksums = f"{zlib.crc32(events.encode()) & 0xFFFF:04x} {snapshot.digest(applied.state)[:10]}"
+    checksums = f"{zlib.crc32(_beside_digest(applied)) & 0xFFFF:04x} {snapshot.digest(applied.state)[:10]}"
     return f"{applied.state.index} {command_name(record)} {outcome} {applied.steps} {checksums}"
 
 
+def _beside_digest(applied: Applied) -> bytes:
+    """Return what an entry stored that the digest leaves out: events, indexes of names, changes for IXFR, and usage."""
+    state, changed = applied.state, applied.changed
+    events = [(event.kind, event.subject, event.zone, sorted(event.data.items())) for event in changed.events]
+    zones = [state.zones[name] for name in sorted(changed.zones) if name in state.zones]
+    nodes = (state.zones[zone].nodes.get(name) for zone, name in sorted(changed.names) if zone in state.zones)
+    indexes = [node.index for node in nodes if node is not None]
+    histories = [(len(zone.history), list(zone.history)[-1:]) for zone in zones]
+    return stable_msgpack.encode((events, indexes, histories, sorted(state.usage.items())))
+
+
 class Branch(msgspec.Struct, frozen=True, order=True, array_like=True):
-    """Entries that follow the entry ``index`` of a history in place of its own, and the ``line`` of the last one."""
+    """Entries that follow the entry ``index`` of a history in place of its own, and the ``line`` of the last one.
+
+    With the index 0, they follow an empty State that has the format of the release.
+    """
 
     index: int
     records: tuple[bytes, ...]

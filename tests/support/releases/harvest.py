@@ -72,6 +72,8 @@ def main() -> None:
     gc.disable()  # a collection would use up the time of a test
     options = ("-q", "--tb=no", "--assert=plain", "-p", "no:cacheprovider", "--continue-on-collection-errors")
     pytest.main([*options, "-m", "not hypothesis and not live", "tests/node/state"], [harvester])
+    if not harvester.nodes:
+        sys.exit("the tests applied no entries")
     Path(sys.argv[1]).write_bytes(msgspec.msgpack.encode(list(harvester.nodes)))
 
 

@@ -30,49 +30,56 @@ from node.zone.dnssec.keys import CannotSign
 from raft.consensus.pysyncobj_adapter import REGULAR
 from tests.support.releases.files import Branch, apply_record, describe
 from tests.support.releases.generator import ODD_TEXTS, Generator
+from tests.support.releases.harvest import ROOT_NODE, Tree
 from tests.support.releases.histories import START_MS, Recorder
 from tests.support.releases.mutations import Function, limit_resources, load_modules, result_or_none
 from tests.support.releases.tracer import Mutation, Tracer
 from tests.support.releases.variations import Part, can_be_numbered, iter_parts, numbered, replaced, resized
 
-TRIALS = 9_000
+TRIALS = 6_000
 """Variations that each process tries. They are counted, not timed, so that a slow machine finds as much."""
 PROCESSES = 2
 _STEPS_MAX = 15_000
 """An entry with more work is too slow to be varied."""
+_QUICK_STEPS_MAX = 2_500
+"""An entry with more is only varied for the sites that it reaches first."""
 _LENGTH_MAX = 300_000
 _ITEMS_MAX = 10_001
 _REPEATS_MAX = 2_100
-_DEPTH_MAX = 6
+_DEPTH_MAX = 60
 _SAMPLE_SIZE = 12
 _SURE_TRIES = 8
+_SURE_VALUES = 30
 _MUTATED_S_MAX, _STEP_S_MAX = 0.15, 30e-6
 """A mutation that takes longer, for the entry and for each of its steps, loops for ever."""
 _YEAR_2001_S = 10**9
 
 _logs: dict[str, Recorder] = {}
 """The child processes inherit the histories: States cannot be pickled."""
+_TREE_HISTORY = "examples"
+"""The entries of tests branch off at the start of this history."""
 
 
-def find_branches(logs: dict[str, Recorder]) -> dict[str, list[Branch]]:
-    """Return branches for each history, without their lines."""
+def find_branches(logs: dict[str, Recorder], tree: Tree) -> dict[str, list[Branch]]:
+    """Return branches for each history, without their lines. ``tree`` has further entries to start from."""
     _logs.update(logs)
     context = multiprocessing.get_context("fork")
     # A pool of its own for each part: a process can only be traced once.
     with contextlib.ExitStack() as stack:
         pools = [stack.enter_context(ProcessPoolExecutor(1, context)) for _ in range(PROCESSES)]
-        futures = [pool.submit(_search_part, part) for part, pool in enumerate(pools)]
+        futures = [pool.submit(_search_part, part, tree) for part, pool in enumerate(pools)]
         results = [future.result() for future in futures]
     return {name: sorted({branch for result in results for branch in result[name]}) for name in logs}
 
 
-def _search_part(part: int) -> dict[str, set[Branch]]:
+def _search_part(part: int, tree: Tree) -> dict[str, set[Branch]]:
     limit_resources()
     functions = [function for module in load_modules() for function in module.functions]
     sites = [site for function in functions[part::PROCESSES] for site in function.iter_sites()]
     search = _Search(Tracer(sites), part)
     gc.freeze()  # a collection that goes through all States would look like an endless loop
     search.replay_histories()
+    search.replay_tree(tree)
     if part == 0:
         search.try_limits_of_keys()
     search.vary()
@@ -131,6 +138,7 @@ class _Search:
         """The values that each field has in the histories, by their encoding."""
         self._accepted: list[_Case] = []
         self._trigger_counts = Counter[Mutation]()
+        self._entries_by_class = Counter[type]()
         self._crashes: set[str] = set()
 
     # --- running a case ---------------------------------------------------------------------------
@@ -148,12 +156,16 @@ class _Search:
         except Exception as error:
             self._report_crash(case, error)
             return None
+        if applied.state.format != case.state.format:  # later versions have rules for that format
+            return None
         reached, triggered, operands = tracer.reached, sorted(tracer.triggered), tracer.operands
         tracer.reset()
         is_slow = applied.steps > _STEPS_MAX
         if not is_slow and len(case.before) <= _DEPTH_MAX and len(record) < 20_000:
+            if applied.steps > _QUICK_STEPS_MAX:
+                reached = {site for site in reached if site not in self._cases}
             self._note(case, reached, operands)
-        if is_slow:
+        if is_slow:  # only limits are worth that time
             triggered = [mutation for mutation in triggered if mutation.site in operands]
         if self._is_worth_trying(triggered):
             has_effect = partial(self._has_effect, case.state, record, applied)
@@ -214,7 +226,7 @@ class _Search:
 
         return result_or_none(differs, _MUTATED_S_MAX + applied.steps * _STEP_S_MAX) is not False
 
-    # --- the three passes -------------------------------------------------------------------------
+    # --- the passes ------ -------------------------------------------------------------------------
 
     def replay_histories(self) -> None:
         """Close the mutations that the histories reveal, and collect their cases and values."""
@@ -224,16 +236,32 @@ class _Search:
                     entry = decode(record[1:])
                 except BadCommand:
                     continue
-                if isinstance(entry.command, SetFormat) or len(record) > 20_000:
+                if len(record) > 20_000:
                     continue
                 case = _Case(name, index, (), log.states[index], entry)
                 outcome = self._run(case, is_new=False)
                 if outcome is not None and isinstance(outcome[0].result, Accepted):
                     self._accepted.append(case)
-                # The end of a long history has few new values.
-                for part in iter_parts(entry) if index < 400 else ():
-                    if len(self._values[part.field]) < 40:
-                        self._values[part.field].setdefault(msgspec.msgpack.encode(part.value), part.value)
+                self._note_values(entry)
+
+    def replay_tree(self, tree: Tree) -> None:
+        """Keep the entries of tests that reveal further mutations, and collect their cases and values."""
+        start = (), _logs[_TREE_HISTORY].states[0]
+        ends: dict[int, tuple[tuple[bytes, ...], State]] = {ROOT_NODE: start}
+        for node, (parent, record) in enumerate(tree):
+            before, state = ends[node] = ends[parent]
+            with contextlib.suppress(BadCommand):
+                entry = decode(record[1:])
+                if outcome := self._run(_Case(_TREE_HISTORY, 0, before, state, entry)):
+                    ends[node] = (*before, record), outcome[0].state
+                self._note_values(entry)
+        self._trials = 0
+
+    def _note_values(self, entry: Entry) -> None:
+        self._entries_by_class[type(entry.command)] += 1
+        if self._random.random() * self._entries_by_class[type(entry.command)] < _SURE_VALUES:
+            for part in iter_parts(entry):
+                self._values[part.field].setdefault(msgspec.msgpack.encode(part.value), part.value)
 
     def try_limits_of_keys(self) -> None:
         """Keep both sides of each limit of a ``Key``. One comparison checks them all, so no mutation tells them apart."""
@@ -352,8 +380,8 @@ class _Search:
             return case.with_entry(self._generator.any_entry(case.state, entry.at_ms, type(entry.command)))
         if len(case.before) < _DEPTH_MAX and way < 0.35:
             # The entry follows a variation of itself, or one of an earlier entry of its history.
-            log = _logs[case.history]
-            earlier = decode(log.records[max(0, case.index - self._random.randrange(1, 40))][1:])
+            records = (*_logs[case.history].records[: case.index][-40:], *case.before)
+            earlier = decode(self._pick(records)[1:])
             first = self._change_part(case.with_entry(entry if way < 0.25 else earlier))
             second = msgspec.structs.replace(entry, request_id=None) if way > 0.14 else entry
             return first.followed_by(second) if not isinstance(first.entry.command, SetFormat) else case

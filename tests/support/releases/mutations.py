@@ -162,6 +162,18 @@ def clear_caches() -> None:
         cache.cache_clear()
 
 
+def clear_quick_caches() -> None:
+    """Let those cached functions run again for which that is cheap, or only one entry would seem to reach them."""
+    for cache in _find_quick_caches():
+        cache.cache_clear()
+
+
+@functools.cache
+def _find_quick_caches() -> list[Any]:
+    bounded = (cache for cache in find_caches() if cache.cache_info().maxsize is not None)
+    return [cache for cache in bounded if not cache.__module__.startswith("node.zone.dnssec")]
+
+
 class Endless(BaseException):
     """Mutated code has used up its time."""
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from tests.support.releases.mutations import Module, Site, find_caches, run_changed_trees
+from tests.support.releases.mutations import Module, Site, clear_quick_caches, find_caches, run_changed_trees
 
 _OPERATORS: dict[type, Callable[[Any, Any], Any]] = {
     ast.Lt: operator.lt,
@@ -69,6 +69,7 @@ class Tracer:
 
     def reset(self, active: frozenset[Mutation] = frozenset()) -> None:
         """Forget what was seen, and run with these mutations from now on."""
+        clear_quick_caches()
         self.active, self.reached, self.triggered, self.operands = active, set(), set(), {}
 
     @contextlib.contextmanager

@@ -9,10 +9,9 @@ from node.dns.table import variant_limits, writer
 from node.dns.table.class_nodes import render_classes
 from node.dns.table.render import Renderer
 from node.dns.table.variant_limits import VariantLimits, VariantsRefused
-from node.health.service import make_alias
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import ClientClass
-from node.state.model.command import DeleteService, PutService
+from node.state.model.command import PutService
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import ANY, CNAME, RRSIG, A
@@ -21,6 +20,7 @@ from tests.node.dns.zones import zone
 from tests.node.state.conftest import ZONE
 from tests.support.dns.classes import EU, FRA, NYC, OFFICE, OTHER, Server, by_site, by_weight, put, question
 from tests.support.state.classes import SIGN, for_class
+from tests.support.state.hosts import put_alias, record
 
 pytestmark = pytest.mark.usefixtures("reader")
 
@@ -29,7 +29,7 @@ LABELS = ["www", "cname", *ALIASES]
 
 
 def with_aliases() -> Server:
-    aliases = [PutService(make_alias(from_text(label, ZONE), ZONE, "www.example.org", 60)) for label in ALIASES]
+    aliases = [put_alias(from_text(label, ZONE), ZONE, "www.example.org") for label in ALIASES]
     return Server(by_weight("www", "sticky"), put("cname", "CNAME", "www"), *aliases, SIGN)
 
 
@@ -90,7 +90,7 @@ def test_zone_has_limited_memory_for_variants(monkeypatch: pytest.MonkeyPatch) -
     assert ["example.org"] == full_zones()
     assert 1 == len({server.data(label, OTHER) for label in LABELS})
     for label in ALIASES[1:]:
-        server.do(DeleteService(from_text(label, ZONE)))
+        server.do(record(f"{label}.example.org", "ALIAS"))
     server.table.writer.render_deferred()
     server.forwarded = 0
     assert 1 == len({server.data(label, OTHER) for label in ("www", "cname", ALIASES[0])})

@@ -1,0 +1,107 @@
+"""Events and the audit log."""
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated
+
+import msgspec
+from msgspec import UNSET, Struct, UnsetType
+
+from node.responses.field_types import Index, Timestamp, doc
+from node.responses.plans import PlanChange
+
+
+class EventRow(Struct):
+    """A committed event."""
+
+    index: Index
+    number: Annotated[int, doc("among the events of its index")]
+    at: Timestamp
+    kind: str
+    subject: str
+    text: str
+    actor: str
+    reason: str
+    data: Mapping[str, str]
+
+
+class RecordChange(msgspec.Struct, frozen=True):
+    """Records that a zone lost and gained, as text."""
+
+    zone: str
+    serial_from: int
+    serial_to: int
+    removed: tuple[str, ...]
+    added: tuple[str, ...]
+    more: int
+    """Number of further records."""
+
+
+class EventPage(Struct):
+    """Events, oldest first."""
+
+    items: list[EventRow]
+    next: Annotated[str | None, doc("send it as after for the next page")]
+    gap: Annotated[bool | UnsetType, doc("some events after that index may no longer be kept")] = UNSET
+
+
+class LogEntry(Struct):
+    """The changes of a log entry."""
+
+    index: Index
+    node: str
+    at: Timestamp
+    actor: str
+    reason: str
+    events: list[EventRow]
+    records: Sequence[RecordChange]
+    notes: Annotated[Sequence[str], doc("missing information")]
+
+
+class AuditEvent(Struct):
+    """A committed event of an entry."""
+
+    kind: str
+    subject: str
+    text: str
+
+
+class AuditRequest(Struct):
+    """What the author of an entry asked for."""
+
+    kind: Annotated[str, doc("that of an event, or one such as change.undone")]
+    subject: str
+    data: Mapping[str, str]
+    text: str
+
+
+class AuditEntryRow(Struct):
+    """A change: who, what, when and why."""
+
+    number: Annotated[int, doc("counts the entries, also across a restore")]
+    index: Index
+    at: Timestamp
+    actor: str
+    reason: str
+    request: AuditRequest
+    events: Annotated[list[AuditEvent], doc("the first 20")]
+    changes: list[PlanChange]
+    can_undo: bool
+
+
+class AuditSummaryRow(Struct):
+    """Entries of one actor and day that were dropped before they were 30 days old."""
+
+    actor: str
+    entries: int
+    first: Timestamp
+    last: Timestamp
+    kinds: list[str]
+    zones: Annotated[list[str], doc("the first 16")]
+
+
+class DroppedEntries(Struct):
+    """What the audit log no longer has."""
+
+    dropped: Annotated[int, doc("entries that are no longer kept")]
+    without_undo: Annotated[int, doc("entries whose previous values are no longer kept")]
+    dropped_early: list[AuditSummaryRow]

@@ -17,9 +17,11 @@ from node.notify.chat import service_name
 from node.notify.settings import Chat, receiver_of
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX
+from node.state.model.command import format_of
 from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.state import State
 from node.util.decoded_data import InvalidData
+from node.util.fields import keys_of
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
 _KEYRING_HINT = 'generate a secret with openssl rand -hex 32, then set on all nodes: [encryption] secret = "file:secrets/encryption"'
@@ -40,7 +42,11 @@ def seal_table(keyring: Keyring, kind: SealedKind, data: Mapping[str, Any]) -> S
         about = _describe(table)
     except SecretError:
         raise invalid_body([_SECRET_FAULTS[data.get("type", kind)]]) from None
-    return _encrypt(keyring, kind, table.name, purpose(kind, table.name), msgspec.json.encode(data), about)
+    # The previous version cannot use a table with a key that it does not know, even one that has its default.
+    needed, keys = format_of(table), keys_of(type(table))
+    known = {name: value for name, value in data.items() if keys[name].key.since <= needed}
+    sealed = _encrypt(keyring, kind, table.name, purpose(kind, table.name), msgspec.json.encode(known), about)
+    return msgspec.structs.replace(sealed, format=needed)
 
 
 def change_table(keyring: Keyring, sealed: SealedTable, changes: Mapping[str, Any]) -> SealedTable:

@@ -27,7 +27,7 @@ from node.state.model.command import (
 from node.state.state import Accepted, State
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT
-from tests.node.api.conftest import SEED, Api, FakeCluster
+from tests.node.api.conftest import KEYRING, SEED, Api, FakeCluster
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, service
 from tests.support.api.cluster_tables import Node
 from tests.support.kind_examples import EXAMPLES
@@ -109,7 +109,7 @@ def check_api() -> None:
     }
     assert api.call("PUT", "/v1/tsig/plain", json=key | {"is_strict": False}).is_success
     plain = cluster.state.tsig_keys["plain"].spec
-    assert b"is_strict" not in cluster.keyring.decrypt(b"tsig " + plain.name.encode(), plain.sealed)
+    assert b"is_strict" not in KEYRING.decrypt(b"tsig " + plain.name.encode(), plain.sealed)
     for path, (body, name, value) in writes.items():
         refusal = api.call("PUT", path, json=body | {name: value})
         assert (409, True) == (refusal.status_code, "finish the upgrade" in refusal.text), refusal.text

@@ -10,12 +10,7 @@ from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
-from node.state.state import (
-    EndpointState,
-    ServiceState,
-    State,
-    entry_time_ms,
-)
+from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
 from node.zone.zone import sort_names
@@ -126,7 +121,7 @@ def _is_frozen(state: State, stored: ServiceState, endpoint: Endpoint, health: E
     """Return whether the verdict would stay even if all nodes that still vote voted against it."""
     if not health.withdrawn_votes or health.verdict == "undecided":
         return False
-    fixed_verdict, _ = verdict_without_votes(stored, endpoint.address)
+    fixed_verdict, _ = verdict_without_votes(stored, endpoint.key)
     if fixed_verdict is not None:  # such as a host name without an address, which is down whatever the votes
         return False
     sites = {

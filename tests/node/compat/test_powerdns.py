@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from node.api.server import ApiServer
-from node.health.service import Endpoint
+from node.health.service import Endpoint, HostName
 from node.monitoring.context import Token
 from node.state.model.command import ChangeZone, Command, DeleteZone, PutEndpoint, PutZone, ZoneSettings
 from node.state.model.command_types import PutRRset
@@ -309,7 +309,7 @@ def test_rrset_of_service(api: Api) -> None:
 def test_service_with_a_host_name_shows_its_addresses(api: Api) -> None:
     """A host name is no content of an A record, and a client must not remove it by writing addresses."""
     first = (("lb.cloud.example", ("192.0.2.77",)),)
-    api.cluster.do(PutEndpoint(WWW, Endpoint("lb.cloud.example"), first_addresses=first))
+    api.cluster.do(PutEndpoint(WWW, Endpoint(HostName("lb.cloud.example")), first_addresses=first))
     rrset = api.get(f"{ZONE_PATH}?rrset_name=www.example.org.&rrset_type=A").json()["rrsets"][0]
     assert ["192.0.2.10", "192.0.2.11", "192.0.2.77"] == [record["content"] for record in rrset["records"]]
     refused = patch(api, change("REPLACE", "www.example.org.", "A", "192.0.2.10"))

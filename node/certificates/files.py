@@ -47,9 +47,10 @@ def load_authorities(context: ssl.SSLContext, ca: Path) -> None:
 def read_certificates(path: Path) -> "list[x509.Certificate]":
     """Return the certificates in a PEM file; there is at least one. Raises ``BadCertificate``."""
     try:
-        return parse_certificates(path.read_bytes(), str(path))
+        content = path.read_bytes()
     except OSError as error:
         raise BadCertificate(f"cannot read {path}: {(error.strerror or '').lower()}") from None
+    return parse_certificates(content, str(path))
 
 
 def parse_certificates(content: bytes, source: str) -> "list[x509.Certificate]":

@@ -167,6 +167,7 @@ def _key(event: EventDict) -> Key:
 _ROOT = Path(__file__).parents[2]
 _LOADING = ("reload.py", "settings.py", "dns_settings.py")
 _COMPONENTS = {"api", "cli", "dns", "notify", "probe", "push"}
+_PACKAGES_OF_API = {"compat", "dashboard"}
 
 add_callsite = CallsiteParameterAdder(
     {CallsiteParameter.PATHNAME, CallsiteParameter.LINENO, CallsiteParameter.FUNC_NAME},
@@ -202,8 +203,8 @@ def component_of(path: str) -> str:
     package, name = parts[1], parts[-1]
     if package == "config" or (package == "daemon" and name in _LOADING):
         return "load_conf"
-    if name == "dns_component.py":
-        return "dns"
+    if package in _PACKAGES_OF_API:
+        return "api"
     return package if package in _COMPONENTS else "main"
 
 

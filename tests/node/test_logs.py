@@ -117,6 +117,9 @@ def test_lines_left_out_are_told_of() -> None:
         ("node/config/reader.py", "load_conf"),
         ("node/daemon/reload.py", "load_conf"),
         ("node/push/pusher.py", "push"),
+        ("node/api/dispatch.py", "api"),
+        ("node/dashboard/login.py", "api"),
+        ("node/compat/external_dns.py", "api"),
         ("node/dns/server/component.py", "dns"),
         ("raft/consensus/core.py", "raft"),
         ("/usr/lib/python3/asyncio/events.py", "main"),
@@ -124,6 +127,7 @@ def test_lines_left_out_are_told_of() -> None:
 )
 def test_every_line_names_its_component(path: str, component: str) -> None:
     """By the file that it is written in, so that one can look for it."""
+    assert (ROOT / path).exists() or Path(path).is_absolute()
     assert component == component_of(str(ROOT / path))
 
 

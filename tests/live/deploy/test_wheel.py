@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from node.dns.worker.udp_workers import is_supported
+from node.util.version import version
 from scripts.build_native import compiler
 from tests.support.repository import list_files
 
@@ -52,8 +53,7 @@ def test_builds_from_checkout_and_image_sources_are_equal(tmp_path: Path) -> Non
     is_compiled = "node/dns/worker/libnative.so" in names
     assert is_compiled == bool(is_supported() and compiler())
     assert is_compiled != wheels[0].name.endswith("-py3-none-any.whl")
-    others = {name.split("/")[0] for name in names} - {"node", "raft"}
-    assert [] == [name for name in others if not re.fullmatch(r"quorumdns-[\d.]+\.dist-info", name)]
+    assert {"node", "raft", f"quorumdns-{version()}.dist-info"} == {name.split("/")[0] for name in names}
 
 
 def test_wheel_for_others_needs_the_compiled_reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

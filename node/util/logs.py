@@ -165,7 +165,7 @@ def _key(event: EventDict) -> Key:
 
 
 _ROOT = Path(__file__).parents[2]
-_LOADING = ("reload.py", "settings.py", "dns_settings.py")
+_LOADING = ("reload.py", "settings.py")
 _COMPONENTS = {"api", "cli", "dns", "notify", "probe", "push"}
 _PACKAGES_OF_API = {"compat", "dashboard"}
 

@@ -27,6 +27,7 @@ from node.state.model.command_types import Delete
 from node.zone.name import Name
 from tests.node.state.conftest import ZONE
 from tests.node.state.examples import COMMANDS, ENTRIES
+from tests.support.state.next_format import pretend_new_commands
 
 ENTRY = Entry(command=SetFormat(format=1), at_ms=1_700_000_000_000, actor="a name", reason="because")
 
@@ -50,7 +51,7 @@ def test_any_bytes_decode_or_raise_bad_command(position: int, flip: int, other: 
 
 
 def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ClearVotes, "since_format", 2)
+    pretend_new_commands(monkeypatch, ClearVotes)
     old, new = encode(ENTRY), encode(Entry(ClearVotes("ns1"), 0))
     assert (1, 2) == (old[0], new[0])
     assert ENTRY == decode(old, 1) == decode(old, 2)
@@ -62,7 +63,7 @@ def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_batch_has_newest_format_of_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Delete, "since_format", 2)
+    pretend_new_commands(monkeypatch, Delete)
     assert [1, 2] == [
         encode(Entry(BatchCommand(steps), 0))[0]
         for steps in ((DeleteZone(ZONE),), (DeleteZone(ZONE), TARGET.delete("t")))

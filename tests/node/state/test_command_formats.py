@@ -22,6 +22,7 @@ from tests.node.state.conftest import SETTINGS, ZONE
 from tests.raft.nodes import NAMES, SECRET
 from tests.support.cluster.fake_log import LEADER, PEER, Clock, FakeLog
 from tests.support.ports import free_ports
+from tests.support.state.next_format import pretend_new_commands
 
 SEED = Seed(tuple(Member(name) for name in NAMES))
 PUT_ZONE = PutZone(ZONE, SETTINGS)
@@ -30,7 +31,7 @@ PUT_ZONE = PutZone(ZONE, SETTINGS)
 @pytest.fixture(name="later", autouse=True)
 def _later(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pretend that PutZone came with format 2."""
-    monkeypatch.setattr(PutZone, "since_format", 2)
+    pretend_new_commands(monkeypatch, PutZone)
 
 
 class TestApply:

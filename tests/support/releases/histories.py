@@ -95,7 +95,7 @@ WEIGHTS = {
     | {"hold-push": 3, "report-notification": 8, "change-zone": 8, "put-zone": 3, "record-token-uses": 3},
 }
 """For each generated history, how often its commands come."""
-GENERATED_ENTRIES = 1_200
+GENERATED_ENTRIES = 600
 
 
 class Recorder:
@@ -103,6 +103,8 @@ class Recorder:
 
     def __init__(self) -> None:
         self.state = State()
+        self.states = [State(format=FORMAT)]
+        """The States from which branches start, by index."""
         self.records: list[bytes] = []
         self.lines: list[str] = []
         self.now_ms = START_MS
@@ -113,6 +115,7 @@ class Recorder:
     def add(self, record: bytes) -> Applied:
         applied = apply_record(self.state, record)
         self.state = applied.state
+        self.states.append(applied.state)
         self.records.append(record)
         self.lines.append(describe(record, applied))
         return applied

@@ -1,13 +1,13 @@
 """Other versions of quorumdns, each in a folder of its own: the last release, and made-up later ones."""
 
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 from raft.formats import FORMAT
-from tests.support.repository import ROOT
+from tests.support.repository import ROOT, list_tags
+from tests.support.source_tree import copy_working_tree, edit, set_formats
 
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1
@@ -51,12 +51,16 @@ def greet(_context, _request):
 '''
 
 
-def extract_last_release(folder: Path) -> Path:
-    """Write the commit that CONTRIBUTING.md names into a new folder, and compile its reader."""
-    (commit,) = re.findall(r"The last release is \S+, commit `(\w+)`", (ROOT / "CONTRIBUTING.md").read_text())
+def find_last_release() -> str | None:
+    """Return the git tag of the newest release. Release candidates do not count: their formats may change."""
+    tags = [tag for tag in list_tags() or () if re.fullmatch(r"v\d+\.\d+\.\d+", tag)]
+    return max(tags, key=lambda tag: tuple(map(int, tag[1:].split("."))), default=None)
+
+
+def extract_release(tag: str, folder: Path) -> Path:
+    """Write a release into a new folder, and compile its reader."""
     paths = ("node", "raft", "pyproject.toml", "scripts/build_native.py")
-    archive = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, check=False, capture_output=True)
-    assert 0 == archive.returncode, f"this test needs a git clone with the commit {commit}: {archive.stderr!r}"
+    archive = subprocess.run(["git", "archive", tag, *paths], cwd=ROOT, check=True, capture_output=True)
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
     subprocess.run([sys.executable, "scripts/build_native.py"], cwd=folder, check=True, capture_output=True)
@@ -64,12 +68,18 @@ def extract_last_release(folder: Path) -> Path:
     return folder
 
 
+def make_patch_version(folder: Path) -> Path:
+    """Make a later version with the same format and rules."""
+    _copy_as_next_version(folder)
+    return folder
+
+
 def make_next_version(folder: Path) -> Path:
     """Make a version with a new command and a changed rule, as CONTRIBUTING.md describes it."""
-    _copy_working_tree(folder)
-    _set_formats(folder, FORMAT=NEXT_FORMAT)
+    _copy_as_next_version(folder)
+    set_formats(folder, FORMAT=NEXT_FORMAT)
     _change_rule(folder, f"draft.state.format >= {NEXT_FORMAT} and ")
-    _edit(folder / "node/state/model/command.py", r"(?=^class SetFormat\()", _COMMAND)
+    edit(folder / "node/state/model/command.py", r"(?=^class SetFormat\()", _COMMAND)
     with (folder / "node/state/machine.py").open("a") as machine:
         machine.write(_HANDLER)
     (folder / "node/api/v1/greet.py").write_text(_ROUTE)
@@ -78,23 +88,21 @@ def make_next_version(folder: Path) -> Path:
 
 def make_careless_version(folder: Path) -> Path:
     """Make a version that applies the changed rule to all entries, whatever the format."""
-    _copy_working_tree(folder)
+    _copy_as_next_version(folder)
     _change_rule(folder, "")
     return folder
 
 
 def make_version_after_next(folder: Path) -> Path:
     """Make a version that no longer has the rules of the present format."""
-    _copy_working_tree(folder)
-    _set_formats(folder, FORMAT=NEXT_FORMAT + 1, OLDEST_FORMAT=NEXT_FORMAT)
+    _copy_as_next_version(folder)
+    set_formats(folder, FORMAT=NEXT_FORMAT + 1, OLDEST_FORMAT=NEXT_FORMAT)
     return folder
 
 
-def _copy_working_tree(folder: Path) -> None:
-    for package in ("node", "raft"):
-        shutil.copytree(ROOT / package, folder / package)
-    shutil.copy(ROOT / "pyproject.toml", folder)
-    _edit(folder / "pyproject.toml", r'^version = ".*"$', f'version = "{NEXT_VERSION}"')
+def _copy_as_next_version(folder: Path) -> None:
+    copy_working_tree(folder)
+    edit(folder / "pyproject.toml", r'^version = ".*"$', f'version = "{NEXT_VERSION}"')
     _mark_workers(folder)
 
 
@@ -104,17 +112,6 @@ def _mark_workers(folder: Path) -> None:
         code.write(f"# {folder.name}\n")
 
 
-def _set_formats(folder: Path, **formats: int) -> None:
-    for name, number in formats.items():
-        _edit(folder / "raft/formats.py", rf"^{name} = \d+$", f"{name} = {number}")
-
-
 def _change_rule(folder: Path, condition: str) -> None:
     rule = _RULE.format(condition=condition, text=RULE_TEXT)
-    _edit(folder / "node/state/machine.py", r"^def _change_zone\(.*\n", rf"\g<0>{rule}")
-
-
-def _edit(path: Path, pattern: str, replacement: str) -> None:
-    text, count = re.subn(pattern, replacement, path.read_text(), flags=re.MULTILINE)
-    assert 1 == count, f"{path.name} has changed: adapt the pattern {pattern}"
-    path.write_text(text)
+    edit(folder / "node/state/machine.py", r"^def _change_zone\(.*\n", rf"\g<0>{rule}")

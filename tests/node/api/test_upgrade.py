@@ -13,6 +13,7 @@ from node.responses.node_status import Consistency, NodeStatus
 from node.state.model.command import Member, PutZone
 from tests.node.api.conftest import SEED, Api, FakeCluster
 from tests.support.api.pages import text
+from tests.support.state.next_format import pretend_new_commands
 
 OLD: dict[str, Any] = {"version": "1.9.0", "reads_format": 1}
 NEW: dict[str, Any] = {"version": "1.10.0", "reads_format": 2}
@@ -38,6 +39,7 @@ def rows(*nodes: dict[str, Any]) -> list[NodeStatus]:
         ((OLD, NEW, OLD), "upgrade", "ns3", "1 of 3 nodes run version 1.10.0; upgrade ns3 next: it is safe"),
         ((OLD, PATCHED, PATCHED), "upgrade", "ns1", "upgrade ns1 next"),
         ((PATCHED, PATCHED | {"version": "1.10.0rc1"}), "upgrade", "ns2", "changes and failover pause"),
+        ((OLD | {"version": "1.0.0rc10"}, OLD | {"version": "1.0.0rc2"}), "upgrade", "ns2", "upgrade ns2 next"),
         ((OLD, NEW, OLD, OLD | {"member_role": "replica"}), "upgrade", "ns4", "upgrade ns4 next"),
         ((OLD, NEW, AWAY), "wait", "ns1", "do not restart ns1 yet: ns3 is unreachable"),
         ((OLD, NEW | {"lag_entries": 500}, OLD), "wait", "ns3", "ns2 is 500 changes behind"),
@@ -69,7 +71,7 @@ def test_finish_is_refused_while_a_voter_is_away() -> None:
 
 
 def test_finish_permits_new_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(PutZone, "since_format", 2)
+    pretend_new_commands(monkeypatch, PutZone)
     cluster = FakeCluster()
     cluster.do(msgspec.structs.replace(SEED, members=(Member("ns1"),), services=()))
     api = Api(cluster, reads_format=2)

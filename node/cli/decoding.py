@@ -81,7 +81,9 @@ def _tolerant_struct(struct: Any) -> Any:
         (field.name, _tolerant(_plain(field.type)), _default_of(field))
         for field in msgspec.structs.fields(struct)
     ]
-    return msgspec.defstruct(struct.__name__, [*fields, (_SENT, Any, None)], bases=(struct,), kw_only=True)
+    return msgspec.defstruct(
+        struct.__name__, [*fields, (_SENT, Any, None)], bases=(struct,), kw_only=True, gc=False
+    )
 
 
 def _default_of(field: msgspec.structs.FieldInfo) -> object:
@@ -96,14 +98,26 @@ def _tolerant_dataclass(dataclass: Any) -> Any:
     return type(dataclass.__name__, (dataclass,), {"__annotations__": annotations})
 
 
+@functools.cache
+def _nested_fields(struct: Any) -> tuple[str, ...]:
+    """Return the fields that can hold structs. A status may have 100,000 structs, mostly without such a field."""
+    return tuple(name for name, annotation in struct.__annotations__.items() if _has_struct(annotation))
+
+
+def _has_struct(annotation: Any) -> bool:
+    return isinstance(annotation, msgspec.StructMeta) or any(map(_has_struct, get_args(annotation)))
+
+
 def _keep_sent(value: object, sent: Any) -> None:
     """Give each struct in a value the part of the JSON that it was decoded from."""
     if isinstance(value, msgspec.Struct):
         msgspec.structs.force_setattr(value, _SENT, sent)
-        for name, key in zip(value.__struct_fields__, value.__struct_encode_fields__, strict=True):
-            member = sent.get(key)
-            if member and name != _SENT and isinstance(member, dict | list):
+        for name in _nested_fields(type(value)):
+            if member := sent.get(name):
                 _keep_sent(getattr(value, name), member)
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            _keep_sent(item, sent[key])
     elif isinstance(value, list | tuple):
         for item, sent_item in zip(value, sent, strict=True):
             _keep_sent(item, sent_item)

@@ -1,5 +1,6 @@
 """Options and resources of one command."""
 
+import gc
 import importlib
 import os
 import shlex
@@ -58,7 +59,7 @@ class Settings:
 
 
 def _import_requests() -> None:
-    """Import requests without the library that guesses character sets, which requests can do without.
+    """Import requests quickly: without collecting garbage, and without its optional guesser of character sets.
 
     Nodes answer in UTF-8, and that library takes as long to import as msgspec and the structs of the responses.
     """
@@ -66,11 +67,16 @@ def _import_requests() -> None:
         return
     modules: dict[str, Any] = sys.modules
     modules[_CHARSET_GUESSER] = None  # makes its import fail
+    was_collecting = gc.isenabled()
+    gc.disable()  # an import creates many objects and no garbage
     try:
         with warnings.catch_warnings(action="ignore"):
             importlib.import_module("requests")
     finally:
         del modules[_CHARSET_GUESSER]
+        gc.freeze()
+        if was_collecting:
+            gc.enable()
 
 
 @dataclass

@@ -4,8 +4,6 @@ from datetime import UTC, datetime, timedelta
 from math import ceil
 from time import time
 
-from node.util.text import format_duration
-
 
 def now_s() -> float:
     """Return the Unix time. All commands use this clock, so tests can replace it."""
@@ -38,12 +36,16 @@ def age_s(text: str | None) -> float | None:
 
 def ago(text: str | None) -> str:
     """Format the age of a time, ``4m ago``; ``-`` without one."""
+    from node.util.text import format_duration  # --help does not need it
+
     seconds = age_s(text)
     return "-" if seconds is None else f"{format_duration(seconds, units=1)} ago"
 
 
 def until(text: str) -> str:
     """Format the time left, ``in 3d``, or ``now``."""
+    from node.util.text import format_duration
+
     seconds = parse(text).timestamp() - now_s()
     return f"in {format_duration(seconds, units=1)}" if seconds > 0 else "now"
 

@@ -1,5 +1,6 @@
 """Responses of a node of another version."""
 
+import asyncio
 import json
 import pkgutil
 import subprocess
@@ -10,6 +11,7 @@ import msgspec
 import pytest
 
 import node.responses
+from node.api.server import ApiServer
 from node.health.service import Endpoint, Service
 from node.responses.classes import ClassRow, ClassStatus
 from node.responses.push import TargetRow, TargetStatus
@@ -19,8 +21,10 @@ from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
 from node.util.fields import keys_of
-from tests.node.cli.conftest import Qdns, Serve
+from tests.node.api.conftest import FakeCluster
+from tests.node.cli.conftest import Qdns, Result, Serve
 from tests.node.cli.fake import complete, scene
+from tests.support.api.server import serve as serve_api
 
 WWW = "GET /v1/services/www.example.com"
 
@@ -112,3 +116,26 @@ def test_structs_import_little() -> None:
     script = f"import sys, {', '.join(modules)}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], check=True, capture_output=True, text=True).stdout
     assert set() == {"node.state.state", "node.util.fields", "dns", "cryptography"} & set(loaded.split())
+
+
+def test_client_of_one_zone_can_read_its_responses(
+    qdns: Qdns, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They lack what the client may not see."""
+
+    def run_all() -> list[Result]:
+        qdns("service", "create", "shop.example.org", "192.0.2.1", "--check", "http://{}:80/secret")
+        monkeypatch.setenv("QDNS_TOKEN", qdns("token", "create", "root", "--scope", "admin").out.strip())
+        monkeypatch.setenv(
+            "QDNS_TOKEN", qdns("token", "create", "one", "--scope", "read zone=example.org").out.strip()
+        )
+        lines = ("service show shop.example.org", "nodes", "zone show example.org", "records", "events")
+        return [qdns(*line.split()) for line in lines]
+
+    async def work(server: ApiServer, _: object) -> list[Result]:
+        monkeypatch.setenv("QDNS_API", f"http://{server.addresses[0]}")
+        return await asyncio.to_thread(run_all)
+
+    results = serve_api(cluster, work, limit_s=60)
+    assert [(0, "")] * 5 == [(result.code, result.err) for result in results]
+    assert "/secret" not in results[0].out

@@ -222,24 +222,28 @@ def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
 
 
 def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
-    release = versions.extract_last_release(tmp_path / "release")
-    with cluster_under_load(tmp_path, release) as cluster:
+    """Before the first release, the working tree stands in for it."""
+    if tag := versions.find_last_release():
+        old, new = versions.extract_release(tag, tmp_path / "release"), ROOT
+    else:
+        old, new = ROOT, versions.make_patch_version(tmp_path / "patch")
+    with cluster_under_load(tmp_path, old) as cluster:
         leader = cluster.nodes.leader()
         first, second = (number for number in cluster.nodes.numbers if number != leader)
-        cluster.qdns(release, "backup", "create", "before-upgrade.qdns")
+        cluster.qdns(old, "backup", "create", "before-upgrade.qdns")
         config = str(cluster.nodes.folder / "cluster.toml")
-        assert "reads the data in" in cluster.qdns(ROOT, "upgrade", "check", "-c", config, number=first)
-        cluster.replace(first, ROOT)
-        cluster.replace(second, ROOT)
-        cluster.replace(leader, ROOT)
-        cluster.qdns(ROOT, "backup", "verify", "before-upgrade.qdns")
+        assert "reads the data in" in cluster.qdns(new, "upgrade", "check", "-c", config, number=first)
+        cluster.replace(first, new)
+        cluster.replace(second, new)
+        cluster.replace(leader, new)
+        cluster.qdns(new, "backup", "verify", "before-upgrade.qdns")
 
         # This time the leader goes first.
         leader = cluster.nodes.leader()
-        cluster.replace(leader, release)
+        cluster.replace(leader, old)
         for number in cluster.nodes.numbers:
             if number != leader:
-                cluster.replace(number, release)
+                cluster.replace(number, old)
 
 
 def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) -> None:

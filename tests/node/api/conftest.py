@@ -15,7 +15,7 @@ from node.api.http.watchers import Watchers
 from node.cluster.cluster import Listener
 from node.cluster.peers import Peers
 from node.health.check import Check
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, Service, parse_endpoint
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.machine import apply
 from node.state.model.command import (
@@ -36,6 +36,7 @@ from node.state.snapshot import digest
 from node.state.state import State
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
+from raft.formats import FORMAT
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
 from tests.support.api_context import make_context, returning
@@ -90,7 +91,7 @@ class Replica(RaftStatus):
 class FakeCluster:
     """The State, the commands that were proposed, and what the next proposal comes to."""
 
-    state: State = field(default_factory=State)
+    state: State = field(default_factory=lambda: State(format=FORMAT))
     replica: Replica = field(default_factory=Replica)
     entries: list[Entry] = field(default_factory=list)
     refusal: Outcome | None = None
@@ -252,7 +253,7 @@ class Api:
 
 def service(*addresses: str, fqdn: Name = WWW, **fields: Any) -> Service:
     """Build a service of example.org."""
-    endpoints = tuple(Endpoint(address) for address in addresses)
+    endpoints = tuple(Endpoint(parse_endpoint(address)) for address in addresses)
     return Service(fqdn=fqdn, zone=ZONE, check=Check("http", 80), endpoints=endpoints, **fields)
 
 

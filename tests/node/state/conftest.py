@@ -39,7 +39,8 @@ from node.state.state import Applied, State
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
-from tests.support.state.hosts import put_alias
+from raft.formats import FORMAT
+from tests.support.state.hosts import put_alias, unvalidated
 
 ZONE = from_text("example.org")
 WWW = from_text("www.example.org")
@@ -53,7 +54,7 @@ def rrset(name: str, type_: str, *texts: str, ttl: int = 60) -> RRset:
 
 
 def service(*addresses: str, fqdn: Name = WWW, **fields: object) -> Service:
-    endpoints = tuple(Endpoint(address) for address in addresses)
+    endpoints = tuple(Endpoint(unvalidated(address)) for address in addresses)
     return Service(fqdn=fqdn, zone=ZONE, check=Check("http", 80), endpoints=endpoints, **fields)  # type: ignore[arg-type]
 
 
@@ -62,7 +63,7 @@ class Cluster:
 
     def __init__(self, keyring: Keyring = NO_KEYRING) -> None:
         self.keyring = keyring
-        self.state = State()
+        self.state = State(format=FORMAT)
         self.log: list[bytes] = []
 
     def do(self, command: Command, at_ms: int = 1_000) -> Applied:

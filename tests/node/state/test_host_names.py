@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, canonical_endpoint
+from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, HostName, endpoint_key
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
 from node.state import backup, snapshot
 from node.state.apply.health_evaluation import names_without_records
@@ -40,6 +40,7 @@ from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, RDATAS_MAX, RRSIG, A
+from tests.support.state.commands import restored
 from tests.support.state.hosts import (
     COM,
     KEYRING,
@@ -278,7 +279,7 @@ def test_max_answers_counts_endpoints(cluster):
 
 
 def test_a_fallback_can_be_a_host_name(cluster):
-    cluster.do(pool(WWW, ONE, when_down="fallback", fallback=(LB,)))
+    cluster.do(pool(WWW, ONE, when_down="fallback", fallback=(HostName(LB),)))
     cluster.vote(WWW, ONE, up=False)
     assert names_without_records(cluster.state) == {ORG: {from_text(WWW)}}
     cluster.agree(WWW, TWO)
@@ -532,7 +533,7 @@ def test_refusals_give_the_reason(cluster, command, reason):
 )
 def test_these_are_no_host_names(text):
     with pytest.raises(ValueError, match=r"address|label"):
-        canonical_endpoint(text)
+        endpoint_key(text)
 
 
 # --- tenants --------------------------------------------------------------------------------------
@@ -553,7 +554,7 @@ def test_a_tenant_reads_only_its_own_zones_from_the_state(cluster):
 def test_undo_brings_the_host_name_of_a_tenant_back_limited(cluster):
     cluster.do(record(ORIGIN, "A", "10.0.0.1"))
     cluster.do(pool(WWW, ONE))
-    with_fallback = pool(WWW, ONE, when_down="fallback", fallback=(ORIGIN,))
+    with_fallback = pool(WWW, ONE, when_down="fallback", fallback=(HostName(ORIGIN),))
     cluster.do(with_fallback, tenant=(ORG,))
     cluster.do(DeleteService(from_text(WWW)))
     ((_, _, limited),) = read_changes(cluster.state.audit.entries[cluster.state.audit.next - 1]).limited
@@ -623,3 +624,10 @@ def test_a_plan_leaves_the_cname_of_a_service_alone(cluster):
         (PutZone(ORG, SETTINGS, (mail.changes[0].rrset,)), PutZone(COM, SETTINGS)), (put.service,)
     )
     assert not make_plan(cluster.state, desired, prune=True).steps
+
+
+def test_a_backup_whose_alias_has_no_record_is_refused(aliased):
+    row = aliased.state.aliases[ORG]
+    other = replace(row, definition=replace(row.definition, target=CDN_A))
+    with pytest.raises(AssertionError, match="does not match its records"):
+        restored(replace(aliased.state, aliases=aliased.state.aliases.set(ORG, other)))

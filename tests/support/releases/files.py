@@ -1,10 +1,11 @@
 """Write, read and replay the files in ``tests/releases/VERSION``.
 
-``release.json`` has the format, the fields of all commands, and the tables. Each history has three files:
+``release.json`` has the format, and the types of all commands and tables. Each history has four files:
 
 - ``NAME.journal.xz``: the journal of a node, from its first entry on.
 - ``NAME.snapshot.xz``: its snapshot after one of the entries.
 - ``NAME.txt``: a line for each entry; see ``describe``.
+- ``NAME.branches.xz``: entries at the limits of the rules, which branch off from the journal; see ``Branch``.
 
 ``backup.xz`` is a backup of the history ``examples``.
 """
@@ -13,9 +14,11 @@ import json
 import lzma
 import tempfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+
+import msgspec
 
 from node.cluster.cluster import Machine
 from node.state import machine, snapshot
@@ -23,6 +26,7 @@ from node.state.apply.members import ClusterNode, change_members
 from node.state.model.command import BadCommand, decode
 from node.state.model.command_types import Delete, Put
 from node.state.state import Applied, Refused, State
+from node.util import stable_msgpack
 from node.zone.dnssec.keys import Keyring
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.membership import MEMBERSHIP, decode_membership
@@ -57,7 +61,7 @@ def command_name(record: bytes) -> str:
 
 
 def describe(record: bytes, applied: Applied) -> str:
-    """Return index, command, outcome, serial, steps, a checksum of the events, and the start of the digest.
+    """Return index, command, outcome, serial, steps, a checksum of further effects, and the start of the digest.
 
     Steps count because they decide which entries are refused as too much work. The words of refusals are left out.
     """
@@ -66,9 +70,48 @@ def describe(record: bytes, applied: Applied) -> str:
         outcome = f"{result.code} -"
     else:
         outcome = f"{'changed' if result.changed else 'unchanged'} {result.serial or '-'}"
-    events = " ".join(f"{event.kind} {event.subject}" for event in applied.changed.events)
-    checksums = f"{zlib.crc32(events.encode()) & 0xFFFF:04x} {snapshot.digest(applied.state)[:10]}"
+    checksums = f"{zlib.crc32(_beside_digest(applied)) & 0xFFFF:04x} {snapshot.digest(applied.state)[:10]}"
     return f"{applied.state.index} {command_name(record)} {outcome} {applied.steps} {checksums}"
+
+
+def _beside_digest(applied: Applied) -> bytes:
+    """Return what an entry stored that the digest leaves out: events, indexes of names, changes for IXFR, and usage."""
+    state, changed = applied.state, applied.changed
+    events = [(event.kind, event.subject, event.zone, sorted(event.data.items())) for event in changed.events]
+    zones = [state.zones[name] for name in sorted(changed.zones) if name in state.zones]
+    nodes = (state.zones[zone].nodes.get(name) for zone, name in sorted(changed.names) if zone in state.zones)
+    indexes = [node.index for node in nodes if node is not None]
+    histories = [(len(zone.history), list(zone.history)[-1:]) for zone in zones]
+    return stable_msgpack.encode((events, indexes, histories, sorted(state.usage.items())))
+
+
+class Branch(msgspec.Struct, frozen=True, order=True, array_like=True):
+    """Entries that follow the entry ``index`` of a history in place of its own, and the ``line`` of the last one.
+
+    With the index 0, they follow an empty State that has the format of the release.
+    """
+
+    index: int
+    records: tuple[bytes, ...]
+    line: str = ""
+
+
+def iter_branch_states(branches: Iterable[Branch], states: Sequence[State]) -> Iterator[tuple[Branch, State]]:
+    """Yield each branch with the State before its last entry. ``states`` has those of the history, by index."""
+    previous, path = Branch(-1, ()), [State()]
+    for branch in sorted(branches):
+        # Branches share their start: one has 1,000 new users, the next one 1,001.
+        shared = previous.records[:-1]
+        if (
+            branch.index != previous.index
+            or branch.records[: len(shared)] != shared
+            or not branch.records[len(shared) :]
+        ):
+            path = [states[branch.index]]
+        for record in branch.records[len(path) - 1 : -1]:
+            path.append(apply_record(path[-1], record).state)
+        yield branch, path[-1]
+        previous = branch
 
 
 @dataclass(frozen=True)
@@ -101,6 +144,13 @@ class History:
             for file in ("journal", "snapshot"):
                 self.path.with_suffix(f".{file}.xz").write_bytes(lzma.compress((folder / file).read_bytes()))
         self.path.with_suffix(".txt").write_text("".join(f"{line}\n" for line in lines))
+
+    def write_branches(self, branches: list[Branch]) -> None:
+        self.path.with_suffix(".branches.xz").write_bytes(lzma.compress(msgspec.msgpack.encode(branches)))
+
+    def read_branches(self) -> list[Branch]:
+        data = lzma.decompress(self.path.with_suffix(".branches.xz").read_bytes())
+        return msgspec.msgpack.decode(data, type=list[Branch])
 
     def read_lines(self) -> list[str]:
         return self.path.with_suffix(".txt").read_text().splitlines()
@@ -135,8 +185,8 @@ class Release:
 
     folder: Path
     format: int
-    fields: dict[str, list[str]]
-    tables: list[str]
+    types: dict[str, str]
+    """See ``tests.support.releases.schema``."""
 
     def __str__(self) -> str:
         return self.folder.name

@@ -15,7 +15,7 @@ from msgspec import inspect
 
 from node.health.check import Check, Part, read_check
 from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import Endpoint, host_names
+from node.health.service import Endpoint, host_names, parse_endpoint
 from node.health.verdict import Rule
 from node.state.all_kinds import KINDS
 from node.state.model.command import (
@@ -95,7 +95,7 @@ _NUMBERS_AT_LIMITS = (
     2**32,
 )
 _LENGTHS_AT_LIMITS = (0, 1, 63, 64, 65, 100, 101, 200, 201, 255, 256, 257, 500, 501, 1_001)
-_ODD_TEXTS = ("Bücher", "\U0001fae8", "a\nb", "a b", "::ffff:192.0.2.1", "192.0.2.01", "2001:DB8::1", "local")
+ODD_TEXTS = ("Bücher", "\U0001fae8", "a\nb", "a b", "::ffff:192.0.2.1", "192.0.2.01", "2001:DB8::1", "local")
 _WAITS_MS = (0, 1, 300, 1_000, 1_000, 2_500, 9_000, 31_000)
 
 _JUMPS_MS = (3_600_000, 3_600_000, 3 * 86_400_000, 3 * 86_400_000, -60_000, -2 * 86_400_000)
@@ -151,6 +151,11 @@ class Generator:
             chosen = effective if effective is not None and self._chance(0.85) else chosen
         self._previous = chosen
         return chosen
+
+    def any_entry(self, state: State, now_ms: int, class_: type) -> Entry:
+        """Return an entry with a command of this class, whatever its result."""
+        self._state, self.now_ms = state, now_ms
+        return self._candidate(class_)
 
     def _candidate(self, class_: type) -> Entry:
         command = self._command(class_)
@@ -296,10 +301,12 @@ class Generator:
         match info:
             case inspect.Metadata():
                 return self._odd_value(info.type)
+            case inspect.UnionType(types=(inspect.StrType() as text, inspect.StructType())):  # an endpoint
+                return self._odd_value(text)
             case inspect.IntType():
                 return self._pick(_NUMBERS_AT_LIMITS)
             case inspect.StrType():
-                return self._pick(_ODD_TEXTS) if self._chance(0.4) else "x" * self._pick(_LENGTHS_AT_LIMITS)
+                return self._pick(ODD_TEXTS) if self._chance(0.4) else "x" * self._pick(_LENGTHS_AT_LIMITS)
             case inspect.BytesType():
                 return self._pick((b"", b"\x00", b"\x03WWW" + self._zone, from_text("other.test"), bytes(33)))
             case inspect.VarTupleType():
@@ -328,19 +335,21 @@ class Generator:
             ),
             Failback: lambda: pick((Failback("manual"), Failback("after", 10_000))),
             FlapLimit: lambda: FlapLimit(pick((2, 3)), pick((60_000, 600_000)), 30_000),
+            "format": lambda: 1,
             "zone": lambda: self._zone,
             "zones": lambda: (self._zone,),
             "fqdn": lambda: self._fqdn,
             "type": lambda: type_from_text(self._type),
             "rdatas": lambda: self._rrset().rdatas,
             "address": self._address,
+            "Endpoint.address": lambda: parse_endpoint(self._address()),
             "probe_address": lambda: pick(_ADDRESSES),
             "addresses": lambda: pick(
                 (None, (), *[tuple(sorted(some(_ADDRESSES, 3)))] * 2, *[_ADDRESSES[:1]] * 3)
             ),
             "host": lambda: self._existing(host_names(self._service) if self._service else (), _HOSTS),
             "first_addresses": lambda: ((pick(_HOSTS), (pick(_ADDRESSES),)),),
-            "fallback": lambda: (pick(("192.0.2.99", "192.0.2.99", *_HOSTS)),),
+            "fallback": lambda: (parse_endpoint(pick(("192.0.2.99", "192.0.2.99", *_HOSTS))),),
             "node": lambda: self._node,
             "probe_from": lambda: some(("ns1", "ns2", "ns3")),
             "site": lambda: pick(("fra", "ams")),
@@ -451,11 +460,12 @@ class Generator:
         return self._pick((check, check, check, check, composite, Check("none", 0), Check("push", 0)))
 
     def _address(self) -> str:
-        addresses = [endpoint.address for endpoint in self._service.endpoints] if self._service else []
+        addresses = [endpoint.key for endpoint in self._service.endpoints] if self._service else []
         return self._pick(addresses[:3] if addresses and self._chance(0.85) else (*_ADDRESSES, *_HOSTS))
 
     def _endpoints(self) -> tuple[Any, ...]:
         addresses = self._some((*_ADDRESSES, *_HOSTS) if self._chance(0.4) else _ADDRESSES, 4)
         return tuple(
-            msgspec.structs.replace(self._build(_type_info(Endpoint)), address=address) for address in addresses
+            msgspec.structs.replace(self._build(_type_info(Endpoint)), address=parse_endpoint(address))
+            for address in addresses
         )

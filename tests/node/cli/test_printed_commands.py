@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from node.util.version import version
 from tests.docs.commands import ROOT, words_of
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import DATA
@@ -81,7 +82,7 @@ def test_printed_command_has_api_and_token_options(
 
 def test_command_aliases(qdns: Qdns, serve: Serve) -> None:
     node = serve("healthy")
-    assert re.fullmatch(r"quorumdns [0-9.]+\n", qdns("--version").out)
+    assert f"quorumdns {version()}\n" == qdns("--version").out
     for word in ("rm", "remove", "delete"):
         node.requests.clear()
         qdns("record", word, "www.example.com", "A")

@@ -13,13 +13,11 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
-import requests
-
 from node.certificates.client import trusting_context
 from node.cluster.cluster import Cluster
 from node.state.node_tags import decode
 from node.util.addresses import parse_api_url
-from node.util.http_client import HttpError, Limits, fetch
+from node.util.http_client import HttpError, Limits, poll
 from raft.status import PeerStatus
 
 DEADLINE_S = 1.0
@@ -195,8 +193,7 @@ class Peers:
         try:
             tls = trusting_context(self._ca) if parts.scheme == "https" else None
             limits = Limits(deadline_s, ROW_BYTES_MAX)
-            response = fetch("GET", url.rstrip("/") + path, limits, headers=headers, tls=tls)
-            return PeerAnswer(row=_read_row(response))
+            return PeerAnswer(row=_read_row(*poll(url.rstrip("/") + path, limits, headers, tls)))
         except HttpError as error:
             if error.kind == "host-name":
                 return PeerAnswer(error=f"the name {parts.hostname} does not resolve ({error})")
@@ -207,15 +204,15 @@ class Peers:
             return PeerAnswer(error=f"{parts.netloc}: {error}")
 
 
-def _read_row(response: requests.Response) -> Mapping[str, Any]:
+def _read_row(status: int, reason: str, body: bytes) -> Mapping[str, Any]:
     """Return the status row in a response. Raises ``ValueError``."""
-    if response.status_code == 401:
+    if status == 401:
         raise ValueError(
             "it refuses the token of this node; the [cluster] secret must be the same in the files of all nodes"
         )
-    if response.status_code != 200:
-        raise ValueError(f"it returned {response.status_code} {response.reason}")
-    row = json.loads(response.content)
+    if status != 200:
+        raise ValueError(f"it returned {status} {reason}")
+    row = json.loads(body)
     is_row = isinstance(row, dict) and isinstance(row.get("name"), str)
     if not is_row:
         raise ValueError("its response is not a node status")

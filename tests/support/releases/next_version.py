@@ -80,10 +80,11 @@ def run_new_commands() -> list[Outcomes]:
         assert isinstance(start, StartRestore)
         assert FORMAT == encode(Entry(start, 0))[0]
         restored, _ = run([SetFormat(FORMAT), start, *pieces])
-        assert (label.rows(state), state.services.keys() == restored.services.keys()) == (
-            label.rows(restored),
-            True,
-        )
+        assert restored.restored
+        assert label.find(state, "shop") == label.find(restored, "shop")
+        assert [row.service for row in state.services.values()] == [
+            row.service for row in restored.services.values()
+        ]
         forged = backup_commands(msgspec.structs.replace(state, format=OLD_FORMAT))
         for commands, mark in ((log, None), (log, OLD_FORMAT), ([start, *pieces], None), (forged, None)):
             outcomes.append(run([SetFormat(OLD_FORMAT), *commands], mark)[1])
@@ -101,7 +102,7 @@ def check_api() -> None:
     writes: dict[str, tuple[dict[str, Any], str, Any]] = {
         "/v1/labels/shop": ({}, "colour", "red"),
         "/v1/services/shop.example.org": (
-            {"endpoints": ["192.0.2.1"], "check": "tcp://{}:22"},
+            {"endpoints": ["192.0.2.1"], "healthcheck": "tcp://{}:22"},
             "warm_up",
             "10s",
         ),

@@ -18,7 +18,7 @@ import msgspec
 from node.state import backup, snapshot
 from node.util.version import version
 from raft.formats import FORMAT
-from tests.support.releases import harvest, histories
+from tests.support.releases import edge_histories, harvest, histories
 from tests.support.releases.files import (
     CLUSTER,
     NODE,
@@ -61,6 +61,11 @@ def record_histories() -> tuple[dict[str, Recorder], bytes]:
         "aliases": histories.record_aliases(),
         "conflicts": histories.record_conflicts(),
         "secondaries": histories.record_secondaries(),
+        "types": edge_histories.record_types(),
+        "quotas": edge_histories.record_quotas(),
+        "users": edge_histories.record_users(),
+        "serials": edge_histories.record_serials(),
+        "holds": edge_histories.record_holds(),
         "limits": histories.record_limits(),
     }
     for seed, (name, weights) in enumerate(histories.WEIGHTS.items(), 1):

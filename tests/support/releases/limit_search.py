@@ -9,7 +9,6 @@ What it keeps are plain entries. Their replay does not depend on the code that w
 
 import contextlib
 import gc
-import itertools
 import multiprocessing
 import random
 import sys
@@ -36,15 +35,17 @@ from tests.support.releases.mutations import Function, limit_resources, load_mod
 from tests.support.releases.tracer import Mutation, Tracer
 from tests.support.releases.variations import Part, can_be_numbered, iter_parts, numbered, replaced, resized
 
-TRIALS = 6_000
-"""Variations that each process tries. They are counted, not timed, so that a slow machine finds as much."""
+TRIALS = 18_000
+"""Variations that each process tries; a large one counts as several. They are not timed, so a slow machine finds as much."""
+_TRIALS_OF_SITE_MAX = 60
+_BYTES_PER_TRIAL, _STEPS_PER_TRIAL = 1_500, 1_000
 PROCESSES = 2
 _STEPS_MAX = 15_000
 """An entry with more work is too slow to be varied."""
 _QUICK_STEPS_MAX = 2_500
 """An entry with more is only varied for the sites that it reaches first."""
-_LENGTH_MAX = 300_000
-_ITEMS_MAX = 10_001
+_LENGTH_MAX = 70_000
+_ITEMS_MAX = 2_001
 _REPEATS_MAX = 2_100
 _DEPTH_MAX = 60
 _SAMPLE_SIZE = 12
@@ -146,8 +147,8 @@ class _Search:
     def _run(self, case: _Case, *, is_new: bool = True) -> tuple[Applied, dict[int, tuple[int, int]]] | None:
         """Apply a case, note what it reaches, and keep it if it reveals a mutation. Return its effect and operands."""
         tracer = self._tracer
-        self._trials += is_new
         record = REGULAR + encode(case.entry)
+        self._trials += 1 + len(record) // _BYTES_PER_TRIAL
         tracer.reset()
         try:
             applied = apply_record(case.state, record)
@@ -156,6 +157,7 @@ class _Search:
         except Exception as error:
             self._report_crash(case, error)
             return None
+        self._trials += applied.steps // _STEPS_PER_TRIAL
         if applied.state.format != case.state.format:  # later versions have rules for that format
             return None
         reached, triggered, operands = tracer.reached, sorted(tracer.triggered), tracer.operands
@@ -255,7 +257,6 @@ class _Search:
                 if outcome := self._run(_Case(_TREE_HISTORY, 0, before, state, entry)):
                     ends[node] = (*before, record), outcome[0].state
                 self._note_values(entry)
-        self._trials = 0
 
     def _note_values(self, entry: Entry) -> None:
         self._entries_by_class[type(entry.command)] += 1
@@ -285,13 +286,15 @@ class _Search:
     def vary(self) -> None:
         """Give each open mutation in turn a variation of a case that reaches it, or else its function."""
         tracer = self._tracer
-        for round_ in itertools.count():
+        self._trials, spent = 0, Counter[int]()
+        for round_ in range(_TRIALS_OF_SITE_MAX):
             for mutation in [mutation for mutations in tracer.open.values() for mutation in mutations]:
-                if self._trials >= TRIALS or round_ >= TRIALS:
+                if self._trials >= TRIALS:
                     return
                 site = tracer.sites[mutation.site]
                 sample = self._cases.get(mutation.site) or self._cases.get(site.function)
-                is_due = site.kind == "comparison" or round_ % 4 == 0
+                is_due = site.kind == "comparison" or round_ % 8 == 0
+                is_due, trials_before = is_due and spent[mutation.site] < _TRIALS_OF_SITE_MAX, self._trials
                 if sample and is_due and mutation in tracer.open[mutation.site]:
                     case, operands = self._pick(sample.items)
                     if operands and self._random.random() < 0.4:
@@ -302,6 +305,7 @@ class _Search:
                             self._aim(mutation, case, operands)
                         else:
                             self._run(self._change_at_random(case))
+                    spent[mutation.site] += self._trials - trials_before
 
     # --- variations -------------------------------------------------------------------------------
 
@@ -365,6 +369,7 @@ class _Search:
                 command = replaced(command, part.path, numbered(part.value, number))
             case = case.followed_by(msgspec.structs.replace(entry, command=command))
             if number > 3 and abs(gap) > 3:
+                self._trials += number % 4 == 0
                 gap -= 1 if gap > 0 else -1
                 continue
             outcome = self._run(case)
@@ -417,8 +422,23 @@ class _Search:
             ]
         elif isinstance(value, str | bytes):
             others = [other.value for other in parts if type(other.value) is type(value)]
-            odd = self._pick(ODD_TEXTS) if isinstance(value, str) else value[:-1]
-            others = [self._pick(others), value[:0], numbered(value, 1), resized(value, 1_100), odd]
+            place = self._random.randrange(len(value) + 1)
+            if isinstance(value, str):
+                odd = self._pick(
+                    (self._pick(ODD_TEXTS), value[:place] + self._pick("*?.\\ =,0A") + value[place:])
+                )
+            else:
+                byte = self._pick((0, 1, 2, 32, 33, 63, 64, 255))
+                odd = value[:place] + bytes((byte,)) + value[place + 1 :]
+            others = [
+                self._pick(others),
+                value[:0],
+                numbered(value, 1),
+                resized(value, 1_100),
+                value[:place],
+                odd,
+                odd,
+            ]
         elif isinstance(value, tuple | list):
             others = [(), value[1:], value[::-1], (*value, *value[:1]), resized(value, len(value) + 3)]
         return case.with_value(part, self._pick(others or [value]))

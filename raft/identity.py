@@ -5,7 +5,6 @@ import re
 import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from operator import attrgetter
 from typing import Final, Literal
 
 from pysyncobj.node import Node
@@ -58,25 +57,13 @@ class NodeIdentity:
     role: Role
 
 
-class _PeerNode(Node):  # type: ignore[misc]  # the library has no types
-    """A ``Node`` whose ID and hash are read without a call of Python code. An idle leader hashes nodes 700 times a second."""
-
-    id = property(attrgetter("_name"))
-    # Python calls what it finds under ``__hash__``. Here that is the method of the name, so the hash is that of a ``Node``.
-    __hash__ = property(attrgetter("_name.__hash__"))
-
-    def __init__(self, name: str, address: str, role: Role) -> None:
-        super().__init__(name, address=address, role=role)
-        self._name = name
-
-
 def peer_node(name: str, address: str, role: Role = "voter") -> Node:
     """Return PySyncObj's node object; the transport reads ``id``, ``address`` and ``role``.
 
     Raises ``RaftError`` if the address is not ``HOST:PORT``.
     """
     parse_address(address)
-    return _PeerNode(name, address, role)
+    return Node(name, address=address, role=role)
 
 
 def parse_address(text: str) -> tuple[str, int]:

@@ -2,14 +2,19 @@
 
 A whole node runs in this process, so the count includes HTTP, Raft, the state machine, and all who follow the State.
 Times would depend on the machine. Executed lines of Python do not, and allocated bytes reveal a copy or a sort in C.
+
+Periodic tasks add to a count, on a busy machine to most counts. They never lower it, so one count within the limit is proof.
+The exceptions are in ``LINES_PER_ZONE_MAX``.
 """
 
 import asyncio
 import contextlib
 import itertools
+import math
 import sys
+import time
 import tracemalloc
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from typing import Any, NamedTuple
 
 import pytest
@@ -42,25 +47,28 @@ ENTRIES, ZONES = 4_000, 1_000
 LINES_TOLERANCE, BYTES_TOLERANCE = 900, 25_000
 """One line for each zone or entry exceeds these, and so does a list of the entries."""
 LINES_PER_ZONE_MAX = {"local status": 40, "status": 160}
-"""These responses have a digest of all zones, and the second one also lists them. Nothing periodic asks for them."""
+"""These responses have a digest of all zones, and the second one also lists them. Nodes do not ask for them on their own."""
+OPERATIONS = ("write", "vote", "monitor status", "local status", "status")
+STATUS_SCOPES = {"monitor status": "monitor", "local status": "local", "status": "cluster"}
 REPEATS = 5
-"""The lowest count is taken: periodic tasks run in between."""
+PATIENCE_S = 60
+"""An operation is repeated for this long before its work counts as too much."""
 ZONE, WWW = from_text("example.org"), from_text("www.example.org")
 SETTINGS = ZoneSettings(nameservers=(from_text("ns.example.net"),), contact=from_text("host.example.net"))
 
 
 class Work(NamedTuple):
     lines: int
-    peak_bytes: int
+    peak_bytes: float
 
 
 class CountedNode:
     """A running node, and the operations whose work is counted."""
 
-    def __init__(self, context: ApiContext, client: HttpConnection) -> None:
+    def __init__(self, context: ApiContext, api_port: int) -> None:
         self.cluster = context.cluster
         self._name = context.node
-        self._client = client
+        self._api_port = api_port
         self._numbers = itertools.count()
         self._lines = 0
         self._is_up = False
@@ -74,7 +82,7 @@ class CountedNode:
         text = b"\x08%08d" % next(self._numbers)
         await self.commit(ChangeZone(ZONE, (PutRRset(RRset(from_text("text.example.org"), TXT, 60, (text,))),)))
 
-    async def write(self) -> None:
+    async def write(self, client: HttpConnection) -> None:
         """Another client's write is committed right after this one, as on a busy node: its entry is not the newest."""
         propose = self.cluster.propose
 
@@ -85,42 +93,48 @@ class CountedNode:
             return outcome
 
         self.cluster.propose = propose_two
-        body = b'{"rdatas": ["192.0.2.%d"]}' % (next(self._numbers) % 256)
-        await self._client.request("PUT", "/v1/zones/example.org/rrsets/a.example.org/A", body)
+        body = b'{"rdatas": ["2001:db8::%x"]}' % next(self._numbers)
+        await client.request("PUT", "/v1/zones/example.org/rrsets/a.example.org/AAAA", body)
 
     async def vote(self) -> None:
         self._is_up = not self._is_up
         epoch = self.cluster.state.vote_epochs.get(self._name, 0)
         await self.commit(CastVotes(self._name, (HealthVote(WWW, "127.0.0.1", self._is_up),), epoch))
 
-    async def get(self, path: str) -> None:
-        await self._client.request("GET", path, b"")
+    async def least_work(self, operation: str) -> Work:
+        counts = [await self._count(operation) for _ in range(REPEATS)]
+        return Work(*map(min, zip(*counts, strict=True)))
 
-    async def count_all(self) -> dict[str, Work]:
-        """Count each operation right after a change, when no result is cached."""
-        operations = {
-            "write": self.write,
-            "vote": self.vote,
-            "monitor status": lambda: self.get("/v1/status?scope=monitor"),
-            "local status": lambda: self.get("/v1/status?scope=local"),
-            "status": lambda: self.get("/v1/status"),
-        }
-        return {name: await self._count(operation) for name, operation in operations.items()}
+    async def assert_work_within(self, operation: str, limit: Work, growth: str) -> None:
+        ends_s = time.monotonic() + PATIENCE_S
+        least = await self._count(operation)
+        while least.lines > limit.lines or least.peak_bytes > limit.peak_bytes:
+            assert time.monotonic() < ends_s, f"{operation} grows with {growth}: {least} exceeds {limit}"
+            least = Work(*map(min, least, await self._count(operation)))
 
-    async def _count(self, operation: Callable[[], Awaitable[None]]) -> Work:
-        counts = []
-        for _ in range(REPEATS):
+    async def _count(self, operation: str) -> Work:
+        """Count an operation right after a change, when no result is cached."""
+        # The node would close a connection that waits while the State is filled.
+        with contextlib.closing(HttpConnection("127.0.0.1", self._api_port)) as client:
+            await client.request("GET", "/v1/status?scope=monitor", b"")
             await self.change_record()
             await self._trace(self._count_line)
             tracemalloc.start()
             try:
                 self._lines = 0
-                await operation()
-                counts.append(Work(self._lines, tracemalloc.get_traced_memory()[1]))
+                await self._perform(operation, client)
+                return Work(self._lines, tracemalloc.get_traced_memory()[1])
             finally:
                 tracemalloc.stop()
                 await self._trace(None)
-        return Work(*map(min, zip(*counts, strict=True)))
+
+    async def _perform(self, operation: str, client: HttpConnection) -> None:
+        if operation == "write":
+            await self.write(client)
+        elif operation == "vote":
+            await self.vote()
+        else:
+            await client.request("GET", f"/v1/status?scope={STATUS_SCOPES[operation]}", b"")
 
     async def _trace(self, function: Any) -> None:
         sys.settrace(function)
@@ -146,17 +160,15 @@ async def running_node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Counted
     settings = dev_settings(DevSettings(None, dns_port=0, api_port=0, with_demo=False))
     async with contextlib.AsyncExitStack() as stack:
         info = await run._start_all(stack, settings, None, lambda _code: None, SystemdNotifier())
-        client = HttpConnection("127.0.0.1", int(info.api.rpartition(":")[2]))
-        stack.callback(client.close)
-        node = CountedNode(contexts[0], client)
+        node = CountedNode(contexts[0], int(info.api.rpartition(":")[2]))
         async with asyncio.timeout(60):
             while not node.cluster.status().ready:  # noqa: ASYNC110 - no event tells
                 await asyncio.sleep(0.01)
         yield node
 
 
-async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Work]]:
-    """Return the work by operation: of a new node, then with a full audit log, then also with many zones."""
+async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Count on a new node, then with a full audit log, then also with many zones."""
     monkeypatch.setattr(audit_log, "ACTOR_ENTRIES_MAX", ENTRIES)
     # Large status documents are built in other threads, where nothing is counted.
     monkeypatch.setattr("node.api.v1.status.compute_if_large", lambda _rows, work: work())
@@ -164,25 +176,25 @@ async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> list[dict[str,
         await node.commit(PutZone(ZONE, SETTINGS))
         endpoints = (Endpoint("127.0.0.1"),)
         await node.commit(PutService(Service(fqdn=WWW, zone=ZONE, check=Check("tcp", 1), endpoints=endpoints)))
-        await node.count_all()  # the first requests fill caches
-        small = await node.count_all()
+        for operation in OPERATIONS:
+            await node.least_work(operation)  # the first requests fill caches
+        small = {operation: await node.least_work(operation) for operation in OPERATIONS}
+        assert all(work.lines > LINES_TOLERANCE for work in small.values()), f"too little is counted: {small}"
 
         for _ in range(ENTRIES // 100):
             await asyncio.gather(*(node.change_record() for _ in range(100)))
         assert node.cluster.state.audit.dropped, "the audit log must be full"
-        with_audit = await node.count_all()
+        for operation, work in small.items():
+            limit = Work(work.lines + LINES_TOLERANCE, work.peak_bytes + BYTES_TOLERANCE)
+            await node.assert_work_within(operation, limit, "the audit log")
 
         for first in range(0, ZONES, 100):
             names = (from_text(f"zone{number}.example") for number in range(first, first + 100))
             await asyncio.gather(*(node.commit(PutZone(name, SETTINGS)) for name in names))
-        return [small, with_audit, await node.count_all()]
+        for operation, work in small.items():
+            lines_max = work.lines + LINES_TOLERANCE + ZONES * LINES_PER_ZONE_MAX.get(operation, 0)
+            await node.assert_work_within(operation, Work(lines_max, math.inf), "the zones")
 
 
 def test_work_does_not_grow(monkeypatch: pytest.MonkeyPatch) -> None:
-    small, with_audit, with_zones = asyncio.run(count_while_growing(monkeypatch))
-    for name, work in small.items():
-        assert work.lines > LINES_TOLERANCE, f"{name} is not counted"
-        assert with_audit[name].lines <= work.lines + LINES_TOLERANCE, f"{name} reads the audit log"
-        assert with_audit[name].peak_bytes <= work.peak_bytes + BYTES_TOLERANCE, f"{name} copies the audit log"
-        lines_max = work.lines + LINES_TOLERANCE + ZONES * LINES_PER_ZONE_MAX.get(name, 0)
-        assert with_zones[name].lines <= lines_max, f"{name} visits the zones"
+    asyncio.run(count_while_growing(monkeypatch))

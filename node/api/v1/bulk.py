@@ -26,6 +26,7 @@ from node.api.http.request_body import read_model
 from node.api.http.routes import Route, find_route
 from node.api.v1.models import BatchBody, BatchOperation
 from node.api.v1.responses import write_response
+from node.health.service import host_names, service_problem
 from node.responses.builders.zones import settings_row
 from node.responses.field_types import Row
 from node.responses.plans import AppliedPlan, PlanChange, PlanCounts, PlanRow
@@ -46,6 +47,7 @@ from node.state.state import Accepted, Applied, Refused, State
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.fields import Spec, hide_secrets, to_data
 from node.zone.budget import describe_excess, steps_max
+from node.zone.name import plain
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -348,4 +350,8 @@ def _read(request: Request) -> wire.PlanRequest:
         invalid_name = bad_name(command)
         if invalid_name is not None:
             raise Problem("invalid", f"{invalid_name[:20].hex()} is not a name in its canonical form")
+    # The log validates all services, but their host names are looked up before that.
+    for service in until_cancelled(plan_request.desired.services):
+        if host_names(service) and (problem := service_problem(service)):
+            raise Problem("invalid", f"{plain(service.fqdn)}: {problem}")
     return plan_request

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from node.health.check import Check
-from node.health.service import Endpoint
+from node.health.service import Endpoint, HostName
 from node.state.apply.push_targets import TARGET
 from node.state.changes.plan import DesiredState, encode
 from node.state.model.command import BatchCommand, ChangeZone, PutService, PutZone
@@ -138,3 +138,11 @@ def test_invalid_bodies(api: Api, body: bytes) -> None:
     """What qdns of this version does not write is refused with a sentence."""
     refused = api.call("POST", "/v1/apply", content=body)
     assert (422, True) == (refused.status_code, "cannot be used" in refused.json()["detail"])
+
+
+@pytest.mark.parametrize("address", [HostName("a..b"), HostName(""), HostName("192.0.2.1"), "lb.example.net"])
+def test_invalid_addresses(api: Api, address: HostName | str) -> None:
+    """Host names are looked up before the log validates their service."""
+    service = msgspec.structs.replace(SEED.services[0], endpoints=(Endpoint(address),))
+    refused = post(api, "/v1/apply", msgspec.structs.replace(FILE, services=(service,)))
+    assert (422, True) == (refused.status_code, "endpoints: " in refused.json()["detail"])

@@ -631,3 +631,20 @@ def test_a_backup_whose_alias_has_no_record_is_refused(aliased):
     other = replace(row, definition=replace(row.definition, target=CDN_A))
     with pytest.raises(AssertionError, match="does not match its records"):
         restored(replace(aliased.state, aliases=aliased.state.aliases.set(ORG, other)))
+
+
+@pytest.mark.parametrize("value", [CDN_A, HostName("a..b"), HostName("bücher.example")])
+def test_a_backup_with_an_invalid_retired_value_is_refused(aliased, value):
+    """Else the entry that deletes the ALIAS would fail on all nodes."""
+    row = replace(aliased.state.aliases[ORG], retired=(value,))
+    with pytest.raises(AssertionError, match="cannot be restored"):
+        restored(replace(aliased.state, aliases=aliased.state.aliases.set(ORG, row)))
+
+
+@pytest.mark.parametrize("field", ["published", "retired"])
+def test_a_backup_whose_service_has_a_host_name_for_an_address_is_refused(cluster, field):
+    put = pool("www.example.org", "192.0.2.1", LB)
+    services = cluster.do(put).state.services
+    row = replace(services[put.service.fqdn], **{field: (CDN_A,)})
+    with pytest.raises(AssertionError, match="cannot be restored"):
+        restored(replace(cluster.state, services=services.set(put.service.fqdn, row)))

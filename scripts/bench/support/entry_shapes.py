@@ -153,7 +153,7 @@ def new_aliases(size: int) -> list[Command]:
 
 
 @_shape
-def changed_alias_records(size: int) -> list[Command]:
+def changed_aliases(size: int) -> list[Command]:
     return [*new_aliases(size), _put(RRset(_name(number), CNAME, 60, (ZONE,)) for number in range(1, size + 1))]
 
 

@@ -13,11 +13,13 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
+import requests
+
 from node.certificates.client import trusting_context
 from node.cluster.cluster import Cluster
 from node.state.node_tags import decode
 from node.util.addresses import parse_api_url
-from node.util.http_client import HttpError, Limits, poll
+from node.util.http_client import HttpError, Limits, fetch
 from raft.status import PeerStatus
 
 DEADLINE_S = 1.0
@@ -193,7 +195,8 @@ class Peers:
         try:
             tls = trusting_context(self._ca) if parts.scheme == "https" else None
             limits = Limits(deadline_s, ROW_BYTES_MAX)
-            return PeerAnswer(row=_read_row(*poll(url.rstrip("/") + path, limits, headers, tls)))
+            response = fetch("GET", url.rstrip("/") + path, limits, headers=headers, tls=tls)
+            return PeerAnswer(row=_read_row(response))
         except HttpError as error:
             if error.kind == "host-name":
                 return PeerAnswer(error=f"the name {parts.hostname} does not resolve ({error})")
@@ -204,15 +207,15 @@ class Peers:
             return PeerAnswer(error=f"{parts.netloc}: {error}")
 
 
-def _read_row(status: int, reason: str, body: bytes) -> Mapping[str, Any]:
+def _read_row(response: requests.Response) -> Mapping[str, Any]:
     """Return the status row in a response. Raises ``ValueError``."""
-    if status == 401:
+    if response.status_code == 401:
         raise ValueError(
             "it refuses the token of this node; the [cluster] secret must be the same in the files of all nodes"
         )
-    if status != 200:
-        raise ValueError(f"it returned {status} {reason}")
-    row = json.loads(body)
+    if response.status_code != 200:
+        raise ValueError(f"it returned {response.status_code} {response.reason}")
+    row = json.loads(response.content)
     is_row = isinstance(row, dict) and isinstance(row.get("name"), str)
     if not is_row:
         raise ValueError("its response is not a node status")

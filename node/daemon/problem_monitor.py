@@ -94,7 +94,7 @@ class ProblemMonitor:
             answers = await self._peers.ask(PEER_PATH)
         is_complete = True
         try:
-            rows = await asyncio.to_thread(self._find, context.for_thread(is_complete=False), answers)
+            rows = await asyncio.to_thread(self._find, context.for_thread(has_pushes=False), answers)
         except Exception:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False

@@ -36,14 +36,13 @@ from node.zone.zone import sort_names
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
 
 
-def local_row(context: NodeContext, *, is_complete: bool = True) -> NodeStatus:
+def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
     """Return the status of this node; other nodes fetch it, too.
 
-    Without ``is_complete``, it lacks the digest, which visits every zone and service, and the counts of DNS responses.
-    Periodic work needs neither.
+    The digest visits every zone and service, which is too much for periodic work.
     """
     replica = context.cluster.status()
-    if is_complete:
+    if has_digest:
         applied, digest = context.cluster.digest()
     else:
         applied, digest = max(context.state().index, replica.applied_index), ""
@@ -69,7 +68,7 @@ def local_row(context: NodeContext, *, is_complete: bool = True) -> NodeStatus:
         reads_format=context.reads_format,
         config_hashes=dict(context.file.config_hashes),
         probes=_probe_row(context.probes()),
-        answers=dict(context.answers()) if is_complete else {},
+        answers=dict(context.answers()),
         stale_s=None if replica.stale_s is None else round(replica.stale_s, 3),
         election_timeout_ms=round(1000 * replica.election_timeout_s),
         heartbeat_ms=round(1000 * replica.heartbeat_s),
@@ -94,7 +93,7 @@ def local_row(context: NodeContext, *, is_complete: bool = True) -> NodeStatus:
 def monitor_row(context: NodeContext) -> NodeStatus:
     """Return the status of this node for the periodic requests of the others."""
     alarms = context.findings.alarms
-    row = local_row(context, is_complete=False)
+    row = local_row(context, has_digest=False)
     row.alarms = [] if alarms is None else list(alarms.shared())
     return row
 
@@ -106,7 +105,7 @@ def find_own_problems(context: NodeContext, answers: Mapping[str, PeerAnswer]) -
     """
     state, replica = context.state(), context.cluster.status()
     context.zone_checks.scan_signatures(state)
-    nodes = node_rows(context, answers, is_complete=False)
+    nodes = node_rows(context, answers, has_digest=False)
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row.name == context.node]
     return find_problems(
@@ -232,7 +231,7 @@ def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
 
 
 def node_rows(
-    context: NodeContext, answers: Mapping[str, PeerAnswer], *, is_complete: bool = True
+    context: NodeContext, answers: Mapping[str, PeerAnswer], *, has_digest: bool = True
 ) -> list[NodeStatus]:
     """Return a row for each node; for an unreachable one it says why."""
     state, replica = context.state(), context.cluster.status()
@@ -249,7 +248,7 @@ def node_rows(
         answer = _read_status(answers.get(name, PeerAnswer(error="its API address is unknown")))
         member = _member_row(state, replica, name, announced.get(name, ""))
         if name == context.node:
-            row = local_row(context, is_complete=is_complete)
+            row = local_row(context, has_digest=has_digest)
             row.lag_entries = _lag(commit_index, row.applied_index)
         elif isinstance(answer, NodeStatus):
             row = msgspec.structs.replace(answer, **member)

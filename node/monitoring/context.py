@@ -167,12 +167,9 @@ class NodeContext:
         """Return which UDP or TCP workers do not answer, and why; an empty text if all do."""
         return self.dns.worker_problem() if self.loop_values is None else self.loop_values.worker_problem
 
-    def for_thread(self, *, is_complete: bool = True) -> Self:
-        """Return a context that a thread may use: it keeps the present State and ``LoopValues``.
-
-        Without ``is_complete``, it has no progress of pushes and no counts of DNS responses.
-        """
+    def for_thread(self, *, has_pushes: bool = True) -> Self:
+        """Return a context that a thread may use: it keeps the present State and ``LoopValues``."""
         state = self.state()
-        pushes, answers = (self.pushes(), self.answers()) if is_complete else ((), {})
-        values = LoopValues(pushes, self.probes(), answers, self.worker_problem())
+        pushes = self.pushes() if has_pushes else ()
+        values = LoopValues(pushes, self.probes(), self.answers(), self.worker_problem())
         return replace(self, state=lambda: state, loop_values=values)

@@ -105,9 +105,7 @@ class NodeStatus(Struct):
     reads_format: int | None = None
     config_hashes: Annotated[dict[str, str], doc("of the settings that must be equal")] = {}
     probes: ProberStatus | None = None
-    answers: Annotated[
-        dict[str, Any], doc("counts of DNS answers since the start; not with scope=monitor")
-    ] = {}
+    answers: Annotated[dict[str, Any], doc("counts of DNS answers since the start")] = {}
     stale_s: Annotated[float | None, doc("since it heard a leader")] = None
     election_timeout_ms: Annotated[int | None, doc("minimum; grows with the round-trip time")] = None
     heartbeat_ms: Annotated[int | None, doc("heartbeat interval while it is the leader")] = None

@@ -162,11 +162,6 @@ def _end_process(failure: threading.ExceptHookArgs) -> None:
     os._exit(70)
 
 
-@lru_cache(maxsize=1)
-def _reply(dnstap_error: str, store_error: str) -> bytes:
-    return json.dumps({"dnstap": dnstap_error, "store": store_error}).encode()
-
-
 class Collector:
     """The loop of the process."""
 
@@ -178,7 +173,6 @@ class Collector:
         self._classes: dict[int, str] = {}
         self._dnstap: DnstapSender | None = None
         self._dnstap_settings: dict[str, Any] | None = None
-        self._applied_message = b""
         self._collected_at_s = self._bits_at_s = 0.0
         self._flusher = Flusher(store)
         memory.words[WORD_NEW_BITS] = 1  # a killed collector may not have saved the bits that it took
@@ -226,10 +220,9 @@ class Collector:
             while message := self._link.recv(MESSAGE_BYTES_MAX):
                 if message == STOP:
                     return False
-                if message != self._applied_message:
-                    self._apply(json.loads(message))
-                    self._applied_message = message
-                self._link.send(_reply(self._dnstap.error if self._dnstap else "", self._flusher.error))
+                self._apply(json.loads(message))
+                errors = {"dnstap": self._dnstap.error if self._dnstap else "", "store": self._flusher.error}
+                self._link.send(json.dumps(errors).encode())
         except BlockingIOError:
             return True
         except ConnectionError:

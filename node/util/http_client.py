@@ -16,15 +16,13 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Literal
-from urllib.parse import urlsplit
 
 import requests
 from requests.adapters import HTTPAdapter
 from requests.auth import AuthBase
 from urllib3.connection import HTTPConnection, HTTPSConnection
-from urllib3.exceptions import HTTPError, InvalidHeader
+from urllib3.exceptions import InvalidHeader
 
-_USER_AGENT = "quorumdns"
 _PIECE_BYTES = 65_536
 _HEAD_BYTES_MAX = 64 * 1024
 """Limit for interim responses and the final header together."""
@@ -78,7 +76,7 @@ def fetch(
     With ``status_only``, the body of a success is not read, and that of an error is cut at the limit.
     """
     all_headers = requests.utils.default_headers()
-    all_headers["User-Agent"] = _USER_AGENT
+    all_headers["User-Agent"] = "quorumdns"
     all_headers.update(headers or {})
     request = requests.Request(method, url, all_headers, data=body, json=json, params=query, auth=auth)
     timeouts = min(limits.connect_s, limits.deadline_s), min(limits.silence_s, limits.deadline_s)
@@ -96,39 +94,6 @@ def fetch(
     return response
 
 
-def poll(
-    url: str, limits: Limits, headers: Mapping[str, str], tls: ssl.SSLContext | None
-) -> tuple[int, str, bytes]:
-    """Send a GET request to another node; return status, reason phrase and body. Raises ``HttpError``.
-
-    Idle nodes do this all the time, and ``fetch`` spends most of its time on cookies, quoting and a pool for the one
-    connection. Here ``url`` must be quoted already, and the body is not decompressed. ``tls`` is for ``https``.
-    """
-    _deadline_s.set(time.monotonic() + limits.deadline_s)
-    try:
-        parts = urlsplit(url)
-        host, connect_s = parts.hostname or "", min(limits.connect_s, limits.deadline_s)
-        connection: HTTPConnection
-        if parts.scheme == "https":
-            connection = _TlsConnection(host, parts.port or 443, timeout=connect_s, ssl_context=tls)
-        else:
-            connection = _PlainConnection(host, parts.port or 80, timeout=connect_s)
-        with contextlib.closing(connection):
-            target = parts._replace(scheme="", netloc="").geturl()
-            all_headers = {"User-Agent": _USER_AGENT, **headers}
-            connection.request("GET", target, headers=all_headers, preload_content=False, decode_content=False)
-            connection.timeout = min(limits.silence_s, limits.deadline_s)
-            with connection.getresponse() as response:
-                body = bytearray()
-                while piece := response.read(_PIECE_BYTES, decode_content=False):
-                    body += piece
-                    if len(body) > limits.body_bytes:
-                        raise _too_large(limits.body_bytes)
-                return response.status, response.reason or "", bytes(body)
-    except (OSError, ValueError, HTTPError, http.client.HTTPException) as error:
-        raise _explain(error) from None
-
-
 def _read_body(response: requests.Response, bytes_max: int, *, status_only: bool) -> bytes:
     if status_only and 200 <= response.status_code < 300:
         return b""
@@ -138,12 +103,8 @@ def _read_body(response: requests.Response, bytes_max: int, *, status_only: bool
         if len(body) > bytes_max:
             if status_only:
                 return bytes(body[:bytes_max])
-            raise _too_large(bytes_max)
+            raise HttpError("too-large", f"the response is larger than {bytes_max // 1024} KiB")
     return bytes(body)
-
-
-def _too_large(bytes_max: int) -> HttpError:
-    return HttpError("too-large", f"the response is larger than {bytes_max // 1024} KiB")
 
 
 def _explain(error: Exception) -> HttpError:
@@ -167,7 +128,7 @@ def _explain(error: Exception) -> HttpError:
         if isinstance(cause, OSError) and cause.strerror and not isinstance(cause, ssl.SSLError):
             return HttpError("unreachable", cause.strerror.lower())
         cause = cause.__cause__ or cause.__context__
-    if isinstance(error, (requests.exceptions.SSLError, ssl.SSLError)):
+    if isinstance(error, requests.exceptions.SSLError):
         return HttpError("certificate", "the TLS handshake failed")
     if isinstance(error, requests.exceptions.InvalidURL):
         return HttpError("url", "the URL is invalid")

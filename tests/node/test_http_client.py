@@ -2,16 +2,14 @@
 
 import contextlib
 import gzip
-import socket
 import socketserver
-import ssl
 import threading
 import time
 from collections.abc import Iterator
 
 import pytest
 
-from node.util.http_client import ConnectionPool, HttpError, Limits, fetch, poll
+from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 
 OK = b"HTTP/1.1 200 OK\r\n"
 LIMITS = Limits(deadline_s=60, body_bytes=4096, connect_s=60)
@@ -141,46 +139,3 @@ def test_errors_hold_no_secrets(url: str, token: str, reason: str) -> None:
     with pytest.raises(HttpError) as caught:
         fetch("GET", url, LIMITS, headers={"Authorization": token})
     assert reason == str(caught.value)
-
-
-def test_poll_returns_the_response_and_closes_its_connection() -> None:
-    with serving(b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\nno") as (url, _):
-        assert (404, "Not Found", b"no") == poll(url, LIMITS, {}, None)
-
-
-@pytest.mark.parametrize(
-    ("start", "endless", "kind"),
-    [
-        (OK + b"A: ", b"x", "timeout"),
-        (OK + b"\r\n", b"x", "timeout"),
-        (OK + b"\r\n", b"x" * 65_536, "too-large"),
-        (OK + (b"A: " + b"x" * 40_000 + b"\r\n") * 2, b"", "not-http"),
-        (OK + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nok", b"", "not-http"),
-    ],
-    ids=["dripping header", "dripping body", "endless body", "long header", "two lengths"],
-)
-def test_poll_has_the_limits_of_fetch(start: bytes, endless: bytes, kind: str) -> None:
-    limits = Limits(deadline_s=0.3, body_bytes=4096) if kind == "timeout" else LIMITS
-    with serving(start, endless) as (url, _), pytest.raises(HttpError) as caught:
-        poll(url, limits, {}, None)
-    assert kind == caught.value.kind
-
-
-def test_errors_of_poll_hold_no_secrets() -> None:
-    with pytest.raises(HttpError, match=r"^connection refused$"):
-        poll("http://127.0.0.1:1/hidden", LIMITS, {}, None)
-    with serving(OK) as (url, _), pytest.raises(HttpError, match=r"^the connection failed$"):
-        poll(url, LIMITS, {"Authorization": "hidden\nb"}, None)
-
-
-def test_poll_reports_a_server_without_tls() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-
-        def respond() -> None:
-            with server.accept()[0] as client:
-                client.recv(65_536)
-                client.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
-
-        threading.Thread(target=respond).start()
-        with pytest.raises(HttpError, match="the TLS handshake failed"):
-            poll(f"https://127.0.0.1:{server.getsockname()[1]}/", LIMITS, {}, ssl.create_default_context())

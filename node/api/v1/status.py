@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Callable, Collection, Iterable
 
-import msgspec
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from node.api.context import ApiContext
@@ -46,9 +45,7 @@ async def get_status(context: ApiContext, request: Request) -> Reply:
     if request.query.get("scope") == "local":
         return json_response(readable_row(context.state(), local_row(context)), context.state().index)
     if request.query.get("scope") == "monitor":
-        # Every other node asks for this every few seconds. The row is short: encoding it in parts would only cost time.
-        body = msgspec.json.encode(readable_row(context.state(), monitor_row(context)))
-        return json_response(msgspec.Raw(body), context.state().index)
+        return json_response(readable_row(context.state(), monitor_row(context)), context.state().index)
     replicas = context.cluster.status().replica_names if request.query.get("scope") == "all" else ()
     return await compute_with_status(
         context, lambda context, status: json_response(status, context.state().index), replicas=replicas

@@ -21,7 +21,7 @@ from node.state.state import Accepted, State
 @Route("GET", "/v1/upgrade", "read", returns=UpgradeStatus)
 async def get_upgrade(context: ApiContext, _request: Request) -> Response:
     """Show the versions of the nodes and the next step of an upgrade."""
-    nodes = node_rows(context, await context.peers.ask(), is_complete=False)
+    nodes = node_rows(context, await context.peers.ask(), has_digest=False)
     return json_response(upgrade_status(context.state().format, nodes), context.state().index)
 
 
@@ -31,7 +31,7 @@ def finish_upgrade(context: ApiContext, _request: Request) -> Proposal:
 
     Versions without this format cannot run in the cluster afterwards.
     """
-    nodes = node_rows(context, {}, is_complete=False)  # the Raft connections tell the versions
+    nodes = node_rows(context, {}, has_digest=False)  # the Raft connections tell the versions
     newest = max(context.state().format, newest_read(nodes))
     if newest > context.state().format:
         if any(node.state == "unknown" for node in nodes):

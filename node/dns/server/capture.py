@@ -126,7 +126,7 @@ class Capture:
 
     async def _ping(self, link: socket.socket, process: "subprocess.Popen[bytes]") -> None:
         """Return when the collector has ended or hangs. Pings count, not seconds: this process may not have run."""
-        unanswered, last_reply = -_STARTING_PINGS, b""
+        unanswered = -_STARTING_PINGS
         while unanswered < _UNANSWERED_PINGS_MAX and process.poll() is None:
             unanswered += 1
             with contextlib.suppress(OSError):
@@ -135,9 +135,7 @@ class Capture:
             with contextlib.suppress(OSError):
                 while reply := link.recv(_REPLY_BYTES_MAX):
                     unanswered = 0
-                    if reply != last_reply:
-                        self._report_errors(json.loads(reply))
-                        last_reply = reply
+                    self._report_errors(json.loads(reply))
             self._report_drops()
 
     def _settings_message(self) -> bytes:

@@ -195,15 +195,3 @@ def test_internal_error_ends_by_itself() -> None:
     assert 2 == len(own.present())
     now_s += INTERNAL_ERROR_S
     assert [TABLE] == own.present()
-
-
-def test_periodic_work_does_not_add_up_the_dns_counters(cluster: FakeCluster) -> None:
-    """No problem depends on them, and an idle node would add them up for itself and for each other node."""
-
-    def answer_counts() -> dict[str, int]:
-        raise AssertionError("the counters were added up")
-
-    watched = Watched(cluster, dns__answer_counts=answer_counts)
-    watched.run()
-    assert [] == watched.received
-    assert {} == monitor_row(cluster.context(dns__answer_counts=answer_counts)).answers

@@ -88,7 +88,10 @@ def test_finish_permits_new_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [True, False] == [answer.json()["changed"] for answer in answers]
     assert ["none", None] == [answer.headers.get("Qdns-Undo") for answer in answers]
     assert (2, "none") == (cluster.state.format, api.get("/v1/upgrade").json()["step"])
-    assert 1 == sum("format 2" in str(entry) for entry in cluster.state.audit.entries.values())
+    requests = [entry.request for entry in cluster.state.audit.entries.values()]
+    assert [{"format": "2"}] == [
+        request.data for request in requests if request.kind == "cluster.format_raised"
+    ]
     assert "An upgrade is in progress" not in api.get("/nodes").text
 
 

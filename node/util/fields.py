@@ -191,7 +191,7 @@ class Field:
 
     @property
     def label(self) -> str:
-        """The label in a form, such as ``Min up``."""
+        """The label in a form, such as ``Max answers``."""
         label = " ".join(word.upper() if word in _ACRONYMS else word for word in self.name.split("_"))
         return self.key.label or label[0].upper() + label[1:]
 

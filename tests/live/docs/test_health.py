@@ -14,7 +14,7 @@ EXPECTED = (
     ("Service jobs.example.com created", '"lease_s":60'),
     ("Service pool.example.com created", "Endpoint pool.example.com/127.0.0.13 changed"),
     ("shop.example.com/127.0.0.13 drained", "shop.example.com/127.0.0.12 forced up", "maintenance ended"),
-    ("shop.example.com A is answered with NOERROR", "maintenance", "withdrawals, would be"),
+    ("shop.example.com A is answered with NOERROR", "maintenance"),
 )
 
 

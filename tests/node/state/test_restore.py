@@ -26,7 +26,14 @@ from node.state.model.command import (
     SetFormat,
     SetServiceDefaults,
 )
-from node.state.model.command_types import LeaseRequest, PutRRset, ReportPush, Target
+from node.state.model.command_types import (
+    SIGNING_TIME_MAX,
+    LeaseRequest,
+    PutRRset,
+    ReportPush,
+    SignZone,
+    Target,
+)
 from node.state.state import Accepted, Delivery, Refused, RemovedRecord, State
 from node.state.texts.events import event_text
 from node.zone.lease import LeaseKey
@@ -34,6 +41,7 @@ from node.zone.name import from_text
 from node.zone.rrset import SOA
 from node.zone.zone import Zone
 from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service
+from tests.support.state.hosts import KEYRING
 from tests.support.state.restore import MEMBERS, START, STEP, parts, pieces, restore
 
 
@@ -182,6 +190,19 @@ def test_invalid_pieces_are_refused(bad: bytes, reason: str) -> None:
     assert isinstance(refused, Refused)
     assert reason in refused.detail
     assert before == snapshot.digest(cluster.state)
+
+
+@pytest.mark.parametrize("times", [{"time_s": 0}, {"time_s": -1}, {"time_s": 2**32}, {"ahead_s": 2**32}])
+def test_signing_time_that_no_signature_can_have_is_refused(times: dict[str, int]) -> None:
+    source, cluster = seeded(), Cluster(KEYRING)
+    source.keyring = KEYRING
+    source.do(SignZone(ZONE, KEYRING.new_key(ZONE), SIGNING_TIME_MAX))
+    signing = source.state.signing.set(ZONE, msgspec.structs.replace(source.state.signing[ZONE], **times))
+    damaged = pieces(msgspec.structs.replace(source.state, signing=signing))
+    cluster.do(START)
+    refused = cluster.do(RestorePieces("f11e", 0, tuple(damaged))).result
+    assert isinstance(refused, Refused)
+    assert "its signing time is not between 2020 and 2100" in refused.detail
 
 
 @given(

@@ -18,7 +18,7 @@ import msgspec
 from node.state import backup, snapshot
 from node.util.version import version
 from raft.formats import FORMAT
-from tests.support.releases import edge_histories, harvest, histories
+from tests.support.releases import combinations, edge_histories, harvest, histories, limit_cases
 from tests.support.releases.files import (
     CLUSTER,
     NODE,
@@ -66,6 +66,14 @@ def record_histories() -> tuple[dict[str, Recorder], bytes]:
         "users": edge_histories.record_users(),
         "serials": edge_histories.record_serials(),
         "holds": edge_histories.record_holds(),
+        "signed-elsewhere": histories.record_signed_elsewhere(),
+        "selection": combinations.record_selection(),
+        "many-services": combinations.record_many_services(),
+        "neighbors": combinations.record_neighbors(),
+        "sizes": limit_cases.record_sizes(),
+        "counts": limit_cases.record_counts(),
+        "signals": histories.record_signals(),
+        "audit": limit_cases.record_audit(),
         "limits": histories.record_limits(),
     }
     for seed, (name, weights) in enumerate(histories.WEIGHTS.items(), 1):
@@ -73,7 +81,7 @@ def record_histories() -> tuple[dict[str, Recorder], bytes]:
     return logs, backup_file
 
 
-def with_lines(branches: list[Branch], log: Recorder) -> list[Branch]:
+def with_lines(branches: Iterable[Branch], log: Recorder) -> list[Branch]:
     """Add what the last entry of each branch does. The search ran rewritten code, so its results are not used."""
     described = []
     for branch, state in iter_branch_states(branches, log.states):
@@ -103,7 +111,8 @@ def main() -> None:
         if harvesting.returncode:
             sys.exit(f"the entries of the tests cannot be collected; see {' '.join(words)}")
         tree = msgspec.msgpack.decode(file.read(), type=harvest.Tree)
-    branches = {name: with_lines(found, logs[name]) for name, found in find_branches(logs, tree).items()}
+    searched = find_branches(logs, tree)
+    branches = {name: with_lines({*log.branches, *searched[name]}, log) for name, log in logs.items()}
     release = {"format": FORMAT, "types": list_types(FORMAT)}
 
     shutil.rmtree(folder, ignore_errors=True)

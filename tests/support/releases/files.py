@@ -75,14 +75,21 @@ def describe(record: bytes, applied: Applied) -> str:
 
 
 def _beside_digest(applied: Applied) -> bytes:
-    """Return what an entry stored that the digest leaves out: events, indexes of names, changes for IXFR, and usage."""
+    """Return what an entry stored that the digest leaves out: events, indexes of names, changes for IXFR, and derived tables."""
     state, changed = applied.state, applied.changed
     events = [(event.kind, event.subject, event.zone, sorted(event.data.items())) for event in changed.events]
     zones = [state.zones[name] for name in sorted(changed.zones) if name in state.zones]
     nodes = (state.zones[zone].nodes.get(name) for zone, name in sorted(changed.names) if zone in state.zones)
     indexes = [node.index for node in nodes if node is not None]
     histories = [(len(zone.history), list(zone.history)[-1:]) for zone in zones]
-    return stable_msgpack.encode((events, indexes, histories, sorted(state.usage.items())))
+    sizes = [(zone.record_count, zone.byte_count) for zone in zones]
+    watchers = sorted((watch, sorted(names)) for watch, names in state.watchers.items())
+    derived = sorted(state.usage.items()), watchers, sorted(state.publisher_ancestors.items())
+    # Workers and the leader's tasks follow the State by these, and would miss what is not named.
+    reported = sorted(changed.publishers), sorted(changed.leases), changed.imports, len(changed.digests)
+    return stable_msgpack.encode(
+        (events, len(state.older_events), indexes, histories, sizes, derived, reported)
+    )
 
 
 class Branch(msgspec.Struct, frozen=True, order=True, array_like=True):

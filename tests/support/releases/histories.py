@@ -2,7 +2,10 @@
 
 import io
 import random
+from collections.abc import Iterable
 from typing import Any
+
+import msgspec
 
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback, FlapLimit
@@ -21,6 +24,7 @@ from node.state.model.command import (
     Command,
     CommitImport,
     DeleteService,
+    DeleteZone,
     Entry,
     HealthVote,
     Member,
@@ -35,6 +39,7 @@ from node.state.model.command import (
     encode,
 )
 from node.state.model.command_types import (
+    AddRdatas,
     ApplySchedule,
     DeleteRRset,
     EndHolds,
@@ -61,16 +66,16 @@ from node.state.model.secondary_types import (
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import Accepted, Applied, State
 from node.zone.catalog import version_rrset
-from node.zone.dnssec.key_algorithms import BY_NUMBER
+from node.zone.dnssec.key_algorithms import BY_NUMBER, ED25519, RSA_ALGORITHMS, RSA_BITS_MIN
 from node.zone.name import Name, from_text, to_text
-from node.zone.rrset import RRset
+from node.zone.rrset import DNSKEY, RRset
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT
 from raft.membership import MemberRole, Membership, RaftMember, encode_membership
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.node.state.examples import ENTRIES, HISTORY
 from tests.support.kind_examples import EXAMPLES
-from tests.support.releases.files import KEYRING, apply_record, describe
+from tests.support.releases.files import KEYRING, Branch, apply_record, describe
 from tests.support.releases.generator import ZONES, Generator
 from tests.support.state.classes import for_class
 from tests.support.state.hosts import put_alias
@@ -107,6 +112,8 @@ class Recorder:
         """The States from which branches start, by index."""
         self.records: list[bytes] = []
         self.lines: list[str] = []
+        self.branches: list[Branch] = []
+        """Those of ``try_each``, without their lines."""
         self.now_ms = START_MS
         self.change_members(_VOTERS)
         self.do(SetFormat(FORMAT))
@@ -120,14 +127,22 @@ class Recorder:
         self.lines.append(describe(record, applied))
         return applied
 
-    def do(self, *commands: Command) -> None:
+    def _record(self, command: Command | Entry) -> bytes:
+        return REGULAR + encode(command if isinstance(command, Entry) else Entry(command, self.now_ms, "test"))
+
+    def do(self, *commands: Command | Entry) -> None:
         for command in commands:
-            self.add(REGULAR + encode(Entry(command, self.now_ms, "test")))
+            self.add(self._record(command))
+
+    def try_each(self, *commands: Command | Entry, after: Iterable[Command | Entry] = ()) -> None:
+        """Add a branch for each command, which first applies those in ``after``. The State stays as it is."""
+        before = tuple(map(self._record, after))
+        self.branches += (Branch(self.state.index, (*before, self._record(command))) for command in commands)
 
     def require(self, *commands: Command) -> None:
         """Apply commands without which the rest of a history would only record refusals."""
         for command in commands:
-            result = self.add(REGULAR + encode(Entry(command, self.now_ms, "test"))).result
+            result = self.add(self._record(command)).result
             assert isinstance(result, Accepted), result
 
     def change_members(self, roles: dict[str, MemberRole], port: int = 7300) -> None:
@@ -245,6 +260,40 @@ def record_adoption(signed: State) -> Recorder:
     for candidate, is_nsec3 in ((other_key, True), (key, False), (key, True)):
         log.do(SignZone(ZONE, candidate, signing.time_s, is_nsec3))
     log.take_snapshot()
+    _pass_days(log, (key.tag,))
+    return log
+
+
+def record_signed_elsewhere() -> Recorder:
+    """Record how the signature of each algorithm is verified when a zone is taken over."""
+    log = Recorder()
+    log.require(Seed(_MEMBERS))
+    log.take_snapshot()
+    for algorithm in BY_NUMBER:
+        signer, key = Recorder(), KEYRING.new_key(ZONE, algorithm, RSA_BITS_MIN * (algorithm in RSA_ALGORITHMS))
+        sign = SignZone(ZONE, key, log.now_ms // 1000)
+        signer.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS),)), sign)
+        zone = signer.state.zones[ZONE]
+        staged = StageImport("one", ZONE, 0, tuple(map(PutRRset, zone.iter_rrsets())), create=SETTINGS)
+        log.try_each(sign, after=[staged, CommitImport(ZONE, "one", 1, zone.serial)])
+    return log
+
+
+def record_signals() -> Recorder:
+    """Record a zone that signals its key below its name server (RFC 9615), and has a former server's key."""
+    log, home = Recorder(), from_text("_signal.ns1.example.com")
+    settings = msgspec.structs.replace(SETTINGS, nameservers=(from_text("ns1.example.com"),))
+    log.require(Seed(_MEMBERS, (PutZone(ZONE, settings), PutZone(home, settings))))
+    log.require(*(SignZone(zone, KEYRING.new_key(zone), log.now_ms // 1000) for zone in (home, ZONE)))
+    log.now_ms += _DAY_MS
+    log.keep_signatures()
+    log.take_snapshot()
+    log.try_each(DeleteZone(ZONE), PutZone(ZONE, SETTINGS), UnsignZone(ZONE, log.now_ms // 1000))
+    foreign = RRset(ZONE, DNSKEY, 3600, (KEYRING.new_key(ZONE).dnskey,), "of the former server")
+    log.do(ChangeZone(ZONE, (AddRdatas(foreign),)))
+    _pass_days(log, (log.state.signing[ZONE].keys[0].tag,))
+    key = KEYRING.new_key(ZONE, ED25519)
+    log.require(RollKey(ZONE, key, log.now_ms // 1000))
     _pass_days(log, (key.tag,))
     return log
 

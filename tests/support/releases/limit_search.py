@@ -27,7 +27,7 @@ from node.state.state import Accepted, Applied, State
 from node.util.fields import Spec, keys_of
 from node.zone.dnssec.keys import CannotSign
 from raft.consensus.pysyncobj_adapter import REGULAR
-from tests.support.releases.files import Branch, apply_record, describe
+from tests.support.releases.files import Branch, apply_record, describe, iter_branch_states
 from tests.support.releases.generator import ODD_TEXTS, Generator
 from tests.support.releases.harvest import ROOT_NODE, Tree
 from tests.support.releases.histories import START_MS, Recorder
@@ -228,7 +228,7 @@ class _Search:
 
         return result_or_none(differs, _MUTATED_S_MAX + applied.steps * _STEP_S_MAX) is not False
 
-    # --- the passes ------ -------------------------------------------------------------------------
+    # --- the passes --------------------------------------------------------------------------------
 
     def replay_histories(self) -> None:
         """Close the mutations that the histories reveal, and collect their cases and values."""
@@ -245,6 +245,10 @@ class _Search:
                 if outcome is not None and isinstance(outcome[0].result, Accepted):
                     self._accepted.append(case)
                 self._note_values(entry)
+            for branch, state in iter_branch_states(log.branches, log.states):
+                *before, record = branch.records
+                if len(record) <= 20_000:
+                    self._run(_Case(name, branch.index, tuple(before), state, decode(record[1:])), is_new=False)
 
     def replay_tree(self, tree: Tree) -> None:
         """Keep the entries of tests that reveal further mutations, and collect their cases and values."""
@@ -299,12 +303,15 @@ class _Search:
                     case, operands = self._pick(sample.items)
                     if operands and self._random.random() < 0.4:
                         case, operands = self._closest.get(mutation.site, (case, operands))
-                    # A variation may be impossible to build or to encode, such as a number of 70 bits.
-                    with contextlib.suppress(OverflowError, TypeError, ValueError, LookupError, CannotSign):
+                    try:
                         if operands and _gap(mutation, operands) and self._random.random() < 0.8:
                             self._aim(mutation, case, operands)
                         else:
                             self._run(self._change_at_random(case))
+                    except (OverflowError, TypeError, ValueError, LookupError, CannotSign):
+                        pass  # a variation may be impossible to build or to encode, such as a number of 70 bits
+                    except Exception as error:  # from an entry that leads up to the case
+                        self._report_crash(case, error)
                     spent[mutation.site] += self._trials - trials_before
 
     # --- variations -------------------------------------------------------------------------------

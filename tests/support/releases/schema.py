@@ -20,7 +20,7 @@ from node.util.since import type_in_format
 
 def list_types(format_: int) -> dict[str, str]:
     """Return the types that a format has by the marks ``since``, such as ``{"kind token.expires_ms": "int = 0"}``."""
-    roots: dict[str, Any] = {"entry": Entry, "membership": MemberNote}
+    roots: dict[str, Any] = {"entry": Entry, "membership": MemberNote, "zone": snapshot.ZoneHead}
     roots |= {f"kind {name}": kind.spec for name, kind in sorted(KINDS.items()) if kind.since <= format_}
     tables = sorted(set(snapshot.ROW_KINDS) - later_tables(format_))
     roots |= {f"table {table}": snapshot.rows_type(table) for table in tables}

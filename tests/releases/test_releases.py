@@ -95,7 +95,7 @@ def test_entries_have_the_same_effect(history: History, tmp_path: Path) -> None:
         )
         apply_as_recorded(state, branch.records[-1], branch.line, place)
     loaded = history.read_snapshot(tmp_path)
-    *_, last = replay(history, loaded, records)
+    *_, last = loaded, *replay(history, loaded, records)
     assert contents(last) == contents(states[-1])
     assert contents(loaded) == contents(states[loaded.index - 1])
 

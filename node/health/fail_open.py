@@ -33,7 +33,9 @@ def read_fail_open(value: str | int) -> FailOpen:
     try:
         return FailOpen(parse_percent(value))
     except ValueError as error:
-        raise ValueError(f"{error}, or a number of endpoints without quotes") from None
+        raise ValueError(
+            f"{error}, or a number of endpoints such as 2 (in TOML and JSON, without quotes)"
+        ) from None
 
 
 def write_fail_open(fail_open: FailOpen) -> str | int:

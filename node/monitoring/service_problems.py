@@ -89,7 +89,7 @@ def find_service_problems(
     patience_ms = UNDECIDED_INTERVALS * max(stored.service.interval_ms, stored.service.timeout_ms)
     defined_ms = entry_time_ms(state, stored.index)
     if now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms):
-        text = f"{fqdn}: no majority yet for {', '.join(undecided)}; they stay published until then"
+        text = f"{fqdn}: no majority yet for {', '.join(undecided)}; until then, no health check withdraws them"
         since_at = format_time(defined_ms)
         yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
 

@@ -1,16 +1,14 @@
 """Options and resources of one command."""
 
 import gc
-import importlib
 import os
 import shlex
 import sys
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
@@ -18,6 +16,7 @@ from node.cli import terminal, times
 from node.cli.errors import usage
 from node.cli.output import FORMATS, Column, Printer, write_stderr
 from node.cli.write_state import Writes
+from node.util.lean_imports import import_requests
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 TIMEOUT_S = 5.0
-_CHARSET_GUESSER = "charset_normalizer"
 
 
 @dataclass
@@ -58,22 +56,14 @@ class Settings:
         return shlex.join(words)
 
 
-def _import_requests() -> None:
-    """Import requests quickly: without collecting garbage, and without its optional guesser of character sets.
-
-    Nodes answer in UTF-8, and that library takes as long to import as msgspec and the structs of the responses.
-    """
-    if "requests" in sys.modules or _CHARSET_GUESSER in sys.modules:
+def _import_requests_quickly() -> None:
+    if "requests" in sys.modules:
         return
-    modules: dict[str, Any] = sys.modules
-    modules[_CHARSET_GUESSER] = None  # makes its import fail
     was_collecting = gc.isenabled()
     gc.disable()  # an import creates many objects and no garbage
     try:
-        with warnings.catch_warnings(action="ignore"):
-            importlib.import_module("requests")
+        import_requests()
     finally:
-        del modules[_CHARSET_GUESSER]
         gc.freeze()
         if was_collecting:
             gc.enable()
@@ -132,7 +122,7 @@ class Session:
 
     def new_client(self, *, timeout_s: float | None = None) -> "Client":
         """Return a client with its own timeout. Raises ``Failure``."""
-        _import_requests()
+        _import_requests_quickly()
         from node.cli import api_address
         from node.cli.client import Client
         from node.cli.stored_login import read_login

@@ -2,10 +2,7 @@
 
 import contextlib
 import gc
-import importlib
 import os
-import sys
-import warnings
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -20,6 +17,7 @@ from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.stored_login import mark_dev_running, read_login
 from node.util.import_check import foreign_package
+from node.util.lean_imports import import_requests, import_without
 
 _SHELLS = ("bash", "zsh", "fish")
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
@@ -139,22 +137,8 @@ def _prepare_process() -> None:
     with contextlib.suppress(AttributeError):
         for parameter in (_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD):
             ctypes.CDLL(None).mallopt(parameter, _KEPT_BYTES_MAX)
-    _import_without("structlog", ("rich",))  # it is for a kind of tracebacks that we do not use
-    # requests would load these to guess the encoding of a text that does not name it. It then assumes UTF-8.
-    with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", "Unable to find acceptable character detection")
-        _import_without("requests", ("chardet", "charset_normalizer"))
-
-
-def _import_without(library: str, optional_modules: tuple[str, ...]) -> None:
-    """Import a library as if its optional modules were not installed. Others can import them later."""
-    hidden = [name for name in optional_modules if name not in sys.modules]
-    sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]  # None makes an import fail
-    try:
-        importlib.import_module(library)
-    finally:
-        for name in hidden:
-            del sys.modules[name]
+    import_without("structlog", ("rich",))  # it is for a kind of tracebacks that we do not use
+    import_requests()
 
 
 def _announce(lines: Iterable[str]) -> None:

@@ -81,6 +81,8 @@ class Comparison:
 
     async def updates(self, home: Path) -> None:
         async with self._clusters(home, 1) as clusters:
+            for cluster in clusters:
+                await cluster.lift_write_quota()
             for side, cluster in self._turns(clusters):
                 before_s = processor_s(cluster.pids[0])
                 load = dns_load.send_updates(cluster.port, _UPDATE_CLIENTS, self._seconds)

@@ -59,6 +59,7 @@ class Bench:
         dns_load.write_zone(home / "zone", 1_000)
         async with OursHttp(home / "ours", 1) as ours:
             await ours.import_zone((home / "zone").read_bytes())
+            await ours.lift_write_quota()
             with _name_server("bind", home, cores) as bind:
                 for name, port, pid in self._turns(
                     ("ours", ours.port, ours.pids[0]), ("bind", bind.port, bind.process.pid)

@@ -179,6 +179,13 @@ class OursHttp(Cluster):
         with contextlib.closing(http_client.HttpConnection(address_of(0), self.api_port)) as client:
             await client.request("PUT", "/v1/zones/bench.example/file", file, "text/dns")
 
+    async def lift_write_quota(self) -> None:
+        """Let the TSIG key send any number of updates per second. A version without quotas needs nothing."""
+        if await self._get(0, "/v1/quotas") is None:
+            return
+        with contextlib.closing(http_client.HttpConnection(address_of(0), self.api_port)) as client:
+            await client.request("PUT", "/v1/quotas/clients/tsig:bench", b'{"writes_per_s": 1000000}')
+
     async def add_zones(self, numbers: range) -> None:
         """Create empty zones, one after the other."""
         with contextlib.closing(http_client.HttpConnection(address_of(0), self.api_port)) as client:

@@ -180,7 +180,9 @@ class Session:
         self.out.rows(list(self.client.read_items(shape, path)), columns, name)
 
     def follow_events(self) -> "EventFollower":
-        """Return a new follower of committed events."""
+        """Return a new follower of committed events, which ends with the command."""
         from node.cli.watch import EventFollower
 
-        return EventFollower(self.new_client())
+        follower = EventFollower(self.new_client())
+        click.get_current_context().call_on_close(follower.close)
+        return follower

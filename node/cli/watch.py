@@ -27,6 +27,7 @@ class EventFollower:
     def __init__(self, client: "Client") -> None:
         self._client = client
         self._changed = threading.Event()
+        self._closed = threading.Event()
         self._last = ""
         self.is_connected = False
         threading.Thread(target=self._follow, name="events", daemon=True).start()
@@ -37,8 +38,12 @@ class EventFollower:
             time.sleep(SETTLE_S)
             self._changed.clear()
 
+    def close(self) -> None:
+        """Let the thread end with its present connection."""
+        self._closed.set()
+
     def _follow(self) -> None:
-        while True:
+        while not self._closed.is_set():
             try:
                 for line in self._client.lines("/v1/events", self._last):
                     self.is_connected = True
@@ -46,7 +51,7 @@ class EventFollower:
             except Failure:
                 pass
             self.is_connected = False
-            time.sleep(RECONNECT_S)
+            self._closed.wait(RECONNECT_S)
 
     def _note_event(self, line: bytes) -> None:
         if line.startswith(_ID):

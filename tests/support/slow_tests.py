@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 LIST_FILE = "tests/slow_tests.txt"
-QUICK_SHARE = 0.14
+QUICK_SHARE = 0.06
 """The share of the whole duration that ``make test`` gets. A share, unlike seconds, is the same on every machine."""
 
 

@@ -2,8 +2,6 @@
 
 import errno
 import os
-import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -12,6 +10,7 @@ from node.cli.main import main
 from node.responses.push import PushChange
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete, problem, scene
+from tests.support.sleeps import replace_sleep
 
 SET = ("record", "set", "www.example.net", "A", "192.0.2.1")
 PATH = "PUT /v1/zones/-/rrsets/www.example.net/A"
@@ -176,15 +175,11 @@ def test_13_unconfirmed_write(qdns: Qdns, serve: Serve) -> None:
 
 
 def test_130_interrupted(monkeypatch: pytest.MonkeyPatch, serve: Serve) -> None:
-    sleep = time.sleep
-
-    def interrupt(seconds: float) -> None:
-        if threading.current_thread() is threading.main_thread():
-            raise KeyboardInterrupt
-        sleep(seconds)
+    def interrupt(_seconds: float) -> None:
+        raise KeyboardInterrupt
 
     serve("healthy")
-    monkeypatch.setattr("node.cli.watch.time.sleep", interrupt)
+    replace_sleep(monkeypatch, interrupt)
     assert 130 == main(["status", "-w"])
 
 

@@ -1,8 +1,6 @@
 """``--watch`` and ``--follow``."""
 
 import json
-import threading
-import time
 from dataclasses import replace
 from typing import Any
 
@@ -16,23 +14,20 @@ from node.cli.watch import watch
 from node.responses.status import ClusterStatus
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import FakeNode, problem, scene
+from tests.support.sleeps import replace_sleep
 
 
 @pytest.fixture(name="steps")
 def fixture_steps(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     """Functions to call in the pauses of a watch. After the last one there is a KeyboardInterrupt."""
     steps: list[Any] = []
-    sleep = time.sleep
 
-    def pause(seconds: float) -> None:
-        if threading.current_thread() is not threading.main_thread():  # the follower of events
-            sleep(seconds)
-            return
+    def pause(_seconds: float) -> None:
         if not steps:
             raise KeyboardInterrupt
         steps.pop(0)()
 
-    monkeypatch.setattr("node.cli.watch.time.sleep", pause)
+    replace_sleep(monkeypatch, pause)
     return steps
 
 

@@ -9,6 +9,7 @@ from node.responses.records import RRsetRow
 from node.responses.stats import LastQueried, Statistics
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete
+from tests.support.sleeps import replace_sleep
 
 MISSING = [{"node": "ns2", "reason": "no answer within 1 s"}]
 
@@ -37,7 +38,7 @@ def test_follow_prints_queries(qdns: Qdns, serve: Serve, monkeypatch: pytest.Mon
     serve(
         {"GET /v1/stats/recent": {"body": {"items": [row], "next": "ns1:1", "has_gap": False, "missing": []}}}
     )
-    monkeypatch.setattr("node.cli.commands.stats.time.sleep", interrupt)
+    replace_sleep(monkeypatch, interrupt)
     result = qdns("stats", "follow", "--name", "www.*")
     assert "10:00:00  ns1  192.0.2.0/24  udp  www.example.org  A  NOERROR  1 of 50\n" == result.out
     assert 2 == qdns("stats", "--by", "zone", "follow").code

@@ -17,6 +17,7 @@ from node.cli.machine import local_cluster as processes
 from node.cli.machine.local_cluster import LocalCluster
 from tests.node.cli.conftest import Qdns
 from tests.support.ports import free_ports
+from tests.support.sleeps import replace_sleep
 
 STUB = (sys.executable, str(Path(__file__).parent / "stub_node.py"))
 DEADLINE_S = 60.0
@@ -218,7 +219,7 @@ def test_logs(qdns: Qdns, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
             log.write(text)
 
     with monkeypatch.context() as patch:
-        patch.setattr("node.cli.commands.cluster.time.sleep", grow)
+        replace_sleep(patch, grow)
         result = qdns("cluster", "logs", "ns1", "-n", "0", "--follow")
     assert (130, "ns1  half a line\n") == (result.code, result.out)
 

@@ -21,6 +21,7 @@ from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import view, zones
 from tests.support.dns.classes import Server, by_weight, question
 from tests.support.dns.table import apply_changes, compare, random_changes
+from tests.support.sleeps import replace_sleep
 
 pytestmark = pytest.mark.skipif(not is_supported(), reason="the answer table wants Linux on x86-64")
 SMALL, LARGE = from_text("small."), from_text("large.")
@@ -60,7 +61,7 @@ class WorkerTable:
         if not self.workers._queued:
             return
         monkeypatch.setattr(udp_workers, "_PAUSE_EVERY", 1)
-        monkeypatch.setattr(udp_workers.time, "sleep", lambda _: meanwhile())
+        replace_sleep(monkeypatch, lambda _: meanwhile())
         self.workers._is_stopping = False
         self.workers._work()
         monkeypatch.undo()

@@ -17,7 +17,9 @@ def replace_sleep(monkeypatch: pytest.MonkeyPatch, pause: Callable[[float], obje
     sleep = time.sleep
 
     def sleep_by_thread(seconds: float) -> None:
-        if threading.current_thread() is test_thread:
+        # A module that is first imported during the test may keep this function, as in "pause=time.sleep".
+        is_test_running = time.sleep is sleep_by_thread
+        if is_test_running and threading.current_thread() is test_thread:
             pause(seconds)
         else:
             sleep(seconds)

@@ -27,6 +27,7 @@ STATES: Mapping[Reason, StateWords] = {
     "down": StateWords("✕", "Down", "bad", "it is down"),
     "kept": StateWords("✕", "Down", "bad", "it is down, but stays published"),
     "undecided": StateWords("◐", "Checking", "", "it is undecided"),
+    "new": StateWords("◐", "New", "", "it is new, and has not been up yet"),
     "unresolved": StateWords("✕", "Unresolved", "bad", "it has no address"),
     "standby": StateWords("◌", "Standby", "info", "other endpoints come first"),
     "flapping": StateWords("◌", "Flapping", "warn", "its verdict changed too often"),
@@ -57,9 +58,9 @@ def shown_state(verdict: str, reason: str, override: OverrideKind | None) -> str
     """
     if override is not None:
         return OVERRIDE_TEXTS.get(override, override)
-    if reason in ("flapping", "waiting", "unresolved") or (reason, verdict) == ("standby", "up"):
+    if reason in ("flapping", "waiting", "unresolved"):
         return reason
-    return verdict
+    return reason if (reason, verdict) in (("standby", "up"), ("new", "undecided")) else verdict
 
 
 def words_of(state: str) -> StateWords:

@@ -42,11 +42,13 @@ def select(
     last: Collection[str] = (),
     holds: Mapping[str, Hold] = MappingProxyType({}),
     empty: Collection[str] = (),
+    new: Collection[str] = (),
 ) -> Selection:
     """Choose the endpoints to publish from verdicts and overrides, both by address.
 
     - An undecided endpoint counts as good: nothing is withdrawn before the nodes have voted it down.
     - Endpoints that are drained or forced down are in no count.
+    - The endpoints in ``new`` have never been up. While another one is up, they are left out and in no count.
     - If fewer of the others are up than ``fail_open`` requires, all of them are kept.
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
@@ -57,7 +59,7 @@ def select(
     With ``separate_families``, these rules apply to IPv4 and to IPv6 separately.
     """
     families = split_families(service)
-    selections = [_select(part, verdicts, overrides, last, holds, empty) for part in families]
+    selections = [_select(part, verdicts, overrides, last, holds, empty, new) for part in families]
     if any(selection.down < selection.counted for selection in selections):
         # A family without endpoints is not down: its fallback waits until the other family needs one too.
         selections = [selection for selection, part in zip(selections, families, strict=True) if part.endpoints]
@@ -115,6 +117,7 @@ def _select(
     last: Collection[str],
     holds: Mapping[str, Hold],
     empty: Collection[str],
+    new: Collection[str],
 ) -> Selection:
     withdrawn = {
         address: _WITHDRAWN[override.kind] for address, override in overrides.items() if override.kind != "up"
@@ -123,6 +126,14 @@ def _select(
     empty_down = sum(verdicts.get(host) == "down" for host in empty if host not in withdrawn)
     for host in empty:
         withdrawn.setdefault(host, "unresolved")
+    if new and any(
+        endpoint.key not in withdrawn and (endpoint.key in forced_up or verdicts.get(endpoint.key) == "up")
+        for endpoint in service.endpoints
+    ):
+        # If they counted, two new servers that answer 503 beside a healthy one would start fail-open.
+        for address in new:
+            if address not in forced_up:
+                withdrawn.setdefault(address, "new")
     eligible = tuple(endpoint for endpoint in service.endpoints if endpoint.key not in withdrawn)
     down = frozenset(
         endpoint.key

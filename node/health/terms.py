@@ -14,6 +14,7 @@ HostStatus = Literal["resolved", "pending", "unresolved"]
 Reason = Literal[
     "up",
     "undecided",
+    "new",
     "down",
     "kept",
     "standby",

@@ -330,6 +330,8 @@ def _change_lines(
         yield Line(1, "it is evaluated again when the maintenance ends")
     elif override is not None:
         yield Line(1, "it follows its health check again when the override ends")
+    elif reason == "new":
+        yield Line(1, "it counts from its first verdict up, or when no other endpoint is up")
     elif reason in ("flapping", "waiting"):
         yield Line(1, "it is published earlier if no better endpoint is left")
     elif service.check.kind == "none":

@@ -123,7 +123,8 @@ def current_selection(service_state: ServiceState) -> Selection:
     service, empty = service_state.service, []
     if service.answer == "addresses":
         empty = [key for key, host in service_state.hosts.items() if key in verdicts and not host.addresses]
-    return select(service, verdicts, dict(service_state.overrides), service_state.published, holds, empty)
+    new = [address for address, state in service_state.endpoints if state.is_new]
+    return select(service, verdicts, dict(service_state.overrides), service_state.published, holds, empty, new)
 
 
 def endpoint_event(draft: Draft, kind: str, service: Service | Alias, address: str, /, **data: str) -> None:
@@ -281,7 +282,13 @@ def _update_verdict(
         verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
     if verdict == state.verdict:
         return state
-    after = msgspec.structs.replace(state, verdict=verdict, index=draft.index, at_ms=draft.entry.at_ms)
+    after = msgspec.structs.replace(
+        state,
+        verdict=verdict,
+        index=draft.index,
+        at_ms=draft.entry.at_ms,
+        is_new=state.is_new and verdict != "up",
+    )
     if service.check.kind == "none" and (state.verdict, verdict) == ("undecided", "up"):
         return after  # nothing was checked, so there is nothing to report
     if not grounds:
@@ -301,8 +308,8 @@ def _update_verdict(
         rule=write_rule(service.rule),
         **grounds,
     )
-    if state.verdict == "undecided":
-        return after  # leaving "undecided" is neither a flap nor a recovery
+    if state.verdict == "undecided" or state.is_new:
+        return after  # the first verdict, or the first "up" of a new endpoint, is neither a flap nor a recovery
     return _update_hold(draft, service_state, endpoint.key, after)
 
 

@@ -86,7 +86,9 @@ def put_service(draft: Draft, command: PutService) -> Result:
     states = dict(old.endpoints) if old else {}
     kept = []
     for endpoint in service.endpoints:
-        state = states.get(endpoint.key, EndpointState())
+        state = states.get(endpoint.key, EndpointState(is_new=old is not None))
+        if state.is_new and service.check.kind == "none":
+            state = msgspec.structs.replace(state, is_new=False)
         voters = () if service.check.kind == "none" else health_evaluation.endpoint_voters(draft, endpoint)
         state = _keep_votes_of(state, voters)
         kept.append((endpoint.key, health_evaluation.redefine_endpoint(state, service, old)))

@@ -6,7 +6,8 @@ from datetime import UTC, datetime
 import msgspec
 
 from node.dns.classes import ClassView, ClassViews
-from node.dns.lookup import STEPS_MAX, AnswerKind, is_followed, lookup, zone_for
+from node.dns.lookup import STEPS_MAX, Answer, AnswerKind, is_followed, zone_for
+from node.dns.respond import look_up_for_client
 from node.dns.slots import SLOTS, Choice, slot_of_client
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
 from node.state.apply.classes import match_client, unserved_reason
@@ -17,7 +18,6 @@ from node.state.service_explanation import delivery_lines, explain_publisher, fa
 from node.state.state import (
     AliasState,
     Publisher,
-    ServiceState,
     State,
     answering_publisher,
     find_publisher,
@@ -51,8 +51,11 @@ _ZONES_SHOWN_MAX = 5
 _RCODES: Mapping[int, str] = {0: "NOERROR", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED", 6: "YXDOMAIN"}
 
 
-def explain(state: State, name: Name, type_: int, client: str = "") -> Explanation:
-    """Explain the answer to a query of class IN from this IP address, or from a client without a class."""
+def explain(state: State, name: Name, type_: int, client: str = "", *, node: str = "") -> Explanation:
+    """Explain the answer of a node to a query of class IN from this IP address, or from a client without a class.
+
+    If a response has one of several endpoints, the records are those of all, unless the client always gets the same.
+    """
     home = zone_for(state.zones, name, type_)
     if home is not None and not is_served(state, home.name):
         return _explain_unserved(state, home.name, name, type_)
@@ -60,16 +63,17 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
     for apex, names in names_without_records(state).items():
         zones = zones.set(apex, with_served_rrsets(zones[apex], (), names))
     state = msgspec.structs.replace(state, zones=zones)
-    view = ClassViews().of(state)
+    view = ClassViews(node).of(state)
     match = match_client(state, client) if client else None
     number = match.known.number if match and match.known else 0
     lines = [Line(1, f"{client} is in {match.describe()}")] if match else []
     common = state
+    address = read_plain(client).packed if client else None
+    answer, seen_zones, _, _ = look_up_for_client(zones, view, name, type_, lambda: address)
     # From here on, the state has the zones as the client's class sees them.
-    state = msgspec.structs.replace(state, zones=view.zones_for(zones, number))
-    answer = lookup(state.zones, name, type_)
+    state = msgspec.structs.replace(state, zones=seen_zones)
     records, ttls = [], []
-    for rrset in map(served_rrset, answer.answer):
+    for rrset in map(served_rrset, _possible_rrsets(answer, address)):
         for rdata in rrset.rdatas:
             records.append(
                 f"{to_text(rrset.name)} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}"
@@ -108,6 +112,18 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
     )
 
 
+def _possible_rrsets(answer: Answer, address: bytes | None) -> tuple[RRset, ...]:
+    """Return the answer section with the records of all variants that the client can get."""
+    choice = answer.choice
+    if choice is None:
+        return answer.answer
+    numbers = set(choice.slots)
+    if choice.is_sticky and address is not None:
+        numbers = {choice.slots[slot_of_client(address)[0]]}
+    rdatas = sorted({rdata for number in numbers for rdata in choice.variants[number]})
+    return (*answer.answer[:-1], msgspec.structs.replace(answer.answer[-1], rdatas=tuple(rdatas)))
+
+
 def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Explanation:
     if is_loaded(state, zone):
         kind, why = AnswerKind.OUTSIDE, "is a catalog: only clients that may transfer it get answers"
@@ -141,14 +157,17 @@ def _class_lines(
                 yield Line(2, f"{text}, which is not answered: {reason}" if reason else text)
     publisher = find_publisher(state, last)
     rule = view.services.get((publisher.zone, last)) if publisher else None
-    if publisher and rule and rule.sites is None and number in view.orders and not is_replaced:
-        for rrset in answer:
-            if rrset.type in (A, AAAA, CNAME) and rrset.name == last:
-                site = view.nearest_site(publisher.zone, rrset, number)
-                result = (
-                    f"{site} is the first with a healthy endpoint" if site else "none has a healthy endpoint"
-                )
-                yield Line(2, f"its sites are {', '.join(view.orders[number])}: {result}")
+    if rule is None or is_replaced or not answer or answer[-1].type not in (A, AAAA, CNAME):
+        return
+    site = rule.first_site(answer[-1].type, view.orders.get(number, ()))
+    if rule.sites is None and number in view.orders:
+        result = f"{site} is the first with a healthy endpoint" if site else "none has a healthy endpoint"
+        yield Line(2, f"its sites are {', '.join(view.orders[number])}: {result}")
+    elif rule.sites and rule.sites[0]:
+        result = "prefers the healthy endpoints there" if site else "finds no healthy endpoint there"
+        yield Line(
+            2, f"this node is at the site {rule.sites[0]} and {result}; other nodes may answer differently"
+        )
 
 
 def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
@@ -169,8 +188,6 @@ def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
     if choice.is_sticky and client:
         slot, prefix_bits = slot_of_client(read_plain(client).packed)
         yield Line(1, f"{client} and the rest of its /{prefix_bits} get {labels[slots[slot]]}")
-    if isinstance(answering, ServiceState) and answering.service.prefer == "site":
-        yield Line(1, "this applies to nodes without a healthy endpoint at their own site")
 
 
 def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:

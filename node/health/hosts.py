@@ -62,6 +62,10 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     """Length of the longest chain that starts at ``publisher``; ``LEVELS_MAX`` also for longer ones and loops."""
     is_down: bool = False
     """Whether ``publisher`` is down."""
+    is_blind: bool = False
+    """Whether ``publisher`` is down, but the network of the nodes may be at fault."""
+    is_empty: bool = False
+    """Whether ``publisher`` has no records, for example because all of its endpoints are drained."""
     names: tuple[Name, ...] = ()
     """The names that were read in our zones: the host name and the targets of its CNAMEs."""
     is_limited: bool = False

@@ -51,7 +51,7 @@ def find_service_problems(
     if maintenance is not None:
         yield _maintenance_note(row, maintenance)
     for endpoint_row in row.endpoints:
-        yield from _endpoint_notes(fqdn, endpoint_row)
+        yield from _endpoint_notes(fqdn, endpoint_row, is_manual=stored.service.failback.kind == "manual")
     for conflict in find_idle_settings(stored.service, len(state.members)):
         yield problem_row(
             "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
@@ -145,7 +145,7 @@ def _maintenance_note(row: ServiceSummary, maintenance: MaintenanceRow) -> Statu
     return problem_row("maintenance", "note", text, command, since_at=maintenance.from_at)
 
 
-def _endpoint_notes(fqdn: str, endpoint: EndpointRow) -> Iterator[StatusProblem]:
+def _endpoint_notes(fqdn: str, endpoint: EndpointRow, *, is_manual: bool) -> Iterator[StatusProblem]:
     """Report the override of an endpoint, else its hold."""
     place, command_place = f"{fqdn} {endpoint.address}", f"{fqdn}/{endpoint.address}"
     override, hold, is_down = endpoint.override, endpoint.hold, endpoint.verdict == "down"
@@ -158,9 +158,13 @@ def _endpoint_notes(fqdn: str, endpoint: EndpointRow) -> Iterator[StatusProblem]
         until = f" until {hold.until_at[:19]}Z" if hold.until_at else ""
         code, text = "held", f"{place} is flapping and on hold{until}"
         if hold.kind != "flapping":
-            code, text = "failback", f"{place} has recovered and is on hold{until or ' until failback'}"
+            code, text = "failback", f"{place} has recovered and is on hold{until}"
         command = f"qdns endpoint failback {command_place}"
-        yield problem_row(code, "note", text, command, since_at=hold.since_at)
+        # Other holds end by themselves. This one leaves the service on its other endpoints until somebody acts.
+        needs_operator = is_manual and hold.kind != "flapping"
+        if needs_operator:
+            text = f"{place} has recovered, but stays out of DNS until an operator fails back"
+        yield problem_row(code, "warning" if needs_operator else "note", text, command, since_at=hold.since_at)
 
 
 def _author_text(row: OverrideRow | MaintenanceRow) -> str:

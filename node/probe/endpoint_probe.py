@@ -85,6 +85,10 @@ class EndpointProbe:
     last: ProbeResult | None = None
     down_since_s: float = 0.0
     """Time at which this node's vote became "down"."""
+    silent_since_s: float | None = None
+    """Time of the first result without a response since the endpoint was last up for this node."""
+    is_blind: bool = False
+    """Whether this node's vote is "down", but its own network may be at fault; see ``node.probe.isolation``."""
     contradicted_index: int = 0
     """Log index of the newest processed vote of another node that differs."""
     last_result_s: float = 0.0

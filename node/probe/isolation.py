@@ -13,12 +13,17 @@ an HTTP 503 proves that the network works; a timeout or a missing route does not
    votes after ``rise`` or ``fall`` new ones.
 5. Without references, isolation also ends after ``hold_s`` if no other node votes up on any of the endpoints. So a real
    outage of all endpoints is voted down, even in a cluster of one node.
+6. Such a down vote may still be the fault of the node, so it is marked as *blind*. It withdraws the endpoint, but starts
+   no hold. This needs only two remote addresses; see ``is_blind``.
 """
 
 from collections.abc import Callable
 from itertools import chain, islice
 
 from node.probe.endpoint_probe import EndpointProbe
+
+RECOVERY_S = 60.0
+"""Seconds after a blackout in which endpoints may still be unreachable, because routes return one after the other."""
 
 
 class IsolationDetector:
@@ -37,6 +42,10 @@ class IsolationDetector:
         """Number of silent endpoints and references."""
         self._applies: bool | None = None
         """The cached result of ``applies``; None after the endpoints have changed."""
+        self._can_compare = False
+        """Whether there are references or two remote addresses; ``applies`` updates it."""
+        self._blackout_from_s = self._blackout_until_s = float("-inf")
+        """The latest time in which all was silent: from the last answer before, to ``RECOVERY_S`` after the next."""
 
     def watch(self, probe: EndpointProbe, *, is_reference: bool = False) -> None:
         """Count a probe as evidence about the network, unless its address is local."""
@@ -58,6 +67,7 @@ class IsolationDetector:
         if self._applies is None:
             services = {probe.fqdn for probe in self._endpoints}
             addresses = {probe.addresses for probe in self._endpoints}
+            self._can_compare = bool(self._references) or len(addresses) > 1
             self._applies = bool(self._references) or (len(services) > 1 and len(addresses) > 1)
         return self._applies
 
@@ -68,11 +78,26 @@ class IsolationDetector:
         self._silent_count += probe.is_silent - was_silent
         if probe.is_answering:
             return self._note_answer(probe, now_s)
-        if self.is_isolated or self._trusts_silence or not self._is_cut_off(probe):
+        is_cut_off = not self.is_isolated and not self._trusts_silence and self._is_cut_off(probe)
+        if is_cut_off:
+            self.is_isolated = True
+            self._since_s = now_s
+        if is_cut_off or (self._is_all_silent() and self._has_witness()):
+            if now_s >= self._blackout_until_s:
+                self._blackout_from_s = self._last_answer_s
+            self._blackout_until_s = float("inf")
+        return is_cut_off
+
+    def is_blind(self, probe: EndpointProbe, now_s: float) -> bool:
+        """Return whether the failure of an endpoint may be a fault of this node's network (rule 6).
+
+        That is so if it fell silent in a blackout, or if nothing has answered since it fell silent.
+        """
+        if probe.silent_since_s is None:
             return False
-        self.is_isolated = True
-        self._since_s = now_s
-        return True
+        if self._blackout_from_s <= probe.silent_since_s and now_s < self._blackout_until_s:
+            return True
+        return probe in self._endpoints and self._last_answer_s <= probe.silent_since_s and self._has_witness()
 
     def holds_back(self, probe: EndpointProbe) -> bool:
         """Return whether a down vote has to wait for another endpoint's response (rule 2)."""
@@ -102,14 +127,22 @@ class IsolationDetector:
     def _note_answer(self, probe: EndpointProbe, now_s: float) -> bool:
         self._last_answer_s = now_s
         self._trusts_silence = False
-        if not self.is_isolated or (self._references and probe not in self._references):
+        if self.is_isolated and self._references and probe not in self._references:
             return False
-        self.is_isolated = False
-        return True
+        self._blackout_until_s = min(self._blackout_until_s, now_s + RECOVERY_S)
+        was_isolated, self.is_isolated = self.is_isolated, False
+        return was_isolated
+
+    def _has_witness(self) -> bool:
+        """Return whether another address can show that the network works while one is silent."""
+        self.applies()
+        return self._can_compare
+
+    def _is_all_silent(self) -> bool:
+        return self._silent_count == len(self._endpoints) + len(self._references)
 
     def _is_cut_off(self, probe: EndpointProbe) -> bool:
         """Return whether rule 3 applies after a silent result of this probe."""
         if self._references and all(reference.streak.vote is False for reference in self._references):
             return all(reference.is_silent for reference in self._references)
-        everything_is_silent = self._silent_count == len(self._endpoints) + len(self._references)
-        return everything_is_silent and probe.streak.vote is False and self.holds_back(probe)
+        return self._is_all_silent() and probe.streak.vote is False and self.holds_back(probe)

@@ -14,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from node.probe.pattern_worker import RESPONSE, SEARCH_LIMIT_S
+from node.probe.pattern_worker import RESPONSE, SEARCH_LIMIT_S, Finding, find
 from node.probe.shares import EXHAUSTED, current_share
 from node.util.programs import Program, python_environment
 
@@ -58,7 +58,7 @@ class Patterns:
         self._start_after_s = 0.0
 
     async def search(self, pattern: str, text: str, source: str = "") -> bool:
-        """Return whether the pattern is found; an invalid one never is. Raises ``NotSearched``.
+        """Return whether the pattern is found. Raises ``NotSearched``, also if this node cannot compile it.
 
         ``source`` identifies the endpoint: a slow search only delays searches of the same source.
         """
@@ -140,10 +140,14 @@ def cannot_backtrack(pattern: str) -> bool:
 
 
 def _search(pattern: str, text: str) -> bool:
-    try:
-        return re.search(pattern, text) is not None
-    except re.error:
-        return False
+    return _is_found(find(pattern, text))
+
+
+def _is_found(finding: int) -> bool:
+    # The node that accepted the pattern may have a newer Python than this one.
+    if finding == Finding.INVALID:
+        raise NotSearched("this node cannot compile expect_body")
+    return finding == Finding.FOUND
 
 
 async def _exchange(worker: Program, pattern: str, text: str) -> bool:
@@ -153,9 +157,9 @@ async def _exchange(worker: Program, pattern: str, text: str) -> bool:
     response = await worker.read(RESPONSE.size)
     if len(response) < RESPONSE.size:  # a pipe never splits a write of a few bytes
         raise EOFError("it has ended")
-    is_found, processor_s = RESPONSE.unpack(response)
+    finding, processor_s = RESPONSE.unpack(response)
     _charge(processor_s)
-    return bool(is_found)
+    return _is_found(finding)
 
 
 def _charge(processor_s: float) -> None:

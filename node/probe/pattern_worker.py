@@ -5,12 +5,21 @@ import signal
 import struct
 import sys
 import time
+from enum import IntEnum
 from typing import BinaryIO
 
 SEARCH_LIMIT_S = 0.25
 """Processor seconds for one search; then the kernel ends the process with SIGVTALRM."""
-RESPONSE = struct.Struct(">?f")
-"""Whether the pattern was found, and the processor seconds of the search."""
+RESPONSE = struct.Struct(">Bf")
+"""The ``Finding``, and the processor seconds of the search."""
+
+
+class Finding(IntEnum):
+    """The result of a search."""
+
+    MISSING = 0
+    FOUND = 1
+    INVALID = 2
 
 
 def main(requests: BinaryIO, responses: BinaryIO) -> None:
@@ -21,17 +30,18 @@ def main(requests: BinaryIO, responses: BinaryIO) -> None:
         pattern = requests.read(pattern_bytes).decode()
         text = requests.read(text_bytes).decode()
         signal.setitimer(signal.ITIMER_VIRTUAL, SEARCH_LIMIT_S)
-        is_match = _is_found(pattern, text)
+        finding = find(pattern, text)
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        responses.write(RESPONSE.pack(is_match, time.process_time() - begun_s))
+        responses.write(RESPONSE.pack(finding, time.process_time() - begun_s))
         responses.flush()
 
 
-def _is_found(pattern: str, text: str) -> bool:
+def find(pattern: str, text: str) -> Finding:
+    """Search the pattern anywhere in the text."""
     try:
-        return re.search(pattern, text) is not None
+        return Finding.FOUND if re.search(pattern, text) else Finding.MISSING
     except (re.error, RecursionError, OverflowError):
-        return False
+        return Finding.INVALID
 
 
 if __name__ == "__main__":

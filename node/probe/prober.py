@@ -155,6 +155,8 @@ class Prober:
         self._ran_s = 0.0
         self._isolation_checked_s = 0.0
         self._is_behind = False
+        self._blind: set[EndpointProbe] = set()
+        """Probes whose vote became blind after the last response of any endpoint."""
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -382,6 +384,7 @@ class Prober:
     def _cancel(self, probe: EndpointProbe) -> None:
         self._schedule.remove(probe)
         self._shares.remove(probe)
+        self._blind.discard(probe)
         if probe.task is not None:
             probe.task.cancel()
 
@@ -511,10 +514,15 @@ class Prober:
             probe.streak = ProbeStreak()  # another node has the heartbeat, or none has one yet
         if probe.streak.vote is False and vote_before is not False:
             probe.down_since_s = now_s
+        if result.up and probe.streak.vote is not False:
+            probe.silent_since_s = None
+        elif probe.is_silent and probe.silent_since_s is None:
+            probe.silent_since_s = now_s
         if self._isolation.observe(probe, was_silent, now_s):
             self._isolation_changed(now_s)
         elif self._isolation.is_isolated:
             self._check_isolation(now_s)
+        self._update_blind_votes(probe, now_s)
         is_vote_settled = probe.is_replicated and probe.streak.vote == vote_before
         if not self._probed.is_reference(probe) and not is_vote_settled:
             self._voter.compare((probe,))
@@ -547,6 +555,22 @@ class Prober:
                 soon_s = now_s + probe.config.recheck_s * self._random()
                 self._schedule.put(probe, min(probe.due_s, soon_s))
         self._wake.set()
+
+    def _update_blind_votes(self, probe: EndpointProbe, now_s: float) -> None:
+        """Mark the vote on this endpoint as blind or not. Its response may also confirm the votes on others."""
+        probes = [probe]
+        if self._blind and probe.is_answering and probe.is_remote:
+            probes += self._blind
+            self._blind.clear()
+        for voted in probes:
+            is_blind = voted.streak.vote is False and self._isolation.is_blind(voted, now_s)
+            if is_blind == voted.is_blind or self._probed.is_reference(voted):
+                continue
+            voted.is_blind = is_blind
+            self._voter.compare((voted,))
+            if is_blind:
+                self._blind.add(voted)
+                self._probe_responsive()
 
     def _check_isolation(self, now_s: float) -> None:
         """End the isolation after the hold time; checked once a second."""

@@ -14,7 +14,7 @@ from node.probe.isolation import IsolationDetector
 from node.state.auto_hints import count_followers, key_weight
 from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
-from node.state.state import Accepted, State
+from node.state.state import Accepted, State, Vote
 from node.zone.name import Name, to_text
 from raft.proposal import Committed, Outcome
 
@@ -45,7 +45,7 @@ class _EntryLimit:
         return True
 
 
-def replicated_votes(state: State, node: str, fqdn: Name) -> dict[str, bool] | None:
+def replicated_votes(state: State, node: str, fqdn: Name) -> dict[str, Vote] | None:
     """Return this node's votes on a service in the State, by address; None without the service."""
     service = state.services.get(fqdn)
     if service is None:
@@ -54,7 +54,7 @@ def replicated_votes(state: State, node: str, fqdn: Name) -> dict[str, bool] | N
     for address, endpoint in service.endpoints:
         for name, vote in endpoint.votes:
             if name == node:
-                own_votes[address] = vote.up
+                own_votes[address] = vote
     return own_votes
 
 
@@ -97,7 +97,9 @@ def health_vote(probe: EndpointProbe) -> HealthVote:
     """Return this node's vote on an endpoint, with the evidence of the last probe."""
     latency_ms = probe.last.latency_ms if probe.last else 0
     evidence = probe.last.evidence if probe.last else ""
-    return HealthVote(probe.fqdn, probe.address, probe.streak.vote is True, latency_ms, evidence)
+    return HealthVote(
+        probe.fqdn, probe.address, probe.streak.vote is True, latency_ms, evidence, probe.is_blind
+    )
 
 
 logger = structlog.get_logger()
@@ -216,11 +218,12 @@ class Voter:
         return {probe.fqdn for probe in self._pending}
 
 
-def _is_replicated(probe: EndpointProbe, replicated: dict[str, bool] | None) -> bool:
+def _is_replicated(probe: EndpointProbe, replicated: dict[str, Vote] | None) -> bool:
     """Return whether the State has this node's vote, or no such endpoint."""
     if probe.is_removed or probe.streak.vote is None or replicated is None:
         return True
-    return replicated.get(probe.address) == probe.streak.vote
+    vote = replicated.get(probe.address)
+    return vote is not None and (vote.up, vote.is_blind) == (probe.streak.vote, probe.is_blind)
 
 
 def _log_cast(command: Command) -> None:

@@ -279,11 +279,12 @@ def _answer_inputs(publisher: Publisher) -> tuple[object, ...]:
     """Return all that the answers of a publisher depend on, also those by class and weight."""
     hosts = [(host.addresses, host.publisher, host.levels, host.problem) for host in publisher.hosts.values()]
     if isinstance(publisher, AliasState):
-        return publisher.definition, publisher.is_down, hosts
+        return publisher.definition, publisher.is_down, publisher.is_blind, hosts
     return (
         publisher.service,
         publisher.published,
         publisher.is_down,
+        publisher.is_down and publisher.is_blind,
         publisher.overrides,
         publisher.maintenance,
         [endpoint.verdict for _, endpoint in publisher.endpoints],

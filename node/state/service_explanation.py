@@ -265,6 +265,9 @@ def _rule_text(service: Service) -> str:
 def _hold_lines(service: Service, endpoint_state: EndpointState) -> Iterator[Line]:
     """Explain a hold."""
     hold, limit = endpoint_state.hold, service.flap_limit
+    if endpoint_state.is_blind:
+        yield Line(1, "the network of the nodes may be at fault, so this outage starts no hold")
+        return
     if hold is None:
         if limit is not None and endpoint_state.changes:
             count = f"{len(endpoint_state.changes)} of {limit.changes}"

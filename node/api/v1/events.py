@@ -72,7 +72,7 @@ def explanation_row(context: ApiContext, request: Request) -> ExplanationRow:
         explanation = explain_address(state, address, _iter_all_rrsets(state))
     else:
         name, type_ = _read_question(request)
-        explanation = explain(state, name, type_, client)
+        explanation = explain(state, name, type_, client, node=context.node)
     shown = msgspec.structs.replace(explanation, name=explanation.name.removesuffix(".") or ".")
     return ExplanationRow(**as_dict(shown), node=context.node)
 

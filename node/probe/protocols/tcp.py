@@ -38,6 +38,8 @@ _LOCAL_ERRORS = {
     errno.EDQUOT: EXHAUSTED,
     errno.EAFNOSUPPORT: "this node does not support this address family",
 }
+_LOCAL_TLS_ERRORS = ("NO_PROTOCOLS_AVAILABLE", "NO_CIPHERS_AVAILABLE", "MALLOC_FAILURE")
+"""Errors of OpenSSL that come from its configuration or memory on this node."""
 
 
 class CheckExchange(HandshakeProtocol):
@@ -127,6 +129,10 @@ def explain_os_error(error: OSError, progress: Progress, tls_name: str = "") -> 
     Only errors that the endpoint or the network can cause count against the endpoint.
     """
     if isinstance(error, ssl.SSLError):  # its error numbers are not those of the system
+        if getattr(error, "reason", None) in _LOCAL_TLS_ERRORS:
+            return ProbeFailed(
+                f"this node cannot use TLS: {error.reason}", answered=progress.answered, tried=False
+            )
         return ProbeFailed(certificate_evidence(error, tls_name))
     error_number = error.errno or (errno.ECONNRESET if isinstance(error, ConnectionError) else 0)
     if error_number in _ENDPOINT_ERRORS:

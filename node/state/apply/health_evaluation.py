@@ -120,9 +120,13 @@ def current_selection(service_state: ServiceState) -> Selection:
     """Return the selection that follows from the service's present state."""
     verdicts = {address: state.verdict for address, state in service_state.endpoints}
     holds = {address: state.hold for address, state in service_state.endpoints if state.hold is not None}
-    service, empty = service_state.service, []
-    if service.answer == "addresses":
-        empty = [key for key, host in service_state.hosts.items() if key in verdicts and not host.addresses]
+    service = service_state.service
+    # Clients follow a CNAME themselves, so its target needs no address that we know. It only must not be empty.
+    empty = [
+        key
+        for key, host in service_state.hosts.items()
+        if key in verdicts and (host.is_empty if service.answer == "cname" else not host.addresses)
+    ]
     new = [address for address, state in service_state.endpoints if state.is_new]
     return select(service, verdicts, dict(service_state.overrides), service_state.published, holds, empty, new)
 
@@ -281,6 +285,10 @@ def _update_verdict(
         is_push = service.check.kind == "push"
         verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
     if verdict == state.verdict:
+        if state.is_blind and not _is_blind(service_state, endpoint.key, state, sites):
+            # The outage has proved to be real, so it counts from now on.
+            state = msgspec.structs.replace(state, is_blind=False)
+            return state if state.is_new else _update_hold(draft, service_state, endpoint.key, state)
         return state
     after = msgspec.structs.replace(
         state,
@@ -289,6 +297,8 @@ def _update_verdict(
         at_ms=draft.entry.at_ms,
         is_new=state.is_new and verdict != "up",
     )
+    is_blind = verdict == "down" and _is_blind(service_state, endpoint.key, state, sites)
+    after = msgspec.structs.replace(after, is_blind=is_blind)
     if service.check.kind == "none" and (state.verdict, verdict) == ("undecided", "up"):
         return after  # nothing was checked, so there is nothing to report
     if not grounds:
@@ -310,7 +320,21 @@ def _update_verdict(
     )
     if state.verdict == "undecided" or state.is_new:
         return after  # the first verdict, or the first "up" of a new endpoint, is neither a flap nor a recovery
+    if is_blind or state.is_blind:
+        return after
     return _update_hold(draft, service_state, endpoint.key, after)
+
+
+def _is_blind(
+    service_state: ServiceState, address: str, state: EndpointState, sites: Mapping[str, str]
+) -> bool:
+    """Return whether an endpoint that is down would not be so without the blind votes."""
+    if verdict_without_votes(service_state, address)[0] is not None:
+        return address in service_state.hosts and service_state.hosts[address].is_blind
+    if not state.is_blind and not any(vote.is_blind for _, vote in state.votes):
+        return False
+    votes = {name: vote.up or vote.is_blind for name, vote in state.votes}
+    return evaluate_votes(service_state.service.rule, votes, sites, "up") != "down"
 
 
 def verdict_without_votes(
@@ -381,9 +405,11 @@ def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceSta
         for address, state in service_state.endpoints
         if state.hold is not None and state.hold.kind == "failback" and address in service_state.published
     ]
+    if not published_anyway or service_state.is_blind:  # the better endpoint may never have failed
+        return service_state
     for address in published_anyway:
         endpoint_event(draft, "endpoint.hold_ended", service_state.service, address, hold="failback")
-    return without_holds(service_state, published_anyway) if published_anyway else service_state
+    return without_holds(service_state, published_anyway)
 
 
 def without_holds(service_state: ServiceState, addresses: Collection[str]) -> ServiceState:

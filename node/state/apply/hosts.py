@@ -250,7 +250,15 @@ def _put_hosts(draft: Draft, before: Publisher, hosts: dict[str, HostState]) -> 
 def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostState:
     """Return the host name with what our zones, or else the voters, say about it now."""
     target, at_ms = find_target(draft.state, key, host.zones), draft.entry.at_ms
-    host = replace(host, names=target.names, publisher=target.publisher, levels=0, is_down=False)
+    host = replace(
+        host,
+        names=target.names,
+        publisher=target.publisher,
+        levels=0,
+        is_down=False,
+        is_blind=False,
+        is_empty=False,
+    )
     if target.lookup != host.lookup:
         host = replace(host, lookup=target.lookup, reports=(), disputed_ms=0, basis="first")
     if target.lookup:
@@ -267,7 +275,9 @@ def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostS
         return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
     keys = list(map(str, record_values(inner)))  # addresses, or the one name of its CNAME
     addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
-    return resolved(replace(host, levels=levels, is_down=inner.is_down), in_family(addresses, family), "own")
+    is_blind = inner.is_down and inner.is_blind
+    host = replace(host, levels=levels, is_down=inner.is_down, is_blind=is_blind, is_empty=not keys)
+    return resolved(host, in_family(addresses, family), "own")
 
 
 def _agree(draft: Draft, host: HostState, *, is_wait_over: bool = False) -> HostState:

@@ -462,12 +462,17 @@ def _with_withdrawn_vote(
 
 def _with_vote(draft: Draft, node: str, new_vote: HealthVote, endpoint_state: EndpointState) -> EndpointState:
     votes = dict(endpoint_state.votes)
-    before = _vote_text(votes.get(node))
+    old_vote = votes.get(node)
+    before = _vote_text(old_vote)
     evidence = new_vote.evidence[:EVIDENCE_CHARACTERS_MAX]
-    votes[node] = vote = Vote(new_vote.up, draft.index, draft.entry.at_ms, new_vote.latency_ms, evidence)
-    text = _vote_text(vote)
-    if text == before:
-        return endpoint_state
+    is_blind = new_vote.is_blind
+    if old_vote is not None and old_vote.up == new_vote.up:
+        if old_vote.is_blind == is_blind:
+            return endpoint_state
+        votes[node] = msgspec.structs.replace(old_vote, is_blind=is_blind)
+        return msgspec.structs.replace(endpoint_state, votes=tuple(votes.items()))
+    votes[node] = Vote(new_vote.up, draft.index, draft.entry.at_ms, new_vote.latency_ms, evidence, is_blind)
+    text = _vote_text(votes[node])
     latency = str(new_vote.latency_ms or "")
     _add_vote_event(draft, "vote.cast", new_vote, node, vote=text, before=before, latency_ms=latency)
     return msgspec.structs.replace(_without_votes_of(endpoint_state, node), votes=tuple(sorted(votes.items())))

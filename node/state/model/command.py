@@ -314,6 +314,8 @@ class HealthVote(msgspec.Struct, frozen=True, omit_defaults=True):
     up: bool
     latency_ms: int = 0
     evidence: str = ""
+    is_blind: bool = False
+    """For a down vote: nothing else answers the node either, so its own network may be at fault."""
 
 
 class CastVotes(BaseCommand, frozen=True):

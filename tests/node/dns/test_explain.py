@@ -1,11 +1,12 @@
 """``explain`` gives the reasons for a response, and agrees with it."""
 
 import struct
+from itertools import product
 from typing import Any
 
 import dns.message
 import msgspec
-from hypothesis import given
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from node.dns.classes import ClassViews
@@ -16,13 +17,17 @@ from node.dns.respond import respond
 from node.health.check import Check
 from node.health.fail_open import read_fail_open
 from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, Service, parse_endpoint
 from node.health.verdict import Rule
+from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
+from node.state.model.class_types import ClientClass
 from node.state.model.command import (
+    CastVotes,
     ChangeZone,
     ClearVotes,
     Command,
+    HealthVote,
     Member,
     PutService,
     PutZone,
@@ -42,7 +47,11 @@ from node.state.state import Applied, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, CNAME, TXT, A, make_rrset, rdata_from_text, rdata_to_text
+from tests.node.state.conftest import rrset
 from tests.node.state.strategies import NODES, WWW, ZONE, TimedState, interventions, votes
+from tests.support.dns.classes import EU, OFFICE, OTHER, by_site
+from tests.support.state.classes import SIGN, for_class, with_classes
+from tests.support.state.hosts import put_alias, unchecked
 
 API = from_text("api.example.org")
 ONE, TWO, SIX = ADDRESSES = ("192.0.2.1", "192.0.2.2", "2001:db8::3")
@@ -216,8 +225,81 @@ def test_explain_agrees_with_lookup(fields: dict[str, Any], actions: list[Any]) 
 def sent(state: State, name: Name, type_: int) -> set[str]:
     """Return the rdatas of a response, which may be a selection of the published ones."""
     view = View(state.zones, True, "n1", classes=ClassViews("n1").of(state))
-    question = struct.pack("!6H", 1, 0, 1, 0, 0, 0) + name + struct.pack("!HH", type_, 1)
-    outcome = respond(question, QueryClient("192.0.2.99", "tcp"), view, state.index)
-    assert isinstance(outcome, Send)
-    answer = dns.message.from_wire(outcome.packet).answer
+    answer = dns.message.from_wire(_respond(view, name, type_, OTHER, state.index)).answer
     return {rdata_to_text(each.rdtype, rdata.to_wire()) for each in answer for rdata in each}
+
+
+# --- generated zones ------------------------------------------------------------------------------
+
+SITES = ("fra", "nyc", "")
+POOL_ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1", "2001:db8::2", "lb.example.org")
+ENDPOINTS = st.lists(
+    st.builds(
+        Endpoint,
+        st.sampled_from(POOL_ADDRESSES).map(parse_endpoint),
+        weight=st.integers(1, 2),
+        site=st.sampled_from(SITES),
+    ),
+    min_size=2,
+    max_size=5,
+    unique_by=lambda endpoint: endpoint.key,
+)
+POOLS = st.builds(
+    lambda endpoints, **fields: PutService(Service(WWW, ZONE, Check("tcp", 80), tuple(endpoints), **fields)),
+    ENDPOINTS,
+    prefer=st.sampled_from(["site", "nearest", "none"]),
+    selection=st.sampled_from(["all", "weighted", "sticky"]),
+)
+EXTRAS = (
+    CLASS.put(ClientClass("eu", sites=("nyc", "fra"))),
+    for_class("office", "www", "A", "10.0.0.1"),
+    for_class("us", "@", "A", "10.0.0.2"),
+    SIGN,
+)
+
+
+@settings(max_examples=12, deadline=None)
+@example(by_site("site"), [], set())
+@given(
+    POOLS, st.lists(st.sampled_from(EXTRAS), unique_by=id), st.sets(st.sampled_from(POOL_ADDRESSES), max_size=2)
+)
+def test_explain_has_the_records_that_each_node_sends_to_each_client(
+    pool: PutService, extras: list[Command], down: set[str]
+) -> None:
+    cluster = with_classes(
+        ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8", "192.0.2.9")),)),
+        ChangeZone(ZONE, (PutRRset(rrset("*.wild", "CNAME", "www")),)),
+        pool,
+        put_alias(ZONE, ZONE, "www.example.org"),
+        unchecked("outer.example.org", "www.example.org"),
+        unchecked("cname.example.org", "www.example.org", answer="cname"),
+    )
+    for command in extras:
+        cluster.do(command)
+    for node in ("ns1", "ns2"):
+        cluster.do(CastVotes(node, tuple(HealthVote(WWW, address, False) for address in sorted(down))))
+    members = tuple(Member(f"ns{number}", site=site) for number, site in enumerate(SITES, 1))
+    state = msgspec.structs.replace(cluster.state, members=members)
+    for member in members:
+        view = View(state.zones, True, member.name, classes=ClassViews(member.name).of(state))
+        for label, type_, client in product(("@", "outer", "cname", "x.wild"), (A, AAAA), (EU, OFFICE, OTHER)):
+            name = from_text(label, ZONE)
+            explained = explain(state, name, type_, client, node=member.name)
+            is_random = pool.service.selection == "weighted"
+            # No endpoint has less than a ninth of the slots, and the slots are the same in every run.
+            packets = {_respond(view, name, type_, client, turn) for turn in range(60 if is_random else 1)}
+            responses = [dns.message.from_wire(packet) for packet in packets]
+            assert {explained.rcode} == {response.rcode() for response in responses}
+            assert set(zip(explained.records, explained.ttls, strict=True)) == {
+                (f"{answer.name} {answer.rdtype.name} {rdata}", answer.ttl)
+                for response in responses
+                for answer in response.answer
+                for rdata in answer
+            }, (member, label, client)
+
+
+def _respond(view: View, name: Name, type_: int, client: str, turn: int) -> bytes:
+    question = struct.pack("!6H", 1, 0, 1, 0, 0, 0) + name + struct.pack("!HH", type_, 1)
+    outcome = respond(question, QueryClient(client, "tcp"), view, turn)
+    assert isinstance(outcome, Send)
+    return outcome.packet

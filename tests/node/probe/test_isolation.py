@@ -3,12 +3,17 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from node.config.schema import ChecksTable
-from node.probe.isolation import IsolationDetector
+from node.health.flap_damping import Failback, FlapLimit
+from node.health.service import NO_CHECK, Endpoint, HostName
+from node.probe.isolation import RECOVERY_S, IsolationDetector
 from node.probe.probed_endpoints import ProbedEndpoints, is_own_address
-from node.state.model.command import ClearVotes
-from tests.node.probe.virtual_time import REFUSED, SILENT, World, service, until
+from node.state.model.command import ClearVotes, PutZone
+from node.zone.name import from_text
+from tests.node.probe.virtual_time import REFUSED, SILENT, ZONE, World, service, until
+from tests.node.state.conftest import SETTINGS
 from tests.support.ports import needs_ipv6
 from tests.support.probe.probers import run_probers, vote_commands
 
@@ -324,3 +329,98 @@ def test_isolated_node_casts_no_votes():
     before, after = run_probers(world, script, "ns1", "ns2")
     assert before == after
     assert before > 0
+
+
+# --- holds after a fault of the nodes' network -----------------------------------------------------
+
+NODES = ("ns1", "ns2", "ns3")
+ACTIVE, STANDBY = "192.0.2.1", "192.0.2.2"
+
+
+def with_standby(*others, **fields):
+    endpoints = Endpoint(ACTIVE, priority=1), Endpoint(STANDBY, priority=2)
+    www = service("www", mode="active-standby", failback=Failback("manual"), **fields)
+    return World(replace(www, endpoints=endpoints), *others)
+
+
+def published_and_holds(world, name="www"):
+    stored = world.state.services[from_text(name, ZONE)]
+    return stored.published, [address for address, endpoint in stored.endpoints if endpoint.hold]
+
+
+async def lose_uplink(world, seconds, late=ACTIVE, late_s=8):
+    """All nodes reach nothing. Then one endpoint stays unreachable for some more seconds."""
+    world.answers |= dict.fromkeys(NODES, SILENT)
+    await asyncio.sleep(seconds)
+    world.answers = {late: SILENT}
+    await asyncio.sleep(late_s)
+    world.answers = {}
+    await asyncio.sleep(20)
+
+
+OTHER_SERVICES = pytest.mark.parametrize("others", [(), (service("b", "198.51.100.1"),)], ids=["one", "two"])
+
+
+@OTHER_SERVICES
+@pytest.mark.parametrize("seconds", [8, 30])
+@pytest.mark.parametrize("late_s", [0, 8])
+def test_lost_uplink_starts_no_hold(others, seconds, late_s):
+    world = with_standby(*others, flap_limit=FlapLimit(2))
+
+    async def script(_):
+        await asyncio.sleep(20)
+        await lose_uplink(world, seconds, late_s=late_s)
+
+    run_probers(world, script, *NODES)
+    assert ((ACTIVE,), []) == published_and_holds(world)
+
+
+@OTHER_SERVICES
+@pytest.mark.parametrize("late", [ACTIVE, STANDBY])
+@pytest.mark.parametrize("interval_ms", [2_000, 15_000])
+def test_real_outage_starts_a_hold_that_outlasts_a_lost_uplink(others, late, interval_ms):
+    world = with_standby(*others, interval_ms=interval_ms)
+
+    async def script(_):
+        await asyncio.sleep(40)
+        world.answers[ACTIVE] = SILENT
+        await until(lambda: published_and_holds(world)[0] == (STANDBY,))
+        del world.answers[ACTIVE]
+        await asyncio.sleep(40)
+        assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+        await lose_uplink(world, 40, late)
+
+    run_probers(world, script, *NODES)
+    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+
+
+@OTHER_SERVICES
+def test_outage_that_outlasts_a_lost_uplink_starts_a_hold(others):
+    world = with_standby(*others)
+
+    async def script(_):
+        await asyncio.sleep(20)
+        await lose_uplink(world, 30, late_s=RECOVERY_S + 10)
+
+    run_probers(world, script, *NODES)
+    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+
+
+def test_lost_uplink_starts_no_hold_in_a_service_of_services():
+    world = World(service("fra", ACTIVE), service("nyc", STANDBY))
+    world.do(PutZone(ZONE, SETTINGS))
+    pools = (
+        Endpoint(HostName("fra.example.test"), priority=1),
+        Endpoint(HostName("nyc.example.test"), priority=2),
+    )
+    www = service("www", check=NO_CHECK, mode="active-standby", failback=Failback("manual"))
+    world.put(replace(www, endpoints=pools))
+
+    async def script(_):
+        await asyncio.sleep(20)
+        await lose_uplink(world, 30)
+        assert (("fra.example.test",), []) == published_and_holds(world)
+        await lose_uplink(world, 30, late_s=RECOVERY_S + 10)
+        assert (("nyc.example.test",), ["fra.example.test"]) == published_and_holds(world)
+
+    run_probers(world, script, *NODES)

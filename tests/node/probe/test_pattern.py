@@ -37,8 +37,20 @@ def test_search():
     assert [True, False, True, False] == search(*searches)
 
 
-def test_invalid_pattern_never_matches():
-    assert [False, False, True] == search(("[", "["), ("(", "("), ("a+", "a"))
+@pytest.mark.parametrize("pattern", ["[", "("], ids=["event loop", "worker"])
+def test_invalid_pattern_is_not_searched(pattern):
+    """So the node does not vote: another version of Python has accepted the pattern."""
+
+    async def main():
+        patterns = Patterns()
+        try:
+            with pytest.raises(NotSearched, match="this node cannot compile expect_body"):
+                await patterns.search(pattern, pattern)
+            assert await patterns.search("a+", "a")
+        finally:
+            await patterns.close()
+
+    asyncio.run(main())
 
 
 def test_slow_pattern_is_stopped():

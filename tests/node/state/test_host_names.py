@@ -31,7 +31,16 @@ from node.state.model.command import (
     StageImport,
     StartRestore,
 )
-from node.state.model.command_types import LeaseRequest, PutRRset, SetMaintenance, SignZone, Target
+from node.state.model.command_types import (
+    ClearOverrides,
+    EndpointKey,
+    LeaseRequest,
+    PutRRset,
+    SetMaintenance,
+    SetOverrides,
+    SignZone,
+    Target,
+)
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import FinishRefresh, SecondaryZone
 from node.state.state import State, ZoneView, answering_publisher, published_addresses
@@ -484,6 +493,19 @@ def test_a_cname_fails_over_in_a_signed_zone_and_on_push_targets(cluster):
     assert pushed(cluster, since) == {CNAME: ({from_text(CDN_B)}, {from_text(CDN_A)})}
     cluster.vote(WWW, CDN_B, up=False)
     assert cluster.answer(WWW) == CDN_A
+
+
+def test_a_cname_leaves_a_pool_whose_endpoints_are_all_drained(cluster):
+    fra, nyc = "fra.example.org", "nyc.example.org"
+    cluster.do(pool(fra, ONE))
+    cluster.do(pool(nyc, TWO))
+    cluster.do(unchecked(WWW, fra, nyc, answer="cname"))
+    assert cluster.answer(WWW) == fra
+    drained = (EndpointKey(from_text(fra), ONE),)
+    cluster.do(SetOverrides(drained, "drain"), allow_empty=True)
+    assert cluster.answer(WWW) == nyc
+    cluster.do(ClearOverrides(drained))
+    assert cluster.answer(WWW) == fra
 
 
 def test_an_operator_can_change_between_cname_and_addresses(cluster):

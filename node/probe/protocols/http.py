@@ -71,7 +71,7 @@ class HttpProbe:
         except ProbeFailed as error:
             raise ProbeFailed(f"{redirect}: {error}") from None
         if reason := self._refusal(request.check, self._address):
-            raise ProbeFailed(f"{redirect}: {reason}", tried=False)  # the rules are those of this node
+            raise ProbeFailed(f"{redirect}: {reason}")
         return request
 
     async def _fetch(self, exchange: "_HttpExchange", port: int, tls: Tls | None) -> None:

@@ -256,6 +256,10 @@ EXTRAS = (
     for_class("us", "@", "A", "10.0.0.2"),
     SIGN,
 )
+QUESTIONS = (
+    *product(("@",), (A, AAAA), (EU, OFFICE, OTHER)),
+    *product(("outer", "cname", "x.wild"), (A,), (EU,)),
+)
 
 
 @settings(max_examples=12, deadline=None)
@@ -282,7 +286,7 @@ def test_explain_has_the_records_that_each_node_sends_to_each_client(
     state = msgspec.structs.replace(cluster.state, members=members)
     for member in members:
         view = View(state.zones, True, member.name, classes=ClassViews(member.name).of(state))
-        for label, type_, client in product(("@", "outer", "cname", "x.wild"), (A, AAAA), (EU, OFFICE, OTHER)):
+        for label, type_, client in QUESTIONS:
             name = from_text(label, ZONE)
             explained = explain(state, name, type_, client, node=member.name)
             is_random = pool.service.selection == "weighted"

@@ -502,7 +502,7 @@ def test_a_cname_leaves_a_pool_whose_endpoints_are_all_drained(cluster):
     cluster.do(unchecked(WWW, fra, nyc, answer="cname"))
     assert cluster.answer(WWW) == fra
     drained = (EndpointKey(from_text(fra), ONE),)
-    cluster.do(SetOverrides(drained, "drain"), allow_empty=True)
+    cluster.do(SetOverrides(drained, "drain", allow_empty=True))
     assert cluster.answer(WWW) == nyc
     cluster.do(ClearOverrides(drained))
     assert cluster.answer(WWW) == fra

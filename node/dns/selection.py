@@ -3,25 +3,30 @@
 Zones, transfers and pushes have all published addresses. ``node.dns.classes`` applies these rules to the zones.
 """
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from math import lcm
 from typing import NamedTuple
 
-from node.dns.slots import Choice, SignRRset
+from node.dns.slots import Choice, SignRRset, Weights
 from node.health.selection import record_of
-from node.health.service import HostName, SelectionMode
+from node.health.service import ENDPOINTS_MAX, HostName, SelectionMode
 from node.state.apply.classes import healthy_sites
-from node.state.state import ServiceState, addresses_of
+from node.state.endpoints import checked_service, has_address_rows, hosts_by_address
+from node.state.state import ServiceState
 from node.zone.rrset import CNAME, RRset, make_rrset
 
 
 class Candidate(NamedTuple):
-    """An endpoint or fallback with its sorted records of one type."""
+    """An endpoint, a fallback, or an address of one of them, with its record."""
 
     address: str
     weight: int
     site: str
     rdatas: tuple[bytes, ...]
+    host: str
+    """The host name whose weight it shares with others; else ``address``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,12 +60,13 @@ class SelectionRule:
         answered = self.published.get(type_, []) if site is None else self.healthy[type_, site]
         if self.selection == "all" or len(answered) < 2:
             return None
+        answered = answered[:ENDPOINTS_MAX]  # replaced addresses can exceed it for a moment
         configured = [candidate for candidate in self.configured[type_] if site in (None, candidate.site)]
         return Choice(
             rrset,
             tuple(candidate.rdatas for candidate in answered),
-            tuple((candidate.address, candidate.weight) for candidate in answered),
-            tuple((candidate.address, candidate.weight) for candidate in configured),
+            divide_weights(answered),
+            divide_weights(configured),
             self.selection == "sticky",
             sign,
         )
@@ -68,8 +74,10 @@ class SelectionRule:
 
 def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> SelectionRule:
     """Return the rule of a service for a node at these sites."""
-    service = service_state.service
+    service, hosts = checked_service(service_state), hosts_by_address(service_state)
     published_addresses = set(service_state.published)
+    if has_address_rows(service_state):
+        published_addresses -= service_state.hosts.keys()
     healthy_addresses: set[str] = set()
     if service.prefer != "none":
         healthy_addresses.update(*healthy_sites(service_state).values())
@@ -77,26 +85,35 @@ def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> Select
     # Fallbacks are published instead of the endpoints, and have equal weights.
     if published_addresses - settings.keys():
         settings |= {address: (1, "") for address in service.fallback_keys if address in published_addresses}
-        settings |= {address: (1, "") for address in service_state.published if address not in settings}
+        settings |= {
+            address: (1, "")
+            for address in service_state.published
+            if address in published_addresses and address not in settings
+        }
     configured: dict[int, list[Candidate]] = {}
     published: dict[int, list[Candidate]] = {}
     healthy: dict[tuple[int, str], list[Candidate]] = {}
     for address, (weight, site) in settings.items():
-        for type_, rdatas in _records_of(service_state, address).items():
-            candidate = Candidate(address, weight, site, tuple(sorted(rdatas)))
-            configured.setdefault(type_, []).append(candidate)
-            if address in published_addresses:
-                published.setdefault(type_, []).append(candidate)
-            if address in healthy_addresses:
-                healthy.setdefault((type_, site), []).append(candidate)
+        if service.answer == "addresses" and address in service_state.hosts:
+            continue  # it has no address, or is a fallback whose addresses follow
+        type_, rdata = record_of(HostName(address) if service.answer == "cname" else address)
+        candidate = Candidate(address, weight, site, (rdata,), hosts.get(address, address))
+        configured.setdefault(type_, []).append(candidate)
+        if address in published_addresses:
+            published.setdefault(type_, []).append(candidate)
+        if address in healthy_addresses:
+            healthy.setdefault((type_, site), []).append(candidate)
     sites = {"none": (), "site": own_sites, "nearest": None}[service.prefer]
     return SelectionRule(service.selection, sites, configured, published, healthy)
 
 
-def _records_of(service_state: ServiceState, endpoint: str) -> dict[int, list[bytes]]:
-    is_cname = service_state.service.answer == "cname"
-    records: dict[int, list[bytes]] = {}
-    for value in (HostName(endpoint),) if is_cname else addresses_of(service_state, endpoint):
-        type_, rdata = record_of(value)
-        records.setdefault(type_, []).append(rdata)
-    return records
+def divide_weights(candidates: Sequence[Candidate]) -> Weights:
+    """Return whole weights with which these addresses of each host name together have the share of the name.
+
+    A name of weight 3 with two addresses, beside an address of weight 1, gives 3, 3 and 2.
+    """
+    counts = Counter(candidate.host for candidate in candidates)
+    scale = lcm(*counts.values())
+    return tuple(
+        (candidate.address, candidate.weight * scale // counts[candidate.host]) for candidate in candidates
+    )

@@ -1,5 +1,6 @@
 """The setting ``fail_open``: how many endpoints must be up for the others to be withdrawn."""
 
+from fractions import Fraction
 from typing import Literal
 
 import msgspec
@@ -18,7 +19,7 @@ class FailOpen(msgspec.Struct, frozen=True, omit_defaults=True):
         """The minimum if it is a number of endpoints; 0 for a share."""
         return self.minimum if self.unit == "endpoints" else 0
 
-    def is_too_few(self, up: int, total: int) -> bool:
+    def is_too_few(self, up: int | Fraction, total: int) -> bool:
         """Return whether ``up`` of ``total`` endpoints are below the minimum. Exactly half is not below 50 %."""
         if self.unit == "endpoints":
             return up < self.minimum

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from node.zone.name import Name
 
-FAMILY_ADDRESSES_MAX = 16
-"""Addresses that a host name has at most in each of IPv4 and IPv6."""
+FAMILY_ADDRESSES_MAX = 512
+"""Addresses that a host name has at most in each of IPv4 and IPv6: more than a service takes, so that the rest is noticed."""
 LEVELS_MAX = 4
 """Services and ALIAS records that a chain has at most."""
 KEEP_MS = 3_600_000
@@ -154,7 +154,7 @@ def expiry_ms(host: HostState) -> int | None:
 
 
 def limit_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
-    """Return canonical addresses once each: IPv4 first, in numerical order, and the first 16 of each family."""
+    """Return canonical addresses once each: IPv4 first, in numerical order, and a limited number of each family."""
     ordered = sorted(set(addresses), key=pack_address)
     ipv4 = [address for address in ordered if ":" not in address]
     ipv6 = [address for address in ordered if ":" in address]

@@ -3,7 +3,9 @@
 The result depends on the verdicts alone, not on the order in which endpoints failed.
 """
 
+from collections import Counter
 from collections.abc import Collection, Mapping
+from fractions import Fraction
 from types import MappingProxyType
 from typing import Final
 
@@ -19,7 +21,7 @@ from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
 SERVICE_TYPES = (A, AAAA, CNAME)
 """At the name of a service, all records of these types are its own."""
 
-_WITHDRAWN: Final[dict[str, Reason]] = {"drain": "drained", "down": "forced down"}
+WITHDRAWN: Final[dict[str, Reason]] = {"drain": "drained", "down": "forced down"}
 _WAITING: Final[dict[str, Reason]] = {"flapping": "flapping", "failback": "waiting"}
 
 
@@ -43,6 +45,7 @@ def select(
     holds: Mapping[str, Hold] = MappingProxyType({}),
     empty: Collection[str] = (),
     new: Collection[str] = (),
+    hosts: Mapping[str, str] = MappingProxyType({}),
 ) -> Selection:
     """Choose the endpoints to publish from verdicts and overrides, both by address.
 
@@ -53,13 +56,15 @@ def select(
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
     - The host names in ``empty`` have no address, so they are never published. They count only if they are down.
+    - ``hosts`` has the host name of each endpoint that is an address of one. Fail-open keeps no address of a name that
+      is down in this family and up in the other.
     - ``answer = "cname"`` publishes the best endpoint alone; with ``prefer`` or ``selection``, all of its priority.
     - With a ``selection`` by weight, endpoints of weight 0 are standbys for the others of their priority.
 
     With ``separate_families``, these rules apply to IPv4 and to IPv6 separately.
     """
     families = split_families(service)
-    selections = [_select(part, verdicts, overrides, last, holds, empty, new) for part in families]
+    selections = [_select(part, verdicts, overrides, last, holds, empty, new, hosts) for part in families]
     if any(selection.down < selection.counted for selection in selections):
         # A family without endpoints is not down: its fallback waits until the other family needs one too.
         selections = [selection for selection, part in zip(selections, families, strict=True) if part.endpoints]
@@ -118,12 +123,14 @@ def _select(
     holds: Mapping[str, Hold],
     empty: Collection[str],
     new: Collection[str],
+    hosts: Mapping[str, str],
 ) -> Selection:
     withdrawn = {
-        address: _WITHDRAWN[override.kind] for address, override in overrides.items() if override.kind != "up"
+        address: WITHDRAWN[override.kind] for address, override in overrides.items() if override.kind != "up"
     }
     forced_up = {address for address, override in overrides.items() if override.kind == "up"}
-    empty_down = sum(verdicts.get(host) == "down" for host in empty if host not in withdrawn)
+    keys = {endpoint.key for endpoint in service.endpoints} if empty else ()
+    empty_down = sum(verdicts.get(host) == "down" for host in empty if host in keys and host not in withdrawn)
     for host in empty:
         withdrawn.setdefault(host, "unresolved")
     if new and any(
@@ -140,7 +147,11 @@ def _select(
         for endpoint in eligible
         if verdicts.get(endpoint.key) == "down" and endpoint.key not in forced_up
     )
-    fail_open = _is_fail_open(service, len(eligible), len(down))
+    counted, counted_down = len(eligible) + empty_down, len(down) + empty_down
+    if dead := _in_dead_families(eligible, down, hosts):
+        withdrawn.update(dict.fromkeys(dead, "down"))
+        eligible, down = tuple(endpoint for endpoint in eligible if endpoint.key not in dead), down - dead
+    fail_open = _is_fail_open(service, eligible, down, hosts)
     # A hold matters only for an endpoint that is up by its verdict.
     outside = forced_up | withdrawn.keys() | down
     waiting = {address: _WAITING[hold.kind] for address, hold in holds.items() if address not in outside}
@@ -151,11 +162,11 @@ def _select(
         best = min((endpoint.priority for endpoint in ready or chosen), default=0)
         chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
     chosen = _apply_zero_weights(service, chosen, ready)
-    published = tuple(endpoint.key for endpoint in _limit_answers(service, chosen, down))
+    published = tuple(endpoint.key for endpoint in _limit_answers(service, chosen, hosts, down))
     # With a healthy standby in DNS, for example, fail-open keeps nothing and must not be reported.
     fail_open = fail_open and not down.isdisjoint(published)
     if not published:
-        published = _all_down_addresses(service, eligible, last)
+        published = _all_down_addresses(service, eligible, last, hosts)
     left_out = withdrawn | {address: reason for address, reason in waiting.items() if address not in published}
     published_set = frozenset(published)
     reasons = tuple(
@@ -165,7 +176,23 @@ def _select(
         )
         for endpoint in service.endpoints
     )
-    return Selection(published, fail_open, reasons, len(eligible) + empty_down, len(down) + empty_down)
+    return Selection(published, fail_open, reasons, counted, counted_down)
+
+
+def _in_dead_families(
+    eligible: tuple[Endpoint, ...], down: Collection[str], hosts: Mapping[str, str]
+) -> set[str]:
+    """Return the addresses of host names that are down in one family and up in the other."""
+    if not hosts:
+        return set()
+    up = [endpoint.key for endpoint in eligible if endpoint.key in hosts and endpoint.key not in down]
+    up_families = {(hosts[address], ":" in address) for address in up}
+    return {
+        address
+        for address in down
+        if (hosts.get(address), ":" in address) not in up_families
+        and (hosts.get(address), ":" not in address) in up_families
+    }
 
 
 def _remove_unready(
@@ -189,31 +216,48 @@ def _apply_zero_weights(
     return tuple(endpoint for endpoint in chosen if bool(endpoint.weight) == has_weight)
 
 
-def _is_fail_open(service: Service, eligible: int, down: int) -> bool:
-    """Return whether endpoints that are down stay in DNS; the arguments are numbers of endpoints."""
-    up = eligible - down
+def _is_fail_open(
+    service: Service, eligible: tuple[Endpoint, ...], down: Collection[str], hosts: Mapping[str, str]
+) -> bool:
+    """Return whether endpoints that are down stay in DNS."""
+    up = len(eligible) - len(down)
     if not down or (not up and service.when_down != "auto"):
         return False
-    return service.fail_open.is_too_few(up, eligible)
+    if not service.fail_open.is_too_few(up, len(eligible)):
+        return False
+    if not hosts or service.fail_open.unit == "endpoints":
+        return True
+    # The share must also be too low if each host name counts once. Otherwise a dead load balancer with four addresses
+    # would outweigh a healthy server, and stay in DNS.
+    sizes = Counter(hosts.get(endpoint.key, endpoint.key) for endpoint in eligible)
+    names_down = sum(Fraction(1, sizes[hosts.get(address, address)]) for address in down)
+    return service.fail_open.is_too_few(len(sizes) - names_down, len(sizes))
 
 
 def _limit_answers(
-    service: Service, chosen: tuple[Endpoint, ...], down: Collection[str] = ()
+    service: Service, chosen: tuple[Endpoint, ...], hosts: Mapping[str, str], down: Collection[str] = ()
 ) -> tuple[Endpoint, ...]:
-    """Keep the best endpoints by health, then priority, then weight, in the service's order."""
+    """Keep the best endpoints by health, then priority, then weight, in the service's order.
+
+    A host name counts once, so that it keeps both families. The limit then applies to the addresses of each family.
+    """
     limit = 1 if service.answer == "cname" else service.max_answers
     if not limit or len(chosen) <= limit:
         return chosen
     ranked = sorted(chosen, key=lambda endpoint: (endpoint.key in down, endpoint.priority, -endpoint.weight))
-    best = ranked[:limit]
+    names = set(list(dict.fromkeys(hosts.get(endpoint.key, endpoint.key) for endpoint in ranked))[:limit])
+    named = [endpoint for endpoint in ranked if hosts.get(endpoint.key, endpoint.key) in names]
+    best = [endpoint for endpoint in named if ":" not in endpoint.key][:limit]
+    best += [endpoint for endpoint in named if ":" in endpoint.key][:limit]
     if service.answer == "cname" and service.chooses_endpoints:
         rank = best[0].key in down, best[0].priority
         best = [endpoint for endpoint in ranked if (endpoint.key in down, endpoint.priority) == rank]
-    return tuple(endpoint for endpoint in chosen if endpoint in best)
+    best_keys = {endpoint.key for endpoint in best}
+    return tuple(endpoint for endpoint in chosen if endpoint.key in best_keys)
 
 
 def _all_down_addresses(
-    service: Service, eligible: tuple[Endpoint, ...], last: Collection[str]
+    service: Service, eligible: tuple[Endpoint, ...], last: Collection[str], hosts: Mapping[str, str]
 ) -> tuple[str, ...]:
     """Return the addresses to publish when all endpoints are down; none if operators withdrew all of them."""
     if service.when_down == "fallback":
@@ -223,7 +267,7 @@ def _all_down_addresses(
     if service.when_down == "last_good":
         eligible = tuple(endpoint for endpoint in eligible if endpoint.key in last) or eligible
     eligible = _apply_zero_weights(service, eligible)
-    return tuple(endpoint.key for endpoint in _limit_answers(service, eligible))
+    return tuple(endpoint.key for endpoint in _limit_answers(service, eligible, hosts))
 
 
 def _reason(

@@ -10,6 +10,7 @@ from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
+from node.state.endpoints import effective_overrides, iter_endpoints
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
@@ -98,11 +99,11 @@ def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[
     """Report endpoints that keep an old verdict, because too few nodes can check them."""
     if stored.service.check.kind == "push":  # nodes that get no heartbeat have no vote, and need none
         return
-    overridden = dict(stored.overrides)
+    overridden = effective_overrides(stored)
     frozen = {
-        address: health
-        for endpoint, (address, health) in zip(stored.service.endpoints, stored.endpoints, strict=True)
-        if address not in overridden and _is_frozen(state, stored, endpoint, health)
+        endpoint.key: health
+        for endpoint, health in iter_endpoints(stored)
+        if endpoint.key not in overridden and _is_frozen(state, stored, endpoint, health)
     }
     if not frozen:
         return
@@ -121,7 +122,7 @@ def _is_frozen(state: State, stored: ServiceState, endpoint: Endpoint, health: E
     """Return whether the verdict would stay even if all nodes that still vote voted against it."""
     if not health.withdrawn_votes or health.verdict == "undecided":
         return False
-    fixed_verdict, _ = verdict_without_votes(stored, endpoint.key)
+    fixed_verdict, _ = verdict_without_votes(stored, health.host or endpoint.key)
     if fixed_verdict is not None:  # such as a host name without an address, which is down whatever the votes
         return False
     sites = {

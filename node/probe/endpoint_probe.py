@@ -60,12 +60,12 @@ class EndpointProbe:
     fqdn: Name
     address: str
     target: EndpointAddress
-    """The address or host name to probe; usually the endpoint's own."""
+    """The address to probe; usually the endpoint's own. It is a host name only for the target of a CNAME."""
     config: ProbeConfig
     is_remote: bool = True
     """Whether it is reached by the network; local addresses do not prove that the uplink works."""
     host_name: str = ""
-    """The endpoint's host name, if it is one. Checks send it to the target, also to a ``probe_address``."""
+    """The host name that the endpoint is, or is an address of. Checks send it to the target, also to a ``probe_address``."""
     addresses: tuple[str, ...] = ()
     """The IP addresses of ``target``. Those of a host name are set before each probe."""
     lookup_problem: str = ""
@@ -104,10 +104,10 @@ class EndpointProbe:
 
     @classmethod
     def of(
-        cls, fqdn: Name, endpoint: Endpoint, config: ProbeConfig, *, is_remote: bool = True
+        cls, fqdn: Name, endpoint: Endpoint, config: ProbeConfig, host: str = "", *, is_remote: bool = True
     ) -> "EndpointProbe":
-        """Return the probe for an endpoint of a service."""
-        host_name = endpoint.address.text if isinstance(endpoint.address, HostName) else ""
+        """Return the probe for an endpoint of a service, or for an address of the host name ``host``."""
+        host_name = endpoint.address.text if isinstance(endpoint.address, HostName) else host
         return cls(fqdn, endpoint.key, endpoint.target, config, is_remote, host_name)
 
     @property

@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from node.health.check import Check
-from node.health.service import HostName, IpAddress, Service
+from node.health.service import HostName, IpAddress
 from node.probe.endpoint_probe import EndpointProbe, ProbeConfig, config_of
 from node.probe.isolation import IsolationDetector
+from node.state.endpoints import iter_voted_endpoints
 from node.state.state import EndpointState, ServiceState, State
 from node.zone.name import ROOT, Name
 
@@ -23,6 +24,8 @@ class Changes:
     """Changes by a refresh; ``voted`` are probes whose replicated votes may have changed."""
 
     new: list[EndpointProbe] = field(default_factory=list)
+    registered: list[EndpointProbe] = field(default_factory=list)
+    """Those of ``new`` that a host name has gained."""
     removed: list[EndpointProbe] = field(default_factory=list)
     reconfigured: list[EndpointProbe] = field(default_factory=list)
     voted: list[EndpointProbe] = field(default_factory=list)
@@ -90,8 +93,8 @@ class ProbedEndpoints:
         return changes
 
     def _update_service(self, before: ServiceState | None, now: ServiceState, changes: Changes) -> None:
-        if before is None or (before.service, before.limited) != (now.service, now.limited):
-            self._configure_probes(now.service, frozenset(now.limited), changes)
+        if before is None or _probe_inputs(before) != _probe_inputs(now):
+            self._configure_probes(now, changes)
         endpoints_before = dict(before.endpoints) if before else {}
         probes = self._probes[now.service.fqdn]
         for address, endpoint in now.endpoints:
@@ -109,27 +112,35 @@ class ProbedEndpoints:
             probe.contradicted_index = newest
             changes.contradicted.append(probe)
 
-    def _configure_probes(self, service: Service, limited: frozenset[str], changes: Changes) -> None:
+    def _configure_probes(self, stored: ServiceState, changes: Changes) -> None:
         """Keep a probe and its results while its check and target stay the same; replace the others."""
+        service, limited = stored.service, frozenset(stored.limited)
         config = config_of(service)
         old = self._probes.get(service.fqdn, {})
         new: dict[str, EndpointProbe] = {}
-        for endpoint in service.endpoints:
-            if service.check.kind == "none" or (endpoint.probe_from and self._node not in endpoint.probe_from):
+        for endpoint, state in iter_voted_endpoints(stored):
+            if endpoint.probe_from and self._node not in endpoint.probe_from:
                 continue
             probe = old.get(endpoint.key)
             target = endpoint.target
-            if probe is not None and (probe.config.check, probe.target) == (config.check, target):
+            host_name = endpoint.key if endpoint.key in stored.hosts else state.host
+            if probe is not None and (probe.config.check, probe.target, probe.host_name) == (
+                config.check,
+                target,
+                host_name,
+            ):
                 del old[endpoint.key]
                 if probe.config != config:
                     probe.config = config
                     changes.reconfigured.append(probe)
             else:
-                probe = EndpointProbe.of(service.fqdn, endpoint, config, is_remote=False)
+                probe = EndpointProbe.of(service.fqdn, endpoint, config, state.host, is_remote=False)
                 if config.check.kind != "push" and not isinstance(target, HostName):
                     self.set_addresses(probe, (target,))
                 changes.new.append(probe)
-            probe.limited_zone = service.zone if endpoint.key in limited else None
+                if state.host and state.is_new and service.fqdn in self._probes:
+                    changes.registered.append(probe)
+            probe.limited_zone = service.zone if (state.host or endpoint.key) in limited else None
             new[endpoint.key] = probe
         self._probes[service.fqdn] = new
         self._remove(old, changes)  # those that were kept have been taken out
@@ -139,6 +150,14 @@ class ProbedEndpoints:
             probe.is_removed = True
             self._isolation.forget(probe)
             changes.removed.append(probe)
+
+
+def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:
+    """Return all that decides which probes a service has."""
+    addresses = [
+        (key, state.host) for key, state in stored.endpoints if state.host and state.presence != "gone"
+    ]
+    return stored.service, stored.limited, addresses
 
 
 def is_own_address(address: str) -> bool:

@@ -371,6 +371,8 @@ class Prober:
             self._heartbeats.forget(probe.fqdn, probe.address)
         for probe in changes.new:
             self._schedule_first(probe)
+        for probe in changes.registered:  # they wait for their verdicts, and their votes then share a log entry
+            self._schedule.put(probe, now_s)
         for probe in changes.reconfigured:
             probe.next_regular_s = now_s + self._until_regular_s(probe)
             if probe in self._schedule:

@@ -7,8 +7,9 @@ node checks this before it sends. The first one that detects a mass withdrawal p
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from node.state.endpoints import hosts_by_address
 from node.state.model.command_types import Target
-from node.state.state import Delivery, Publisher, State, find_publisher, has_publisher
+from node.state.state import Delivery, Publisher, ServiceState, State, find_publisher, has_publisher
 from node.zone.name import Name
 
 WINDOW_S = 60.0
@@ -116,7 +117,8 @@ class Withdrawals:
 
 def _published_records(publisher: Publisher) -> frozenset[Record]:
     """Return one record for each published endpoint: a host name that gets other addresses is not withdrawn."""
-    return frozenset((publisher.definition.fqdn, key) for key in publisher.published)
+    addresses = hosts_by_address(publisher) if isinstance(publisher, ServiceState) else {}
+    return frozenset((publisher.definition.fqdn, key) for key in publisher.published if key not in addresses)
 
 
 def _forget(withdrawn: dict[Record, tuple[float, int]], now_s: float) -> None:

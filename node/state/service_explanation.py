@@ -19,7 +19,7 @@ from node.health.selection import Selection, family_service, split_families
 from node.health.service import Endpoint, Maintenance, Override, Service
 from node.health.terms import Reason
 from node.health.verdict import is_verdict_kept
-from node.state.apply.health_evaluation import current_selection
+from node.state.endpoints import checked_service, current_selection, iter_endpoints
 from node.state.explanation_types import EndpointExplanation, Explanation, Line
 from node.state.host_explanation import describe_host, describe_report, is_outvoted
 from node.state.model.command import Member
@@ -64,12 +64,11 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     # The events are searched for the reason only if a vote is missing.
     cleared = {} if is_whole else _reasons(state, service_state)
     selections = [
-        current_selection(msgspec.structs.replace(service_state, service=family))
-        for family in split_families(service_state.service)
+        current_selection(service_state, family) for family in split_families(checked_service(service_state))
     ]
     selection_of = {address: selection for selection in selections for address, _ in selection.reasons}
     explanations = []
-    for endpoint in service_state.service.endpoints:
+    for endpoint, _ in iter_endpoints(service_state):
         published = endpoint.key in service_state.published
         reason = reasons[endpoint.key]
         why = "DNS is frozen during maintenance" if _is_maintained(service_state) else STATES[reason].why
@@ -79,7 +78,7 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
             *_operator_lines(service_state, endpoint.key),
             *_verdict_lines(state, service_state, endpoint, states[endpoint.key], cleared),
             *_hold_lines(service_state.service, states[endpoint.key]),
-            *_selection_lines(service_state, selection_of[endpoint.key], endpoint, reason),
+            *_selection_lines(service_state, selection_of.get(endpoint.key, selections[0]), endpoint, reason),
             *_change_lines(service_state, endpoint.key, reason, states[endpoint.key]),
         )
         explanations.append(EndpointExplanation(endpoint.key, published, reason, lines))

@@ -22,8 +22,8 @@ from node.api.record_index import RecordList, cut_zone_name, natural_key
 from node.health.selection import SERVICE_TYPES
 from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
-from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
+from node.state.endpoints import current_selection
 from node.state.state import ServiceState, State, addresses_of, has_publisher
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled

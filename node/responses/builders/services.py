@@ -22,7 +22,7 @@ from node.responses.services import (
     WithdrawnVoteRow,
 )
 from node.responses.times import format_time
-from node.state.apply.health_evaluation import current_selection
+from node.state.endpoints import current_selection, iter_endpoints
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.state import ServiceState, addresses_of
 from node.util.fields import hide_secrets, to_data
@@ -95,7 +95,8 @@ def full_row(stored: ServiceState, *, with_secrets: bool = True) -> ServiceRow:
 
 def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
     overrides, reasons = dict(stored.overrides), dict(current_selection(stored).reasons)
-    for endpoint, (address, health) in zip(stored.service.endpoints, stored.endpoints, strict=True):
+    for endpoint, health in iter_endpoints(stored):
+        address = endpoint.key
         yield EndpointRow(
             **dict[str, Any](msgspec.structs.asdict(endpoint), address=address),
             verdict=health.verdict,

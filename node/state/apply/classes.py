@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from node.state.apply.rrset_edits import RRsetEdit
 from node.state.apply.zones import TYPES_MAX, check_index, find_hiding_rrset, zone_not_found
 from node.state.draft import Draft
+from node.state.endpoints import checked_service, effective_overrides
 from node.state.kinds import Edit, Kind, put_object, store
 from node.state.model.class_types import (
     ChangeClassRRset,
@@ -296,10 +297,13 @@ def healthy_sites(service_state: ServiceState) -> dict[str, list[str]]:
         for address, endpoint_state in service_state.endpoints
         if endpoint_state.verdict == "down" and not is_frozen
     }
-    down -= {address for address, override in service_state.overrides if override.kind == "up"}
+    down -= {
+        address for address, override in effective_overrides(service_state).items() if override.kind == "up"
+    }
     sites: dict[str, list[str]] = {}
-    for endpoint in service_state.service.endpoints:
-        if endpoint.site and endpoint.key in service_state.published and endpoint.key not in down:
+    published = set(service_state.published)
+    for endpoint in checked_service(service_state).endpoints:
+        if endpoint.site and endpoint.key in published and endpoint.key not in down:
             sites.setdefault(endpoint.site, []).append(endpoint.key)
     return sites
 

@@ -17,11 +17,22 @@ from node.health import flap_damping
 from node.health.check import Check, describe_check
 from node.health.fail_open import FailOpen, write_fail_open
 from node.health.flap_damping import Hold
-from node.health.selection import Selection, address_rrsets, managed_types, record_of, select
+from node.health.selection import address_rrsets, managed_types, record_of
 from node.health.service import Alias, Endpoint, RecordValue, Service
 from node.health.terms import HealthVerdict
 from node.health.verdict import Rule, evaluate_votes, write_rule
+from node.state.apply.host_addresses import with_address_rows, without_deleted_names
 from node.state.draft import Draft
+from node.state.endpoints import (
+    checked_service,
+    current_selection,
+    effective_overrides,
+    has_address_rows,
+    hosts_by_address,
+    is_checked_by_address,
+    is_uncheckable,
+    iter_endpoints,
+)
 from node.state.state import (
     AliasState,
     AnyPublisher,
@@ -116,21 +127,6 @@ def _format_value(value: Any) -> str:
     return "-" if value is None or value == "" else str(value)
 
 
-def current_selection(service_state: ServiceState) -> Selection:
-    """Return the selection that follows from the service's present state."""
-    verdicts = {address: state.verdict for address, state in service_state.endpoints}
-    holds = {address: state.hold for address, state in service_state.endpoints if state.hold is not None}
-    service = service_state.service
-    # Clients follow a CNAME themselves, so its target needs no address that we know. It only must not be empty.
-    empty = [
-        key
-        for key, host in service_state.hosts.items()
-        if key in verdicts and (host.is_empty if service.answer == "cname" else not host.addresses)
-    ]
-    new = [address for address, state in service_state.endpoints if state.is_new]
-    return select(service, verdicts, dict(service_state.overrides), service_state.published, holds, empty, new)
-
-
 def endpoint_event(draft: Draft, kind: str, service: Service | Alias, address: str, /, **data: str) -> None:
     """Add an event about an endpoint, or the target of an ALIAS."""
     fqdn = to_text(service.fqdn)
@@ -212,25 +208,12 @@ def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[RecordValue,
     service_state = draft.state.services[fqdn]
     if former_values is None:
         former_values = record_values(service_state)
-    charge(40 + len(service_state.endpoints) * (10 + len(draft.state.members)))
-    sites = {member.name: member.site for member in draft.state.members}
-    endpoints = tuple(
-        (address, _update_verdict(draft, service_state, endpoint, state, sites))
-        for endpoint, (address, state) in zip(
-            service_state.service.endpoints, service_state.endpoints, strict=True
-        )
-    )
-    after = msgspec.structs.replace(service_state, endpoints=endpoints)
+    if has_address_rows(service_state):
+        after = _update_addresses(draft, service_state)
+    else:
+        after = _update_verdicts(draft, service_state)
     if service_state.maintenance is not None and service_state.maintenance.active:
-        # Maintenance freezes the answer: verdicts go on changing, but only addresses that the service no longer
-        # has are withdrawn.
-        addresses = {address for address, _ in endpoints}
-        kept = tuple(
-            address
-            for address in service_state.published
-            if address in addresses or address in service_state.service.fallback_keys
-        )
-        after = msgspec.structs.replace(after, published=kept)
+        after = msgspec.structs.replace(after, published=_frozen_answer(draft, after))
     else:
         selection = current_selection(after)
         after = msgspec.structs.replace(
@@ -256,16 +239,118 @@ def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[RecordValue,
         write_rrsets(draft, after)
 
 
+def _update_addresses(draft: Draft, before: ServiceState) -> ServiceState:
+    """Return the service with the present addresses of its host names, and with all verdicts."""
+    after = _update_verdicts(draft, with_address_rows(draft, before))
+    # The new verdicts may end the time of addresses that stayed because nothing else was up.
+    trimmed = without_deleted_names(after)
+    if trimmed is not after or any(state.presence == "replaced" for _, state in after.endpoints):
+        after = _update_verdicts(draft, with_address_rows(draft, trimmed))
+    has_same_rows = dict(before.endpoints).keys() == dict(after.endpoints).keys()
+    return after if has_same_rows and after.hosts is before.hosts else with_retired(draft, before, after)
+
+
+def _frozen_answer(draft: Draft, service_state: ServiceState) -> tuple[str, ...]:
+    """Return ``published`` during maintenance: verdicts change nothing, but the published host names are still followed."""
+    service, states = service_state.service, dict(service_state.endpoints)
+    hosts = hosts_by_address(service_state)
+    present = {*map(str, (*service.addresses, *checked_service(service_state).addresses))}
+    kept = dict.fromkeys(key for key in service_state.published if key in present)
+    if not hosts:
+        return tuple(kept)
+    former = dict(draft.base.services.get(service.fqdn, service_state).endpoints)
+    withdrawn = {key for key, override in effective_overrides(service_state).items() if override.kind != "up"}
+    with_address = {hosts[key] for key in kept if key in hosts}
+    for address, host in hosts.items():
+        is_waiting = address in states and states[address].is_new
+        has_joined = not is_waiting and (address not in former or former[address].is_new)
+        is_drained = address in withdrawn and host not in withdrawn
+        if host in kept and not is_drained and (has_joined or host not in with_address):
+            kept[address] = None
+    return tuple(kept)
+
+
 def _is_unsettled(service_state: ServiceState) -> bool:
     """Return whether the records may change soon; endpoints with an override do not matter."""
+    if not service_state.service.ttl_min:
+        return False
     # One vote for down is enough, even before it changes the verdict: the lower TTL helps only if resolvers
     # have it before the address is withdrawn.
-    overrides = dict(service_state.overrides)
-    return service_state.service.ttl_min > 0 and any(
+    overrides = effective_overrides(service_state)
+    return any(
         state.verdict != "up" or state.hold is not None or not all(vote.up for _, vote in state.votes)
         for address, state in service_state.endpoints
         if address not in overrides
     )
+
+
+def _update_verdicts(draft: Draft, service_state: ServiceState) -> ServiceState:
+    charge(40 + len(service_state.endpoints) * (10 + len(draft.state.members)))
+    sites = {member.name: member.site for member in draft.state.members}
+    states = dict(service_state.endpoints)
+    addresses: dict[str, list[Endpoint]] = {}
+    if has_address_rows(service_state):
+        addresses = {key: [] for key in service_state.hosts}
+        for endpoint, state in iter_endpoints(service_state):
+            if state.host and state.presence != "gone":
+                addresses[state.host].append(endpoint)
+    for endpoint in service_state.service.endpoints:
+        key = endpoint.key
+        if key in addresses and is_checked_by_address(service_state.service, endpoint):
+            _update_host_verdicts(draft, service_state, key, addresses[key], states, sites)
+            continue
+        state = states[key] = _update_verdict(draft, service_state, endpoint, states[key], sites)
+        for address in addresses.get(key, ()):
+            states[address.key] = EndpointState(
+                verdict=state.verdict, index=state.index, at_ms=state.at_ms, is_new=state.is_new, host=key
+            )
+    return msgspec.structs.replace(service_state, endpoints=tuple(states.items()))
+
+
+def _update_host_verdicts(
+    draft: Draft,
+    service_state: ServiceState,
+    name: str,
+    addresses: Sequence[Endpoint],
+    states: dict[str, EndpointState],
+    sites: Mapping[str, str],
+) -> None:
+    """Update in ``states`` the verdicts of a host name's addresses, and then that of the name."""
+    service, before = service_state.service, states[name]
+    holds = (states[address.key].hold for address in addresses)
+    has_failed = before.verdict == "down" and not before.is_new and not before.is_blind
+    has_failed = has_failed or any(hold is not None and hold.kind == "failback" for hold in holds)
+    # A name that comes back with other addresses must not get round ``failback``.
+    must_wait = has_failed and service.failback.kind != "auto" and name not in service_state.published
+    for address in addresses:
+        state = _update_verdict(draft, service_state, address, states[address.key], sites)
+        if must_wait and states[address.key].is_new and not state.is_new:
+            hold = Hold("failback", draft.index, draft.entry.at_ms)
+            _report_hold(draft, service, address.key, hold)
+            state = msgspec.structs.replace(state, hold=hold)
+        states[address.key] = state
+    # These include the addresses that belong to another endpoint.
+    keys = {*service_state.hosts[name].addresses, *(address.key for address in addresses)}
+    checked = [states[key] for key in keys if key in states and not is_uncheckable(states[key])]
+    verdict, grounds = verdict_without_votes(service_state, name)
+    if verdict is None:
+        verdict = _sum_up({state.verdict for state in checked}, before.verdict)
+        grounds = {"cause": f"addresses_{verdict}"}
+    is_new = before.is_new and verdict != "up"
+    is_blind = verdict == "down" and any(state.is_blind for state in checked)
+    after = EndpointState((), verdict, before.index, before.at_ms, is_blind=is_blind, is_new=is_new)
+    if verdict != before.verdict:
+        after = msgspec.structs.replace(after, index=draft.index, at_ms=draft.entry.at_ms)
+        if "down" in (before.verdict, verdict):
+            _report_verdict(draft, service, name, before.verdict, verdict, grounds)
+    states[name] = after
+
+
+def _sum_up(verdicts: set[HealthVerdict], last: HealthVerdict) -> HealthVerdict:
+    """Return the verdict of a host name from those of its addresses. Only an address that is up ends an outage."""
+    if "up" in verdicts:
+        return "up"
+    return "down" if verdicts == {"down"} or last == "down" else "undecided"
 
 
 def _update_verdict(
@@ -280,7 +365,7 @@ def _update_verdict(
     if endpoint.probe_from:
         sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
     votes = {name: vote.up for name, vote in state.votes}
-    verdict, grounds = verdict_without_votes(service_state, endpoint.key)
+    verdict, grounds = verdict_without_votes(service_state, state.host or endpoint.key)
     if verdict is None:
         is_push = service.check.kind == "push"
         verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
@@ -307,17 +392,7 @@ def _update_verdict(
         failures = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
         evidence = failures[0][0] if failures else ""
         grounds = {"votes": str(len(agreeing)), "voters": str(len(sites)), "evidence": evidence}
-    fqdn = to_text(service.fqdn)
-    draft.add_event(
-        "verdict.changed",
-        f"{fqdn} {endpoint.key}",
-        service=fqdn,
-        endpoint=endpoint.key,
-        before=state.verdict,
-        after=verdict,
-        rule=write_rule(service.rule),
-        **grounds,
-    )
+    _report_verdict(draft, service, endpoint.key, state.verdict, verdict, grounds)
     if state.verdict == "undecided" or state.is_new:
         return after  # the first verdict, or the first "up" of a new endpoint, is neither a flap nor a recovery
     if is_blind or state.is_blind:
@@ -329,12 +404,20 @@ def _is_blind(
     service_state: ServiceState, address: str, state: EndpointState, sites: Mapping[str, str]
 ) -> bool:
     """Return whether an endpoint that is down would not be so without the blind votes."""
-    if verdict_without_votes(service_state, address)[0] is not None:
-        return address in service_state.hosts and service_state.hosts[address].is_blind
+    key = state.host or address
+    if verdict_without_votes(service_state, key)[0] is not None:
+        return key in service_state.hosts and service_state.hosts[key].is_blind
     if not state.is_blind and not any(vote.is_blind for _, vote in state.votes):
         return False
     votes = {name: vote.up or vote.is_blind for name, vote in state.votes}
     return evaluate_votes(service_state.service.rule, votes, sites, "up") != "down"
+
+
+def _report_verdict(
+    draft: Draft, service: Service, key: str, before: str, after: str, grounds: Mapping[str, str]
+) -> None:
+    rule = write_rule(service.rule)
+    endpoint_event(draft, "verdict.changed", service, key, before=before, after=after, rule=rule, **grounds)
 
 
 def verdict_without_votes(

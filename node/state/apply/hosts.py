@@ -34,6 +34,7 @@ from node.state.apply.health_evaluation import (
     with_retired,
     write_rrsets,
 )
+from node.state.apply.quotas import update_usage
 from node.state.auto_hints import count_followers, key_weight
 from node.state.draft import Draft
 from node.state.host_targets import (
@@ -221,7 +222,7 @@ def refresh_hosts(draft: Draft, fqdn: Name, now_ms: int = 0) -> None:
     hosts = {key: _read_host(draft, key, host, family) for key, host in publisher.hosts.items()}
     if now_ms:
         hosts = {key: _at_time(draft, host, now_ms) for key, host in hosts.items()}
-    if hosts != publisher.hosts:
+    if hosts != publisher.hosts or (isinstance(publisher, ServiceState) and publisher.omitted):
         _put_hosts(draft, publisher, hosts)
         update_watches(draft, fqdn, publisher)
 
@@ -387,6 +388,8 @@ def follow_changes(draft: Draft) -> Refused | None:
             draft.update(stale_publishers=waiting.update(postponed))
         for fqdn, key, old, new in list(_iter_changed_hosts(draft)):
             _report_host(draft, get_publisher(draft.state, fqdn), key, old, new)
+        if draft.added_addresses:
+            update_usage(draft)
     try_charge(budget.steps)
     return _refuse_longer_chains(draft)
 

@@ -33,7 +33,7 @@ from node.state.model.command_types import (
     SetMaintenance,
     SetOverrides,
 )
-from node.state.state import AliasState, Refused, Result, ServiceState, State
+from node.state.state import AliasState, Refused, Result, ServiceState, State, record_values
 from node.util.times import is_in_future
 from node.zone.budget import LIMITED_STEPS_MAX, can_afford, charge, scan
 from node.zone.name import Name, to_text
@@ -68,7 +68,8 @@ def end_holds(draft: Draft, command: EndHolds) -> Result:
         return refusal
     for fqdn, addresses in _by_service(command.endpoints, None).items():
         states = dict(draft.state.services[fqdn].endpoints)
-        held = [address for address in addresses if states[address].hold is not None]
+        named = {*addresses}  # a host name stands for its addresses
+        held = [key for key, state in states.items() if state.hold is not None and named & {key, state.host}]
         _end_holds(draft, fqdn, held, "operator")
     return draft.accepted()
 
@@ -359,7 +360,7 @@ def _put_overrides(
     store_service(draft, msgspec.structs.replace(service_state, overrides=tuple(sorted(overrides.items()))))
     evaluate_service(draft, fqdn)
     after = draft.state.services[fqdn]
-    if not allow_empty and would_be_empty(service_state.service, service_state.published, after.published):
+    if not allow_empty and would_be_empty(service_state.service, _answer(service_state), _answer(after)):
         out = sum(1 for address, _ in after.endpoints if address not in after.published)
         which = "any address of this IP version" if after.published else "any record"
         return draft.refused(
@@ -368,6 +369,10 @@ def _put_overrides(
             "take them out one at a time, or add --allow-empty",
         )
     return None
+
+
+def _answer(service_state: ServiceState) -> list[str]:
+    return list(map(str, record_values(service_state)))
 
 
 def _report_override(

@@ -12,6 +12,7 @@ from immutables import Map
 from msgspec.structs import replace
 
 from node.state.draft import Draft
+from node.state.endpoints import count_endpoints
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command import BatchCommand
 from node.state.model.command_types import SignZone
@@ -68,6 +69,8 @@ def _apply(draft: Draft, edit: Edit[Quota]) -> None:
     if edit.after is not None and not edit.after.limits:
         edit = Edit(QUOTA, edit.key, edit.before, None)
     store(draft, edit)
+    # A higher quota may have room for addresses of host names that were left out.
+    draft.stale_publishers.update(fqdn for fqdn, stored in draft.state.services.items() if stored.omitted)
 
 
 QUOTA: Kind[Quota] = Kind(
@@ -140,7 +143,7 @@ def with_usage(state: State) -> State:
 
 
 def update_usage(draft: Draft) -> None:
-    """Add what the entry changed to ``usage``. Call it once, after the command."""
+    """Add what the entry changed to ``usage``. A later call in the same entry replaces the result."""
     before, after = draft.base, draft.state
     if before.restored != after.restored:
         draft.state = with_usage(after)
@@ -163,7 +166,7 @@ def update_usage(draft: Draft) -> None:
             usage = usage.set((zone, limit), total) if total else usage.delete((zone, limit))
         if amount > 0:
             draft.grown_zones.add(zone)
-    if usage is not before.usage:
+    if usage is not after.usage:
         draft.update(usage=usage)
 
 
@@ -177,7 +180,7 @@ def _iter_amounts(
     """Yield what these services, leases, records of classes and secondary zones use, if they exist."""
     for service_state in filter(None, map(state.services.get, fqdns)):
         yield service_state.service.zone, "services", 1
-        yield service_state.service.zone, "endpoints", len(service_state.endpoints)
+        yield service_state.service.zone, "endpoints", count_endpoints(service_state)
     for key in leases:
         if key in state.leases:
             yield key.zone, "leases", 1

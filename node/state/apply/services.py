@@ -16,10 +16,12 @@ from node.health.service import (
     service_problem,
 )
 from node.state.apply import health_evaluation, hosts
+from node.state.apply.host_addresses import with_address_rows
 from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
 from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft, services_in
+from node.state.endpoints import iter_voted_endpoints
 from node.state.model.command import (
     CastVotes,
     ClearVotes,
@@ -83,35 +85,20 @@ def put_service(draft: Draft, command: PutService) -> Result:
     if old is not None and old.service.zone != service.zone:
         health_evaluation.remove_rrsets(draft, old)
         health_evaluation.remember_removed(draft, old.service, health_evaluation.owned_values(old))
-    states = dict(old.endpoints) if old else {}
-    kept = []
-    for endpoint in service.endpoints:
-        state = states.get(endpoint.key, EndpointState(is_new=old is not None))
-        if state.is_new and service.check.kind == "none":
-            state = msgspec.structs.replace(state, is_new=False)
-        voters = () if service.check.kind == "none" else health_evaluation.endpoint_voters(draft, endpoint)
-        state = _keep_votes_of(state, voters)
-        kept.append((endpoint.key, health_evaluation.redefine_endpoint(state, service, old)))
-    endpoints = tuple(kept)
+    endpoints = _redefined_rows(service, old)
     if old is None:
         after = ServiceState(
             service, endpoints, (), fail_open=False, index=draft.index, published_index=draft.index
         )
     else:
-        addresses = {address for address, _ in endpoints}
-        after = msgspec.structs.replace(
-            old,
-            service=service,
-            endpoints=endpoints,
-            index=draft.index,
-            overrides=tuple((address, override) for address, override in old.overrides if address in addresses),
-        )
+        after = msgspec.structs.replace(old, service=service, endpoints=endpoints, index=draft.index)
     after = msgspec.structs.replace(
         after,
         limited=_limited_addresses(old, command),
         has_limited_check=_has_limited_check(old, command),
         hosts=hosts.define_hosts(draft, old, command),
     )
+    after = _without_former_voters(draft, with_address_rows(draft, after, is_created=old is None))
     if old is not None:
         after = health_evaluation.with_retired(draft, old, after)
         hosts.report_removed_hosts(draft, old, after.hosts)
@@ -121,13 +108,32 @@ def put_service(draft: Draft, command: PutService) -> Result:
         draft.defined_publishers[service.fqdn] = None
     text = to_text(service.fqdn)
     if old is None:
-        draft.add_event("service.created", text, service=text, endpoints=str(len(endpoints)))
+        draft.add_event("service.created", text, service=text, endpoints=str(len(service.endpoints)))
     else:
         changes = health_evaluation.service_change_values(old.service, service)
         draft.add_event("service.changed", text, service=text, **changes)
     health_evaluation.evaluate_service(draft, service.fqdn, None if old is None else record_values(old))
     health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
     return draft.accepted()
+
+
+def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[str, EndpointState], ...]:
+    """Return the states of a definition's endpoints, and those of all addresses that its host names had so far."""
+    former = dict(old.endpoints) if old else {}
+    states = {key: state for key, state in former.items() if state.host}
+    for endpoint in service.endpoints:
+        state = former.get(endpoint.key)
+        if state is None or state.presence == "gone":
+            state = EndpointState(is_new=old is not None)
+        elif state.host:  # an address of a host name becomes an endpoint of its own
+            state = msgspec.structs.replace(state, host="", presence="current")
+        states[endpoint.key] = state
+    for key, state in states.items():
+        if state.is_new and service.check.kind == "none":
+            states[key] = msgspec.structs.replace(state, is_new=False)
+    return tuple(
+        (key, health_evaluation.redefine_endpoint(state, service, old)) for key, state in states.items()
+    )
 
 
 @applies(SetServiceDefaults)
@@ -176,7 +182,7 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
     draft.add_event("service.deleted", text, service=text)
     nothing = msgspec.structs.replace(old.service, endpoints=())
     health_evaluation.report_published(
-        draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=())
+        draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=(), overrides=())
     )
     health_evaluation.remove_rrsets(draft, old)
     health_evaluation.remember_removed(draft, old.service, health_evaluation.owned_values(old))
@@ -286,21 +292,23 @@ def update_voters(draft: Draft, begin: Name) -> None:
             draft.update(evaluate_from=fqdn)
             break
         if fqdn in draft.state.services:
-            _drop_former_voters(draft, draft.state.services[fqdn])
+            service_state = _without_former_voters(draft, draft.state.services[fqdn])
+            if service_state != draft.state.services[fqdn]:
+                health_evaluation.store_service(draft, service_state)
             health_evaluation.evaluate_service(draft, fqdn)
         hosts.refresh_hosts(draft, fqdn)
         cost += evaluation_cost(draft.state, fqdn, draft.index)
 
 
-def _drop_former_voters(draft: Draft, service_state: ServiceState) -> None:
+def _without_former_voters(draft: Draft, service_state: ServiceState) -> ServiceState:
+    voters = {
+        endpoint.key: health_evaluation.endpoint_voters(draft, endpoint)
+        for endpoint, _ in iter_voted_endpoints(service_state)
+    }
     endpoints = tuple(
-        (address, _keep_votes_of(state, health_evaluation.endpoint_voters(draft, endpoint)))
-        for endpoint, (address, state) in zip(
-            service_state.service.endpoints, service_state.endpoints, strict=True
-        )
+        (key, _keep_votes_of(state, voters.get(key, ()))) for key, state in service_state.endpoints
     )
-    if endpoints != service_state.endpoints:
-        health_evaluation.store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
+    return msgspec.structs.replace(service_state, endpoints=endpoints)
 
 
 # --- definitions ----------------------------------------------------------------------------------
@@ -421,9 +429,9 @@ def _votes_problem(draft: Draft, node: str, epoch: int, count: int) -> Refused |
 def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | WithdrawnVote]) -> bool:
     """Store a node's votes on one service, or why it has none; return whether anything changed."""
     service_state = draft.state.services.get(fqdn)
-    if service_state is None or service_state.service.check.kind == "none":
+    if service_state is None:
         return False
-    definitions = {endpoint.key: endpoint for endpoint in service_state.service.endpoints}
+    definitions = {endpoint.key: endpoint for endpoint, _ in iter_voted_endpoints(service_state)}
     endpoints = dict(service_state.endpoints)
     is_changed = False
     for vote in votes:

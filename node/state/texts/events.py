@@ -89,7 +89,12 @@ def _seconds(values: Values, key: str) -> str:
 def verdict_evidence(values: Values) -> str:
     """Return why a verdict changed, such as ``2 of 3 nodes: HTTP 503``; empty if the values do not say it."""
     if "cause" in values:
-        causes = {"no_check": "it has no check", "service_down": "all its endpoints are down"}
+        causes = {
+            "no_check": "it has no check",
+            "service_down": "all its endpoints are down",
+            "addresses_up": "one of its addresses is up",
+            "addresses_down": "all its addresses are down",
+        }
         return causes.get(values["cause"]) or describe_host_problem(values.get("problem", values["cause"]))
     if "votes" not in values or "voters" not in values:
         return ""

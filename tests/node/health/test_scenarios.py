@@ -16,7 +16,7 @@ from node.health.fail_open import read_fail_open
 from node.health.flap_damping import FlapLimit, read_failback
 from node.health.service import Endpoint, Service
 from node.health.verdict import read_rule
-from node.state.apply.health_evaluation import current_selection
+from node.state.endpoints import current_selection
 from node.state.explanation_types import EndpointExplanation
 from node.state.model.command import (
     CastVotes,

@@ -1,0 +1,188 @@
+"""Give each address of a service's host names a row in ``ServiceState.endpoints``; see ``node.state.endpoints``.
+
+The rows follow ``HostState.addresses``. The definition of the service, and so its index, stays as it is.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain, zip_longest
+
+from msgspec.structs import replace
+
+from node.health.hosts import NO_ADDRESS, HostState
+from node.health.service import ENDPOINTS_MAX, Endpoint
+from node.state.apply.quotas import zone_limits
+from node.state.draft import Draft
+from node.state.endpoints import (
+    count_endpoints,
+    effective_overrides,
+    has_address_rows,
+    is_checked_by_address,
+    split_by_family,
+)
+from node.state.state import EndpointState, ServiceState
+from node.zone.budget import charge
+
+Row = tuple[str, EndpointState]
+
+
+def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = False) -> ServiceState:
+    """Return the service with a row for each endpoint and each address, and without the overrides of other rows.
+
+    ``stored.endpoints`` must have the endpoints of the definition, in any order. An address keeps its row when it moves
+    to another host name. With ``is_created``, no address is new: nothing else could be published meanwhile.
+    """
+    service, states, overrides = stored.service, dict(stored.endpoints), dict(stored.overrides)
+    charge(3 * len(states) + 3 * sum(len(host.addresses) for host in stored.hosts.values()))
+    owned = _assign_addresses(stored) if has_address_rows(stored) else {}
+    admitted = _admit(owned, states, _room(draft, stored) - len(service.endpoints) + len(owned))
+    left: dict[str, list[Row]] = {}
+    for key, state in stored.endpoints:
+        if state.host in owned and key not in admitted:
+            left.setdefault(state.host, []).append((key, state))
+    rows: list[Row] = []
+    for endpoint in service.endpoints:
+        name = endpoint.key
+        rows.append((name, states[name]))
+        if name not in owned:
+            continue
+        # Another service has its own rules for when an address is good, and its drains must take effect at once.
+        publisher = stored.hosts[name].publisher
+        inner = None if publisher is None else draft.state.services.get(publisher)
+        is_checked = is_checked_by_address(service, endpoint)
+        is_new = is_checked and not is_created and (inner is None or inner.service.check.kind == "none")
+        current = [
+            (address, _current_row(states.get(address), name, is_new=is_new))
+            for address in owned[name]
+            if address in admitted
+        ]
+        rows += current
+        waiting = _waiting_families(current) if is_checked and inner is None else ()
+        for address, state in left.get(name, ()):
+            if state.verdict == "up" and (":" in address) in waiting:
+                rows.append((address, replace(state, presence="replaced")))
+            elif address in overrides:  # a drained server that registers again after a reboot is still drained
+                rows.append((address, EndpointState(host=name, presence="gone")))
+    kept = _limit_former_rows(rows)
+    keys = {key for key, _ in kept}
+    after = replace(
+        stored,
+        endpoints=kept,
+        overrides=tuple(row for row in stored.overrides if row[0] in keys),
+        omitted=sum(map(len, owned.values())) - len(admitted),
+    )
+    draft.added_addresses[service.zone] += count_endpoints(after) - count_endpoints(stored)
+    return after
+
+
+def _assign_addresses(stored: ServiceState) -> dict[str, list[str]]:
+    """Return the addresses of each endpoint that is a host name, each address once.
+
+    An address that is an endpoint itself belongs to no name. One of several names belongs to the one that would publish it.
+    """
+    withdrawn = {key for key, override in stored.overrides if override.kind != "up"}
+
+    def rank(endpoint: Endpoint) -> tuple[bool, bool, int, bool]:
+        is_down = stored.hosts[endpoint.key].is_down
+        return endpoint.key in withdrawn, is_down, endpoint.priority, not endpoint.weight
+
+    taken = {endpoint.key for endpoint in stored.service.endpoints}
+    owned = {}
+    for endpoint in sorted((row for row in stored.service.endpoints if row.key in stored.hosts), key=rank):
+        addresses = stored.hosts[endpoint.key].addresses
+        owned[endpoint.key] = [address for address in addresses if address not in taken]
+        taken.update(addresses)
+    return owned
+
+
+def _room(draft: Draft, stored: ServiceState) -> int:
+    """Return the highest ``count_endpoints`` that the service may have. A lower quota takes no address away."""
+    zone = stored.zone
+    used = draft.base.usage.get((zone, "endpoints"), 0) + draft.added_addresses[zone]
+    free = zone_limits(draft.state, zone)["endpoints"] - used
+    if stored.service.fqdn not in draft.base.services:
+        free -= len(stored.service.endpoints)
+    return min(ENDPOINTS_MAX, count_endpoints(stored) + max(0, free))
+
+
+def _admit(owned: Mapping[str, list[str]], states: Mapping[str, EndpointState], room: int) -> set[str]:
+    """Return the addresses that get a row. Names and families take turns, so that a large pool leaves room for its standby."""
+    room -= sum(not addresses for addresses in owned.values())
+    if sum(map(len, owned.values())) <= room:
+        return set(chain.from_iterable(owned.values()))
+
+    def has_no_row(address: str) -> bool:
+        return address not in states or states[address].presence != "current"
+
+    queues = (
+        _take_turns(sorted(family, key=has_no_row) for family in split_by_family(tuple(addresses)))
+        for addresses in owned.values()
+    )
+    return set(_take_turns(queues)[:room])
+
+
+def _take_turns(queues: Iterable[list[str]]) -> list[str]:
+    return [address for turn in zip_longest(*queues) for address in turn if address is not None]
+
+
+def _current_row(state: EndpointState | None, name: str, *, is_new: bool) -> EndpointState:
+    if state is None or state.presence == "gone":
+        return EndpointState(host=name, is_new=is_new)
+    if (state.host, state.presence) == (name, "current"):
+        return state  # the prober compares rows by identity
+    return replace(state, host=name, presence="current")
+
+
+def _waiting_families(current: Sequence[Row]) -> list[bool]:
+    """Return the families (True for IPv6) in which a name has new addresses, and none that is up yet.
+
+    A family without addresses waits for the other one: the name may be moving from IPv4 to IPv6.
+    """
+    waiting = []
+    for is_ipv6 in (False, True):
+        rows = [row for row in current if (":" in row[0]) == is_ipv6] or current
+        if any(state.is_new for _, state in rows) and all(state.verdict != "up" for _, state in rows):
+            waiting.append(is_ipv6)
+    return waiting
+
+
+def _limit_former_rows(rows: Iterable[Row]) -> tuple[Row, ...]:
+    """Keep at most ``ENDPOINTS_MAX`` rows of addresses that their names no longer have."""
+    kept, former = [], 0
+    for key, state in rows:
+        former += state.presence != "current"
+        if state.presence == "current" or former <= ENDPOINTS_MAX:
+            kept.append((key, state))
+    return tuple(kept)
+
+
+def without_deleted_names(stored: ServiceState) -> ServiceState:
+    """Take the kept addresses from deleted names of our own zones, if another endpoint is up.
+
+    They are kept for an hour in case the deletion is a mistake, but a server that signs off must not get clients that long.
+    """
+    service = stored.service
+    deleted = {
+        endpoint.key for endpoint in service.endpoints if _is_deleted(stored.hosts.get(endpoint.key, None))
+    }
+    if not deleted or (stored.maintenance is not None and stored.maintenance.active):
+        return stored
+    overrides = effective_overrides(stored)
+    up_families = {
+        ":" in key
+        for key, state in stored.endpoints
+        if key not in stored.hosts and state.host not in deleted and state.presence != "gone"
+        if (overrides[key].kind if key in overrides else state.verdict) == "up"
+    }
+    if up_families and not service.separate_families:
+        up_families = {False, True}
+    hosts = {
+        key: replace(host, addresses=tuple(text for text in host.addresses if (":" in text) not in up_families))
+        if key in deleted
+        else host
+        for key, host in stored.hosts.items()
+    }
+    return stored if hosts == stored.hosts else replace(stored, hosts=hosts)
+
+
+def _is_deleted(host: HostState | None) -> bool:
+    return host is not None and bool(host.addresses) and not host.lookup and host.problem == NO_ADDRESS

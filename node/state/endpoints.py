@@ -1,0 +1,187 @@
+"""The endpoints of a service, with an endpoint for each address of its host names.
+
+``ServiceState.endpoints`` has a row for each endpoint of the definition. The row of a host name is followed by those
+of its addresses, unless the service answers with a CNAME. ``node.state.apply.host_addresses`` maintains them.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from node.health.selection import WITHDRAWN, Selection, select
+from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress, Override, Service
+from node.health.terms import Reason
+from node.state.state import EndpointState, ServiceState
+
+_REASONS: tuple[Reason, ...] = (
+    "up",
+    "forced up",
+    "undecided",
+    "kept",
+    "standby",
+    "waiting",
+    "flapping",
+    "new",
+    "down",
+    "drained",
+    "forced down",
+    "unresolved",
+)
+"""A host name has the first of these reasons that one of its addresses has."""
+
+
+def has_address_rows(stored: ServiceState) -> bool:
+    """Return whether the service has host names whose addresses it publishes."""
+    return bool(stored.hosts) and stored.service.answer == "addresses"
+
+
+def iter_endpoints(stored: ServiceState) -> Iterator[tuple[Endpoint, EndpointState]]:
+    """Yield each row with its settings. An address has those of its host name, also the undivided weight."""
+    defined = {endpoint.key: endpoint for endpoint in stored.service.endpoints}
+    for key, state in stored.endpoints:
+        yield replace(defined[state.host], address=IpAddress(key)) if state.host else defined[key], state
+
+
+def checked_service(stored: ServiceState) -> Service:
+    """Return the service from which answers are selected: it has the addresses in place of each host name.
+
+    A host name without addresses stays. A fallback that is a host name is followed by its addresses.
+    """
+    if not has_address_rows(stored):
+        return stored.service
+    with_addresses = {key for key, host in stored.hosts.items() if host.addresses}
+    endpoints = tuple(
+        endpoint
+        for endpoint, state in iter_endpoints(stored)
+        if endpoint.key not in with_addresses and state.presence != "gone"
+    )
+    fallback = (*stored.service.fallback, *map(IpAddress, _fallback_hosts(stored)))
+    return replace(stored.service, endpoints=endpoints, fallback=fallback)
+
+
+def hosts_by_address(stored: ServiceState) -> dict[str, str]:
+    """Return the host name of each address that ``checked_service`` has from one."""
+    if not has_address_rows(stored):
+        return {}
+    hosts = {key: state.host for key, state in stored.endpoints if state.host and state.presence != "gone"}
+    return _fallback_hosts(stored) | hosts
+
+
+def _fallback_hosts(stored: ServiceState) -> dict[str, str]:
+    """Return the host name of each address of the fallbacks. They divide the room of a service equally."""
+    names = [key for key in stored.service.fallback_keys if key in stored.hosts]
+    hosts: dict[str, str] = {}
+    for name in names:
+        for addresses in split_by_family(stored.hosts[name].addresses):
+            for address in addresses[: ENDPOINTS_MAX // len(stored.service.fallback)]:
+                hosts.setdefault(address, name)
+    return hosts
+
+
+def split_by_family(addresses: tuple[str, ...]) -> tuple[list[str], list[str]]:
+    """Return the IPv4 and the IPv6 addresses."""
+    return (
+        [address for address in addresses if ":" not in address],
+        [address for address in addresses if ":" in address],
+    )
+
+
+def is_checked_by_address(service: Service, endpoint: Endpoint) -> bool:
+    """Return whether the nodes vote on each address of this endpoint, which is a host name or one of its addresses.
+
+    Otherwise the addresses have the verdict of the name: heartbeats and a ``probe_address`` say nothing about one of them.
+    """
+    is_probed = service.check.kind not in ("none", "push") and not endpoint.probe_address
+    return is_probed and service.answer == "addresses"
+
+
+def iter_voted_endpoints(stored: ServiceState) -> Iterator[tuple[Endpoint, EndpointState]]:
+    """Yield the rows that the nodes check and vote on."""
+    service = stored.service
+    if service.check.kind == "none":
+        return
+    for endpoint, state in iter_endpoints(stored):
+        if state.host:
+            if state.presence != "gone" and is_checked_by_address(service, endpoint):
+                yield endpoint, state
+        elif not (endpoint.key in stored.hosts and is_checked_by_address(service, endpoint)):
+            yield endpoint, state
+
+
+def effective_overrides(stored: ServiceState) -> dict[str, Override]:
+    """Return the override that applies to each row: its own, or that of its host name.
+
+    If there are both, one that withdraws the address wins.
+    """
+    overrides = dict(stored.overrides)
+    for key, state in stored.endpoints if overrides and stored.hosts else ():
+        if state.host in overrides and (key not in overrides or overrides[key].kind == "up"):
+            overrides[key] = overrides[state.host]
+    return overrides
+
+
+def count_endpoints(stored: ServiceState) -> int:
+    """Return the number of endpoints for limits and quotas. A host name counts as its addresses, but at least once."""
+    if not stored.hosts:
+        return len(stored.endpoints)
+    hosts = [state.host for _, state in stored.endpoints if state.host and state.presence == "current"]
+    return len(stored.service.endpoints) + len(hosts) - len(set(hosts))
+
+
+def is_uncheckable(state: EndpointState) -> bool:
+    """Return whether nodes have failed to check an endpoint that has no verdict, as an IPv6 address without a route."""
+    return state.verdict == "undecided" and bool(state.withdrawn_votes)
+
+
+def current_selection(stored: ServiceState, part: Service | None = None) -> Selection:
+    """Return the selection that follows from the service's present state, with its host names.
+
+    ``part`` is one of the ``split_families`` of the ``checked_service``. With it, the result has only its endpoints.
+    """
+    service, states = part or checked_service(stored), dict(stored.endpoints)
+    verdicts = {key: state.verdict for key, state in stored.endpoints}
+    holds = {key: state.hold for key, state in stored.endpoints if state.hold is not None}
+    new = [key for key, state in stored.endpoints if state.is_new]
+    hosts, overrides = hosts_by_address(stored), effective_overrides(stored)
+    for address, host in hosts.items():
+        if host in holds:
+            holds[address] = holds[host]
+        # If the nodes have no IPv6, the AAAA records must not keep a dead host name from failing over.
+        if verdicts.get(host) == "down" and address in states and is_uncheckable(states[address]):
+            verdicts[address] = "down"
+    # Clients follow a CNAME themselves, so its target needs no address that we know. It only must not be empty.
+    empty = [
+        key
+        for key, host in stored.hosts.items()
+        if key in verdicts and (host.is_empty if service.answer == "cname" else not host.addresses)
+    ]
+    selection = select(service, verdicts, overrides, stored.published, holds, empty, new, hosts)
+    if part is not None or not has_address_rows(stored):
+        return selection
+    return _with_host_names(stored, selection, overrides)
+
+
+def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict[str, Override]) -> Selection:
+    """Add the rows that ``checked_service`` lacks. A host name is published if one of its addresses is."""
+    reasons, published = dict(selection.reasons), set(selection.published)
+    rows: dict[str, list[str]] = {}
+    for key, state in stored.endpoints:
+        if state.presence == "gone":
+            reasons[key] = WITHDRAWN.get(overrides[key].kind if key in overrides else "", "unresolved")
+        elif state.host:
+            rows.setdefault(state.host, []).append(key)
+    keys = [key for key, _ in stored.endpoints]
+    for name in filter(stored.hosts.__contains__, keys):
+        if name in overrides and overrides[name].kind in WITHDRAWN:
+            reasons[name] = WITHDRAWN[overrides[name].kind]
+        elif name not in reasons:
+            # If all its addresses belong to other endpoints, these speak for it.
+            addresses = [key for key in rows.get(name, stored.hosts[name].addresses) if key in reasons]
+            reasons[name] = min(map(reasons.__getitem__, addresses), key=_REASONS.index, default="unresolved")
+            if not published.isdisjoint(addresses):
+                published.add(name)
+    return replace(
+        selection,
+        published=tuple(key for key in dict.fromkeys((*keys, *selection.published)) if key in published),
+        reasons=tuple((key, reasons[key]) for key in keys),
+    )

@@ -1,11 +1,21 @@
 """Warnings about records that are not served as a client wrote them."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
+from node.health.selection import select
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
-from node.state.model.command import BatchCommand, ChangeZone, Command, StageImport
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    Command,
+    DeleteEndpoint,
+    PutEndpoint,
+    PutService,
+    StageImport,
+)
 from node.state.model.command_types import AddRdatas, PutRRset
+from node.state.service_explanation import describe_families
 from node.state.state import State
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.name import Name, plain
@@ -13,13 +23,27 @@ from node.zone.rrset import KEY_TYPES, RRset, type_to_text
 
 
 def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
-    """Yield the warnings about the RRsets of an applied command."""
-    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+    """Yield the warnings about the RRsets and services of an applied command."""
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    yield from _iter_family_warnings(state, steps)
+    for step in steps:
         if not isinstance(step, ChangeZone | StageImport):
             continue
         for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
             for text in _iter_rrset_warnings(state, step.zone, rrset):
                 yield f"{plain(rrset.name)} {type_to_text(rrset.type)}: {text}"
+
+
+def _iter_family_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
+    definitions = (step for step in steps if isinstance(step, PutService | PutEndpoint | DeleteEndpoint))
+    for fqdn in dict.fromkeys(
+        step.service.fqdn if isinstance(step, PutService) else step.fqdn for step in definitions
+    ):
+        if stored := state.services.get(fqdn):
+            # Verdicts are left out: the warning is about the definition, and an added endpoint is not up yet.
+            empty = [key for key, host in stored.hosts.items() if not host.addresses]
+            published = select(stored.service, {}, empty=empty).published
+            yield from (f"{plain(fqdn)}: {text}" for text in describe_families(stored, published))
 
 
 def _iter_rrset_warnings(state: State, zone: Name, rrset: RRset) -> Iterator[str]:

@@ -1,7 +1,7 @@
 """The badges of zones and services: pairs of a text and a tone of ``components.html.j2``."""
 
 from node.api.http.names import read_name
-from node.state.state import ServiceState, State, is_catalog, parent_zone
+from node.state.state import ServiceState, State, is_catalog, parent_zone, record_values
 from node.zone.rrset import NS, comparable_rdatas
 from node.zone.zone import Zone
 
@@ -77,14 +77,16 @@ def health_badge(stored: ServiceState) -> Badge:
     text = f"{verdicts.count('up')} of {len(verdicts)} up"
     if stored.is_down:
         return text, "bad"
+    unresolved = sum(bool(host.unresolved_ms) for host in stored.hosts.values())
+    if unresolved:  # such a name keeps its last addresses for an hour, and they may be up
+        return f"{text}, {unresolved} unresolved", "warn"
+    if stored.hosts and not record_values(stored) and not stored.overrides:
+        return "No address", "bad"
     if "down" in verdicts:
         return text, "warn"
     return (text, "ok") if "up" in verdicts else ("Not checked yet", "")
 
 
 def count_failing_services(state: State) -> int:
-    """Return the number of services that are down or have an endpoint that is."""
-    return sum(
-        stored.is_down or any(endpoint.verdict == "down" for _, endpoint in stored.endpoints)
-        for stored in state.services.values()
-    )
+    """Return the number of services that are down or have an endpoint that is down or unresolved."""
+    return sum(health_badge(stored)[1] in ("bad", "warn") for stored in state.services.values())

@@ -34,6 +34,7 @@ ACTIVITY_SHOWN = 8
 PROBLEMS_SHOWN = 100
 _TONES = {"critical": "bad", "warning": "warn", "note": "info"}
 _TONE_ORDER = ("bad", "warn", "info", "", "ok")
+_FAILURES = ("service_down", "no_address", "endpoint_down", "host_unresolved", "host_pending")
 _PAGES_OF_COMMANDS = {
     "push": ("Open push targets", "/settings/push"),
     "notify": ("Open notifications", "/settings/notifications"),
@@ -114,19 +115,19 @@ def _service_rows(context: ApiContext, state: State) -> list[Row]:
 
 
 def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBanner]:
-    """Yield the problems, the worst first. The failed endpoints of a service share one banner."""
+    """Yield the problems, the worst first. The failed endpoints and host names of a service share one banner."""
     services = {service.fqdn: service for service in status.services}
     zones = {zone.zone for zone in status.zones}
-    degraded = set()
+    failing = set()
     # Among problems of one severity, those of services come first: users notice them.
     for problem in sorted(
         status.problems,
         key=lambda problem: (list(_TONES).index(problem.severity), problem.subject not in services),
     ):
-        if problem.code == "endpoint_down":
-            if problem.subject in degraded:
+        if problem.code in _FAILURES:
+            if problem.subject in failing:
                 continue
-            degraded.add(problem.subject)
+            failing.add(problem.subject)
         service = services.get(problem.subject)
         title, text, cause = "", as_sentence(problem.text, names), ""
         if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):

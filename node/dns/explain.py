@@ -14,7 +14,7 @@ from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import format_some, names_without_records
 from node.state.apply.leases import describe_lease
 from node.state.explanation_types import EndpointExplanation, Explanation, Line
-from node.state.service_explanation import delivery_lines, explain_publisher, fallback_lines
+from node.state.service_explanation import delivery_lines, describe_families, explain_publisher, fallback_lines
 from node.state.state import (
     AliasState,
     Publisher,
@@ -92,6 +92,7 @@ def explain(state: State, name: Name, type_: int, client: str = "", *, node: str
             if _has_family(publisher, endpoint.address, type_)
         )
         lines.extend(_publisher_lines(state, publisher))
+        lines.extend(_warning_lines(state, publisher))
         lines.extend(delivery_lines(state, publisher))
     amount = pluralize(len(records), "record") if records else "no records"
     if answer.choice is not None and len(answer.choice.answered) > 1:
@@ -342,6 +343,18 @@ def _deciding_publishers(state: State, owners: Iterable[Name], last: Name, type_
 def _has_family(publisher: Publisher, key: str, type_: int) -> bool:
     """Return whether an endpoint matters for a query. A host name always does: it may get either family."""
     return type_ == ANY or key in publisher.hosts or (":" in key) == (type_ == AAAA)
+
+
+def _warning_lines(state: State, publisher: Publisher) -> Iterator[Line]:
+    """Yield what is surprising about the answers of a service, or of the one that an ALIAS leads to."""
+    # The reader of an ALIAS may have no right to see its service, which is then not in this State.
+    stored = state.services.get(answering_publisher(state, publisher).definition.fqdn)
+    if stored is None:
+        return
+    if stored.fail_open:
+        name = plain(stored.service.fqdn)
+        yield Line(1, f"fail-open: too many endpoints of {name} are down, so they stay published")
+    yield from (Line(1, text) for text in describe_families(stored, stored.published))
 
 
 def _publisher_lines(state: State, publisher: Publisher) -> Iterator[Line]:

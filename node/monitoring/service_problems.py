@@ -74,6 +74,8 @@ def find_service_problems(
             voters = len(endpoint.probe_from) or len(state.members)
             why = f"{against} of {voters} nodes voted down" if against else "it is down"
             host = stored.hosts.get(endpoint.address)
+            if host is not None and host.is_gone:
+                continue  # host_unresolved says so, with the cause
             if host is not None and host.is_down:
                 why = "all endpoints of that service are down"
             elif host is not None and not host.addresses:

@@ -1,6 +1,6 @@
 """Explain why an endpoint is published or not."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 
 import msgspec
@@ -15,6 +15,7 @@ from node.health.endpoint_texts import (
     describe_hold,
 )
 from node.health.fail_open import write_fail_open
+from node.health.family_shares import describe_uneven_families
 from node.health.selection import Selection, family_service, split_families
 from node.health.service import Endpoint, Maintenance, Override, Service
 from node.health.terms import Reason
@@ -150,6 +151,13 @@ def _host_lines(state: State, publisher: Publisher, name: str) -> Iterator[Line]
             yield Line(
                 2, f"{member.name} finds {describe_report(report)} since {format_time(report.at_ms)}{unlike}"
             )
+
+
+def describe_families(service_state: ServiceState, published: Collection[str]) -> Iterator[str]:
+    """Say how IPv4 and IPv6 clients are treated differently while these endpoints are published."""
+    service = service_state.service
+    addresses = {endpoint.key: addresses_of(service_state, endpoint.key) for endpoint in service.endpoints}
+    return describe_uneven_families(service, published, addresses)
 
 
 def fallback_lines(state: State, service_state: ServiceState) -> Iterator[Line]:

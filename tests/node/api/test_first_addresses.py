@@ -48,6 +48,64 @@ def test_first_commit_has_the_addresses(api: Api, cluster: FakeCluster, resolver
     assert 1 == resolver.queries[LB, A]
 
 
+OLD, NEW = {"address": "old.cloud.test", "weight": 95}, {"address": "new.cloud.test", "weight": 5}
+ALL_OF_IPV6 = "new.cloud.test gets 100% of the AAAA answers, but 5% of the A answers"
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({"selection": "weighted", "endpoints": [OLD, NEW]}, ALL_OF_IPV6),
+        ({"selection": "sticky", "endpoints": [OLD, NEW | {"address": "six.cloud.test"}]}, "5% of the weight"),
+        ({"selection": "weighted", "endpoints": [OLD, NEW], "family": "ipv4"}, ""),
+        ({"selection": "weighted", "endpoints": [OLD | {"weight": 1}, NEW | {"weight": 9}]}, ""),
+        ({"selection": "weighted", "endpoints": ["old.cloud.test", "six.cloud.test"]}, ""),
+        (
+            {
+                "selection": "weighted",
+                "endpoints": [OLD | {"address": "192.0.2.1"}, "192.0.2.2", "2001:db8::2"],
+            },
+            "",
+        ),
+        (
+            {
+                "selection": "weighted",
+                "endpoints": [
+                    {"address": "192.0.2.1", "weight": 95},
+                    {"address": "192.0.2.2", "weight": 5, "name": "canary"},
+                    {"address": "2001:db8::2", "weight": 5, "name": "canary"},
+                ],
+            },
+            "canary gets 100% of the AAAA answers",
+        ),
+        (
+            {"mode": "active-standby", "endpoints": ["old.cloud.test", "new.cloud.test"]},
+            "AAAA queries get no address: no published endpoint has IPv6, and new.cloud.test is not published",
+        ),
+        ({"endpoints": ["old.cloud.test", "new.cloud.test"]}, ""),
+    ],
+)
+def test_write_and_explain_say_if_the_families_differ(
+    api: Api, resolver: StubResolver, settings: dict[str, object], expected: str
+) -> None:
+    resolver.put("old.cloud.test", "192.0.2.1")
+    resolver.put("new.cloud.test", "192.0.2.2", "2001:db8::2")
+    resolver.put("six.cloud.test", "2001:db8::3")
+    response = api.put(APP_PATH, json=body() | settings)
+    assert response.is_success, response.text
+    warning = response.headers.get("Qdns-Warning", "")
+    assert (bool(expected), True) == (bool(warning), expected in warning), warning
+    assert expected in api.get("/v1/explain?name=app.example.org&type=AAAA").text
+
+
+def test_added_endpoint_warns_of_its_share_before_it_is_up(api: Api, resolver: StubResolver) -> None:
+    resolver.put("old.cloud.test", "192.0.2.1")
+    resolver.put("new.cloud.test", "192.0.2.2", "2001:db8::2")
+    settings = {"healthcheck": "tcp://{}:443", "selection": "weighted", "endpoints": [OLD]}
+    assert api.put(APP_PATH, json=settings).is_success
+    assert ALL_OF_IPV6 in api.put(f"{APP_PATH}/endpoints/new.cloud.test", json=NEW).headers["Qdns-Warning"]
+
+
 def test_service_that_replaces_an_alias_has_addresses_at_once(
     api: Api, cluster: FakeCluster, resolver: StubResolver
 ) -> None:

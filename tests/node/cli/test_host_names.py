@@ -77,6 +77,29 @@ def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> Non
     api = Api(cluster)
     assert f'qdns_host_unresolved{{host="{LB}",service="{NAME}"}} 1' in api.get("/metrics").text
     assert f"{LB} does not resolve" in text(api.get("/services").text)
+    home = text(api.get("/").text)
+    assert ("1 degraded" in home, "2 of 2 up, 1 unresolved" in home) == (True, True)
+
+
+@pytest.mark.parametrize("others", ["", "192.0.2.10"])
+def test_name_without_an_address_is_one_problem_on_home(
+    run_commands: RunCommands, cluster: FakeCluster, others: str
+) -> None:
+    run_commands(f"service create {NAME} {LB} {others} --check none")
+    report(cluster, ns1="", ns2="")
+    assert 1 == text(Api(cluster).get("/").text).count("Open service")
+    (status,) = run_commands("status")
+    assert "is withdrawn" not in status.out
+
+
+def test_manual_failback_is_a_warning(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(
+        f"service create {NAME} 192.0.2.1 192.0.2.2 --mode active-standby --failback manual --check tcp://{{}}:443"
+    )
+    for address, up in (("192.0.2.2", True), ("192.0.2.1", True), ("192.0.2.1", False), ("192.0.2.1", True)):
+        cluster.vote(address, up, fqdn=FQDN)
+    problems = Api(cluster).get("/v1/status").json()["problems"]
+    assert ["warning"] == [problem["severity"] for problem in problems if problem["code"] == "failback"]
 
 
 @pytest.mark.usefixtures("created")

@@ -21,10 +21,11 @@ from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.record_fields import read_seconds
 from node.dashboard.zones import render_zone_page, zone_path
 from node.responses.builders.zones import zone_row
-from node.state.apply.quotas import zone_limits, zone_usage
+from node.state.apply.quotas import zone_usage
 from node.state.apply.signing import format_minute
 from node.state.changes.staging import PART_CHANGES
 from node.state.model.command import Purpose
+from node.state.quota_limits import zone_limits
 from node.state.state import is_read_only
 from node.stats.reader import TrafficQuestion
 from node.stats.samples import DAY_S

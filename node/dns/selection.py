@@ -4,7 +4,7 @@ Zones, transfers and pushes have all published addresses. ``node.dns.classes`` a
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from math import lcm
 from typing import NamedTuple
@@ -19,7 +19,7 @@ from node.zone.rrset import CNAME, RRset, make_rrset
 
 
 class Candidate(NamedTuple):
-    """An endpoint, a fallback, or an address of one of them, with its record."""
+    """An endpoint, a fallback, or an address of one of them, with its sorted records of one type."""
 
     address: str
     weight: int
@@ -74,7 +74,7 @@ class SelectionRule:
 
 def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> SelectionRule:
     """Return the rule of a service for a node at these sites."""
-    service, hosts = checked_service(service_state), hosts_by_address(service_state)
+    service = checked_service(service_state)
     published_addresses = set(service_state.published)
     if has_address_rows(service_state):
         published_addresses -= service_state.hosts.keys()
@@ -90,21 +90,35 @@ def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> Select
             for address in service_state.published
             if address in published_addresses and address not in settings
         }
-    configured: dict[int, list[Candidate]] = {}
-    published: dict[int, list[Candidate]] = {}
     healthy: dict[tuple[int, str], list[Candidate]] = {}
-    for address, (weight, site) in settings.items():
-        if service.answer == "addresses" and address in service_state.hosts:
-            continue  # it has no address, or is a fallback whose addresses follow
-        type_, rdata = record_of(HostName(address) if service.answer == "cname" else address)
-        candidate = Candidate(address, weight, site, (rdata,), hosts.get(address, address))
-        configured.setdefault(type_, []).append(candidate)
-        if address in published_addresses:
-            published.setdefault(type_, []).append(candidate)
-        if address in healthy_addresses:
-            healthy.setdefault((type_, site), []).append(candidate)
+    for type_, candidates in _candidates(service_state, settings, healthy_addresses).items():
+        for candidate in candidates:
+            healthy.setdefault((type_, candidate.site), []).append(candidate)
+    configured = _candidates(service_state, settings, settings)
+    published = _candidates(service_state, settings, published_addresses)
     sites = {"none": (), "site": own_sites, "nearest": None}[service.prefer]
     return SelectionRule(service.selection, sites, configured, published, healthy)
+
+
+def _candidates(
+    service_state: ServiceState, settings: Mapping[str, tuple[int, str]], keys: Container[str]
+) -> dict[int, list[Candidate]]:
+    """Return by type the candidates among ``keys``, in the order of ``settings``, which has weights and sites.
+
+    Each address of a host name is one. Only those of another service stay together: they are that service's answer.
+    """
+    is_cname, hosts = service_state.service.answer == "cname", hosts_by_address(service_state)
+    by_type: dict[int, dict[str, Candidate]] = {}
+    for key, (weight, site) in settings.items():
+        if key not in keys or (key in service_state.hosts and not is_cname):
+            continue
+        type_, rdata = record_of(HostName(key) if is_cname else key)
+        host = hosts.get(key, key)
+        name = host if key in hosts and service_state.hosts[host].publisher is not None else key
+        candidates = by_type.setdefault(type_, {})
+        others = candidates[name].rdatas if name in candidates else ()
+        candidates[name] = Candidate(name, weight, site, tuple(sorted((*others, rdata))), host)
+    return {type_: list(candidates.values()) for type_, candidates in by_type.items()}
 
 
 def divide_weights(candidates: Sequence[Candidate]) -> Weights:

@@ -14,12 +14,13 @@ from node.health.selection import SERVICE_TYPES
 from node.imports.errors import ImportRefused
 from node.imports.keys import without_signatures
 from node.responses.imports import ImportReport
-from node.state.apply.quotas import find_excess, limits_of, zone_size
+from node.state.apply.quotas import find_excess, zone_size
 from node.state.apply.signing import find_own_rrset, is_kept
 from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
 from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
+from node.state.quota_limits import limits_of
 from node.state.state import State, ZoneSigning, is_signed_elsewhere
 from node.state.zone_defaults import default_ttl, initial_settings
 from node.util.cancellation import raise_if_cancelled

@@ -23,9 +23,10 @@ from node.api.v1.responses import live_object_response, propose_write, write_res
 from node.health.selection import SERVICE_TYPES
 from node.responses.builders.zones import zone_row
 from node.responses.zones import ZoneDetails, ZoneRow, ZoneWritten
-from node.state.apply.quotas import zone_limits, zone_usage
+from node.state.apply.quotas import zone_usage
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
+from node.state.quota_limits import zone_limits
 from node.state.state import Accepted, State, has_publisher
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.lease import without_record

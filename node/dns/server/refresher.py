@@ -27,7 +27,6 @@ from node.dns.server.transfer_client import (
 from node.dns.tsig import SharedKey
 from node.state.apply import secondary_zones
 from node.state.apply.health_evaluation import format_some
-from node.state.apply.quotas import zone_limits
 from node.state.apply.write_rates import WriteRates, extra_writes
 from node.state.changes.staging import stage_changes
 from node.state.model.command import Command, StageImport
@@ -40,6 +39,7 @@ from node.state.model.secondary_types import (
     SecondaryState,
     UpdateTimers,
 )
+from node.state.quota_limits import zone_limits
 from node.state.state import Refused, State
 from node.util.addresses import host_of
 from node.util.text import one_line

@@ -9,8 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from node.health.hosts import FAMILY_ADDRESSES_MAX
-from node.health.service import HostName, endpoint_key, parse_endpoint
+from node.health.service import ENDPOINTS_MAX, HostName, endpoint_key, parse_endpoint
 from node.migrate.sources import geography, providers
 from node.migrate.sources.source import Loss, SourceService, SourceZoneBuilder, plain_name
 
@@ -201,10 +200,9 @@ class _Translator:
         for pool in tables[1:]:
             if pool["fqdn"] in self._names:
                 raise Inexact(f"it needs the name {pool['fqdn']} for a service, but that has records")
-            addresses = [endpoint["address"] for endpoint in pool["endpoints"]]
-            ipv6_count = sum(":" in address for address in addresses)
-            if max(ipv6_count, len(addresses) - ipv6_count) > FAMILY_ADDRESSES_MAX:
-                raise Inexact(f"one of its record sets has more than {FAMILY_ADDRESSES_MAX} addresses")
+        # The first service has the addresses of each further one in place of its name.
+        if tables[1:] and sum(len(table["endpoints"]) for table in tables) - len(tables[1:]) > ENDPOINTS_MAX:
+            raise Inexact(f"its record sets have more than {ENDPOINTS_MAX} addresses")
         self._zone.services += [SourceService(table, group[0].place) for table in tables]
         if len(tables) > 1:
             self._zone.notes.append(_POOLS)
@@ -395,7 +393,7 @@ class _Translator:
         if not self._has_same_families(alias.name, alias.alias):
             raise Inexact(f"its target {alias.alias} has other types of addresses")
         if not _fits_host_name(targets):
-            raise Inexact(f"its target {alias.alias} has more than {FAMILY_ADDRESSES_MAX} addresses")
+            raise Inexact(f"its target {alias.alias} has more than {ENDPOINTS_MAX} addresses")
 
     def _evaluates_chain(self, alias: RecordSet) -> bool:
         """Return whether an alias with a valid target, and each simple alias behind it, has EvaluateTargetHealth."""
@@ -452,11 +450,8 @@ def _is_static(record_set: RecordSet) -> bool:
 
 def _fits_host_name(record_sets: Sequence[RecordSet]) -> bool:
     """Return whether an ALIAS or an endpoint that points at these record sets gets all their addresses."""
-    return all(
-        sum(len(record_set.values) for record_set in record_sets if record_set.type == type_)
-        <= FAMILY_ADDRESSES_MAX
-        for type_ in _FAMILIES
-    )
+    counts = (len(record_set.values) for record_set in record_sets if record_set.type in _FAMILIES)
+    return sum(counts) <= ENDPOINTS_MAX
 
 
 def read_endpoints(values: Iterable[str]) -> list[str]:

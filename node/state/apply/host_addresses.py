@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from node.health.hosts import NO_ADDRESS, HostState
 from node.health.service import ENDPOINTS_MAX, Endpoint
-from node.state.apply.quotas import zone_limits
 from node.state.draft import Draft
 from node.state.endpoints import (
     count_endpoints,
@@ -19,6 +18,7 @@ from node.state.endpoints import (
     is_checked_by_address,
     split_by_family,
 )
+from node.state.quota_limits import zone_limits
 from node.state.state import EndpointState, ServiceState
 from node.zone.budget import charge
 

@@ -16,9 +16,9 @@ from node.state.endpoints import count_endpoints
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command import BatchCommand
 from node.state.model.command_types import SignZone
-from node.state.model.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota
+from node.state.model.quota_types import DEFAULTS, LIMIT_MAX, Quota
+from node.state.quota_limits import zone_limits
 from node.state.state import Refused, State
-from node.state.terms import QuotaKind
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, plain
 from node.zone.zone import Zone
@@ -90,21 +90,6 @@ QUOTA: Kind[Quota] = Kind(
     write_scope="cluster:admin",
     in_batch=(),
 )
-
-
-def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
-    """Return all limits of a zone or client: its own, else those for all, else the defaults."""
-    limits = dict(DEFAULTS[kind])
-    for key in ((kind, ALL), (kind, name)):
-        quota = state.whole.quotas.get(key)
-        if quota is not None:
-            limits.update(quota.spec.limits)
-    return limits
-
-
-def zone_limits(state: State, zone: Name) -> Mapping[str, int]:
-    """Return all limits of a zone."""
-    return limits_of(state, "zone", plain(zone)) if state.whole.quotas else DEFAULTS["zone"]
 
 
 # --- usage ----------------------------------------------------------------------------------------

@@ -3,9 +3,9 @@
 Each node counts for itself, before it proposes: a write that the log refuses has cost an entry already.
 """
 
-from node.state.apply.quotas import limits_of
 from node.state.model.command import BatchCommand, ChangeZone, Command, PutZone, StageImport
 from node.state.model.secondary_types import FinishRefresh
+from node.state.quota_limits import limits_of
 from node.state.shares import client_of, owner_of
 from node.state.state import State
 from node.util.token_bucket import TokenBucket

@@ -166,13 +166,12 @@ def test_class_of_an_earlier_import_does_not_keep_its_clients(run_commands: RunC
     assert [0, 0] == [result.code for result in run_commands(remedy, "import old --yes")]
 
 
-def test_many_addresses_get_no_alias() -> None:
-    """An ALIAS has at most 16 addresses."""
+def test_many_addresses_get_an_alias() -> None:
     addresses = ", ".join(f"a{number} => 192.0.2.{number}" for number in range(17))
     zone = read(
         f"multifo => {{ r => {{ service_types => t, {addresses} }} }}", "a DYNA multifo!r\nb DYNA multifo!r"
     )
-    assert ["a.a.test", "b.a.test"] == [service.table["fqdn"] for service in zone.services]
+    assert ["a.a.test"] == [service.table["fqdn"] for service in zone.services]
 
 
 def test_file_name_with_nul() -> None:

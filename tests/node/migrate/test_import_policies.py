@@ -461,7 +461,7 @@ def test_apex_alias(run_commands: RunCommands, cluster: FakeCluster, file: str, 
 
 
 SIX = "2001:db8::1"
-MANY = [f"192.0.2.{number}" for number in range(10, 30)]
+MANY = [f"10.0.{number // 200}.{number % 200}" for number in range(257)]
 FAILOVER = [rows("www", ONE, check="one", **PRIMARY), rows("www", TWO, **SECONDARY)]
 
 
@@ -471,10 +471,10 @@ FAILOVER = [rows("www", ONE, check="one", **PRIMARY), rows("www", TWO, **SECONDA
         ([*FAILOVER, rows("www", SIX, type_="AAAA", check="one", **PRIMARY)], "differ in their health checks"),
         ([*FAILOVER, rows("www", SIX, type_="AAAA", **SECONDARY)], "differ in their health checks"),
         ([FAILOVER[0], rows("www", SIX, type_="AAAA", **SECONDARY)], "differ in their health checks"),
-        ([rows("www", *MANY, Weight=1), rows("www", ONE, Weight=1)], "more than 16"),
+        ([rows("www", *MANY, Weight=1), rows("www", ONE, Weight=1)], "more than 256"),
         (
             [alias("www", "a.shop.test", **PRIMARY), *(rows("a", ip, MultiValueAnswer=True) for ip in MANY)],
-            "more than 16",
+            "more than 256",
         ),
         (
             [

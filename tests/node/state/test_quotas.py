@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from node.health.service import Endpoint
 from node.state import snapshot
 from node.state.apply.classes import CLASS
-from node.state.apply.quotas import NAME_BYTES, QUOTA, zone_limits, zone_usage
+from node.state.apply.quotas import NAME_BYTES, QUOTA, zone_usage
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.write_rates import WriteRates
 from node.state.apply.zone_import import ZONE_IMPORTS_MAX
@@ -34,6 +34,7 @@ from node.state.model.command import (
 from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
 from node.state.model.quota_types import ALL, Quota
 from node.state.model.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
+from node.state.quota_limits import zone_limits
 from node.state.shares import owner_of
 from node.state.state import Accepted, Refused, State
 from node.zone.lease import LeaseKey

@@ -1,10 +1,9 @@
 """The DYNA and DYNC records of a zone as plain records, services and ALIAS records."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from dataclasses import replace
 from typing import Any
 
-from node.health.hosts import FAMILY_ADDRESSES_MAX
 from node.health.service import HostName, parse_endpoint
 from node.migrate.sources.gdnsd.maps import CLASS_PREFIX
 from node.migrate.sources.gdnsd.resources import Plugins, Pool, UnknownPlugin, family_of
@@ -96,9 +95,8 @@ def _add_resource(zone: SourceZoneBuilder, records: list[DynamicRecord], pools: 
                 _add_record(zone, record, _healthy_ttl(record, pools), f"{family_of(endpoint)} {data}")
         return
     settings = _service_settings(zone, pools)
-    # An ALIAS would flatten a CNAME, it has only some addresses of many, and it cannot point to a wildcard.
-    counts = Counter(pool.family for pool in pools for _ in pool.weights)
-    allows_alias = "answer" not in settings and max(counts.values()) <= FAMILY_ADDRESSES_MAX
+    # An ALIAS would flatten a CNAME, and it cannot point to a wildcard.
+    allows_alias = "answer" not in settings
     targets = [record for record in records if allows_alias and _can_be_target(record)]
     target = max(targets, key=lambda record: _healthy_ttl(record, pools), default=None)
     for record in records:

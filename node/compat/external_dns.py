@@ -2,6 +2,8 @@
 
 external-dns sends all changes in one request and repeats it until it succeeds. So ``adjust_rrsets`` takes out beforehand what
 would be refused: one wrong Ingress must not block the others. Its "endpoints" are RRsets.
+
+The protocol has no warnings, and external-dns shows only the status of an error. So ``_report`` tells the operator what is left out.
 """
 
 from collections import defaultdict
@@ -30,6 +32,8 @@ from node.state.model.token_scopes import Need, allows
 from node.state.state import Refused, State, is_read_only
 from node.state.zone_defaults import default_ttl
 from node.util.cancellation import until_cancelled
+from node.util.faults import Fault, faults
+from node.util.text import one_line
 from node.zone.name import ROOT, Name, plain
 from node.zone.rrset import (
     AAAA,
@@ -50,7 +54,16 @@ _WRITE = "records:write"
 _WITHOUT_FINAL_DOT = frozenset(map(read_type, ("ALIAS", "CNAME", "MX", "NS", "PTR")))
 _TYPES = _WITHOUT_FINAL_DOT | frozenset(map(read_type, ("A", "AAAA", "TXT", "SRV", "NAPTR")))
 _Change = AddRdatas | PutRRset | RemoveRdatas
+_PROBLEM_S = 600.0
+"""Seconds for which the status shows an ignored record. By default, external-dns asks again every minute."""
+_PROBLEM_CHARACTERS_MAX = 500
 logger = structlog.get_logger()
+
+
+class WebhookProperty(Body, forbid_unknown_fields=False):
+    """An annotation for a provider, such as ``alias`` or ``aws/weight``."""
+
+    name: str = ""
 
 
 class WebhookRRset(Body, forbid_unknown_fields=False):
@@ -61,6 +74,9 @@ class WebhookRRset(Body, forbid_unknown_fields=False):
     ttl: int = msgspec.field(default=0, name="recordTTL")
     targets: Annotated[list[str], msgspec.Meta(max_length=RDATAS_MAX)] | None = None
     labels: dict[str, str] | None = None
+    """They need no storage: external-dns keeps them in its ownership records."""
+    set_identifier: str = msgspec.field(default="", name="setIdentifier")
+    properties: list[WebhookProperty] | None = msgspec.field(default=None, name="providerSpecific")
 
 
 class WebhookChanges(Body, rename="camel"):
@@ -107,8 +123,11 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     def encoded_rows() -> Iterator[bytes]:
         for zone in state.zones.values():
             for rrset in until_cancelled(zone.iter_rrsets()):
-                is_writable = _writable_zone(state, request, rrset.name, rrset.type) is zone
-                if is_writable and own_rrset(state, zone.name, rrset) is not None:
+                if (
+                    closest_zone(state, rrset.name) is zone
+                    and not _why_not_writable(state, request, zone, rrset.name, rrset.type)
+                    and own_rrset(state, zone.name, rrset) is not None
+                ):
                     yield encode(_row(rrset))
 
     rrset_count = sum(zone.rrset_count for zone in state.zones.values())
@@ -118,25 +137,60 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
 @_route("POST", "/adjustendpoints", accepts_zone_scopes=True)
 def adjust_rrsets(context: ApiContext, request: Request) -> Response:
     """Return the desired RRsets as they will be listed. Wrong ones stay as they are, so that a typo deletes nothing."""
-    state, rows, problems = context.state(), [], []
+    state, rows = context.state(), []
+    problems: dict[Name, list[str]] = defaultdict(list)
     given = [] if request.body.strip() == b"null" else read_model(list[WebhookRRset], request)
     for desired in until_cancelled(given):
-        rrset = None
+        rrset, apex = None, ROOT
         try:
-            name, type_ = read_name(desired.name), read_type(desired.type)
-            zone = _writable_zone(state, request, name, type_)
-            if zone is not None:
-                # If reading the desired RRset fails, the present one is returned, so external-dns sees nothing
-                # to change.
-                rrset = find_own_rrset(state, zone, name, type_)
-                rrset = _read_rrset(state, zone, desired)
+            name = read_name(desired.name)
+            zone = closest_zone(state, name)
+            if zone is None:  # the domain filter is empty, so the names of other providers arrive, too
+                continue
+            apex = zone.name
+            type_ = read_type(desired.type)
+            if reason := _why_not_writable(state, request, zone, name, type_):
+                problems[apex].append(f"{plain(name)}: {reason}")
+                continue
+            # If reading the desired RRset fails, the present one is returned, so external-dns sees nothing to change.
+            rrset = find_own_rrset(state, zone, name, type_)
+            _require_no_set_identifier(desired)
+            rrset = _read_rrset(state, zone, desired)
+            if desired.properties:
+                names = ", ".join(annotation.name for annotation in desired.properties)
+                problems[apex].append(
+                    f"{plain(name)}: it is written without the unsupported properties {names}"
+                )
         except Problem as problem:
-            problems.append(f"{desired.name[:255]}: {problem.detail}")
+            problems[apex].append(f"{desired.name[:255]}: {problem.detail}")
         if rrset is not None:
             rows.append(encode(_row(rrset) | {"labels": desired.labels or {}}))
-    if problems:
-        logger.warning("external_dns.ignored", count=len(problems), first=problems[0])
+    for apex, zone_problems in problems.items():
+        _report(apex, zone_problems)
     return _list_response(rows)
+
+
+def _require_no_set_identifier(given: WebhookRRset) -> None:
+    """Raise ``Problem`` for one of several sets of a name, as Route 53 has them for weights and failover.
+
+    Without its identifier, the set of a standby or one with weight 0 would get all visitors.
+    """
+    if given.set_identifier:
+        raise Problem(
+            "invalid",
+            "setIdentifier is not supported; give each set its own name, and make these names the endpoints of a service",
+        )
+
+
+def _report(apex: Name, problems: list[str]) -> None:
+    """Log what was left out of a zone, and show it in the status. ``apex`` is the root for invalid names."""
+    first = one_line(problems[0], _PROBLEM_CHARACTERS_MAX)
+    logger.warning("external_dns.ignored", count=len(problems), first=first)
+    if apex != ROOT:
+        more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
+        text = f"ignored a part of a request from external-dns: {first}{more}"
+        # A note, because a mistake in one client's Ingress must not make the cluster degraded.
+        faults.begin(Fault("external_dns_ignored", "note", text, plain(apex)), plain(apex), for_s=_PROBLEM_S)
 
 
 @_route("POST", "/records", accepts_zone_scopes=True)
@@ -149,6 +203,9 @@ def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
         for webhook_rrset in until_cancelled(given or ()):
             zone = closest_zone(state, read_name(webhook_rrset.name))
             if zone is not None and not is_read_only(state, zone):
+                _require_no_set_identifier(
+                    webhook_rrset
+                )  # only a client that skips ``adjust_rrsets`` sends one
                 changes[zone.name].append(change(_read_rrset(state, zone, webhook_rrset)))
     steps = tuple(
         ChangeZone(zone, _without_alias_conflicts(state.zones[zone], zone_changes))
@@ -177,7 +234,7 @@ def _without_alias_conflicts(zone: Zone, changes: list[_Change]) -> tuple[_Chang
         else:
             allowed.append(change)
     if problems:
-        logger.warning("external_dns.ignored", count=len(problems), first=problems[0])
+        _report(zone.name, problems)
     return tuple(allowed)
 
 
@@ -187,13 +244,17 @@ def _refuse(refused: Refused, _state: State) -> Problem:
     return Problem("not_ready", refused.detail, refused.hint)
 
 
-def _writable_zone(state: State, request: Request, name: Name, type_: int) -> Zone | None:
-    """Return the zone of an RRset if the client may change it. Addresses of services follow their health checks."""
-    zone = closest_zone(state, name)
-    is_managed = name in state.services and type_ in (A, AAAA, CNAME, ALIAS)
-    if zone is None or type_ not in _TYPES or is_managed or is_read_only(state, zone):
-        return None
-    return zone if allows(request.identity.scopes, Need(_WRITE, zone.name, name, type_)) else None
+def _why_not_writable(state: State, request: Request, zone: Zone, name: Name, type_: int) -> str | None:
+    """Return why the client may not change an RRset of this zone, or None if it may."""
+    if type_ not in _TYPES:
+        return "the webhook does not support its record type"
+    if name in state.services and type_ in (A, AAAA, CNAME, ALIAS):
+        return "it is a service, whose addresses follow their health checks"
+    if is_read_only(state, zone):
+        return "its zone is read-only"
+    if not allows(request.identity.scopes, Need(_WRITE, zone.name, name, type_)):
+        return "the token may not change it"
+    return None
 
 
 def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:

@@ -9,6 +9,7 @@ from node.monitoring.context import Token
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.command import PutZone
 from node.state.model.secondary_types import SecondaryZone
+from node.util.faults import faults
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.state import conftest as states
@@ -73,6 +74,44 @@ def test_wrong_records_neither_block_nor_delete_others(api: Api) -> None:
     )
 
 
+def notes() -> list[str]:
+    return [fault.text for fault in faults.present() if fault.code == "external_dns_ignored"]
+
+
+def test_set_identifier_is_refused_and_blocks_no_others(api: Api) -> None:
+    """Without its identifier, the standby would replace the primary."""
+    present = adjust(api, rrset("app.example.org", "A", "192.0.2.1"))
+    assert 204 == change(api, create=present)
+    other = adjust(api, rrset("other.example.org", "A", "192.0.2.3"))
+    assert [] == notes()
+    standby = rrset("app.example.org", "A", "192.0.2.2") | {"setIdentifier": "standby"}
+    new = rrset("new.example.org", "A", "192.0.2.2") | {"setIdentifier": "blue"}
+    assert [*present, *other] == adjust(api, standby, new, *other)
+    (note,) = notes()
+    assert "app.example.org: setIdentifier is not supported" in note
+    assert note.endswith("endpoints of a service (and 1 more)")
+    assert 422 == change(api, create=[new])
+
+
+@pytest.mark.parametrize(
+    ("desired", "is_kept", "reason"),
+    [
+        (
+            rrset("app.example.org", "A", "192.0.2.1") | {"providerSpecific": [{"name": "webhook/weight"}]},
+            True,
+            "without the unsupported properties webhook/weight",
+        ),
+        (rrset("www.example.org", "A", "192.0.2.1"), False, "it is a service"),
+        (rrset("app.example.org", "CAA", '0 issue "ca.example"'), False, "its record type"),
+    ],
+)
+def test_status_shows_what_is_left_out(api: Api, desired: dict[str, Any], is_kept: bool, reason: str) -> None:
+    assert int(is_kept) == len(adjust(api, desired, rrset("other-provider.test", "A", "192.0.2.1")))
+    (note,) = notes()
+    assert reason in note
+    assert "more)" not in note
+
+
 def test_changes_apply_together(api: Api) -> None:
     old, new = (rrset("app.example.org", "A", each) for each in ("192.0.2.1", "192.0.2.2"))
     alias = rrset("app.example.org", "CNAME", "lb.example.net")
@@ -92,6 +131,7 @@ def test_token_limits_what_it_sees_and_changes(cluster: FakeCluster) -> None:
     other = rrset("app.example.org", "A", "192.0.2.1")
     assert 401 == api.get(RECORDS).status_code
     assert [] == api.get(RECORDS, auth=auth).json() == adjust(api, other, auth=auth)
+    assert "the token may not change it" in notes()[0]
     assert 403 == api.call("POST", RECORDS, json={"create": [other]}, auth=auth).status_code
     assert 1 == len(adjust(api, rrset("own.example.org", "A", "192.0.2.1"), auth=auth))
 

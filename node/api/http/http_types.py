@@ -109,7 +109,7 @@ class Operation:
     """What a client must be allowed to do; None for everybody."""
     body: type[Model] | None = None
     returns: Any = Written
-    """Type of the JSON answer; ``list[T]`` is a page of a list."""
+    """Type of the JSON answer; ``list[T]`` is a page of a list, and ``dict`` an object without fixed keys."""
     query: tuple[Parameter, ...] = ()
     """The query parameters besides those that all reads, lists or writes have."""
     render_problem: Callable[[Problem, State], Response] = render_problem

@@ -140,6 +140,8 @@ def _spec_schemas(spec: type[Spec]) -> dict[str, Schema]:
 
 def _types(returns: Any) -> tuple[Any, ...]:
     """Return the types that a route answers with."""
+    if returns is dict:
+        return ()
     return get_args(returns) if get_origin(returns) in (list, UnionType) else (returns,)
 
 
@@ -233,6 +235,8 @@ def _success(route: Route) -> Schema:
 
 
 def _response_schema(returns: Any) -> Schema:
+    if returns is dict:
+        return {"type": "object", "additionalProperties": True}
     references = [{"$ref": _REFERENCE.format(name=each.__name__)} for each in _types(returns)]
     if get_origin(returns) is not list:
         return references[0] if len(references) == 1 else {"anyOf": references}

@@ -199,6 +199,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("DELETE", "/v1/services/{fqdn}/maintenance", {}),
     ("POST", "/v1/services/{fqdn}/refresh", {}),
     ("POST", "/v1/services/{fqdn}/test", {}),
+    ("POST", "/v1/services/{fqdn}/compare", {"json": {"healthcheck": "none", "endpoints": ["192.0.2.10"]}}),
     ("POST", "/v1/push/{name}/pause", {}),
     ("POST", "/v1/push/{name}/resume", {}),
     ("PUT", "/v1/zones/{zone}/file?dry_run=true", {"content": "b 60 IN A 192.0.2.1\n"}),

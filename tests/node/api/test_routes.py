@@ -228,6 +228,7 @@ ALONE = {
     ("put", "/v1/zones/{zone}/file"),
     ("put", "/v1/zone-files"),
     ("post", "/v1/services/{fqdn}/endpoints/{address}/heartbeat"),
+    ("post", "/v1/services/{fqdn}/compare"),
     ("post", "/v1/services/{fqdn}/refresh"),
     ("post", "/v1/services/{fqdn}/test"),
 }

@@ -8,7 +8,6 @@ import argparse
 import asyncio
 import contextlib
 import os
-import subprocess
 import sys
 import tempfile
 import time
@@ -19,6 +18,7 @@ from statistics import median
 
 from scripts.bench.raft import number_text
 from scripts.bench.support import dns_load
+from scripts.bench.support.commits import build_tree, export_commit
 from scripts.bench.support.process_usage import memory_mb, processor_s
 from scripts.bench.support.raft_quorumdns import ROOT, OursHttp
 
@@ -131,23 +131,6 @@ class Comparison:
                 print(f"| {title} | {' | '.join(cells)} |")
 
 
-def _export_commit(commit: str, tree: Path) -> None:
-    """Write the files of a commit into a new folder."""
-    archive = subprocess.run(
-        ["git", "archive", "--end-of-options", commit], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        raise SystemExit(f"cannot read the commit {commit}: {archive.stderr.decode().strip()}")
-    tree.mkdir()
-    subprocess.run(["tar", "-x"], cwd=tree, input=archive.stdout, check=True)
-
-
-def _build_tree(tree: Path) -> None:
-    """Build the compiled reader and the bytecode. A node that compiles its modules starts later and keeps more memory."""
-    subprocess.run([sys.executable, "scripts/build_native.py"], cwd=tree, check=True, stdout=sys.stderr)
-    subprocess.run([sys.executable, "-m", "compileall", "-q", "node", "raft"], cwd=tree, check=True)
-
-
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("commit", metavar="COMMIT", help="a commit, branch or tag of this repository")
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=ROWS, help="default: all")
@@ -161,9 +144,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory(prefix="bench-against-", dir=arguments.folder) as folder:
         other_tree = Path(folder).resolve() / "tree"
-        _export_commit(arguments.commit, other_tree)
+        export_commit(arguments.commit, other_tree)
         for tree in (ROOT, other_tree):
-            _build_tree(tree)
+            build_tree(tree)
         comparison = Comparison(other_tree, arguments.rounds, arguments.seconds)
         try:
             for row in arguments.rows:

@@ -3,6 +3,7 @@
 Each probes the same endpoints at its fastest sane settings: once a second where it can, one failure is enough.
 """
 
+import contextlib
 import os
 import secrets
 import shutil
@@ -13,6 +14,8 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
+
+import requests
 
 ROOT = Path(__file__).resolve().parents[3]
 NAME = "www.failover.test"
@@ -100,6 +103,20 @@ ns1 A 192.0.2.53
 www LUA A "ifurlup('http://www.failover.test:{port}/', {{ {{ {endpoints} }} }}, {{ timeout=1, selector='all' }})"
 """
 
+UNBOUND = """server:
+    interface: 127.0.0.1@{dns}
+    directory: "{folder}"
+    pidfile: ""
+    chroot: ""
+    username: ""
+    use-syslog: no
+    do-not-query-localhost: no
+    module-config: "iterator"
+    local-zone: "test." nodefault
+stub-zone:
+    name: "failover.test"
+"""
+
 
 class Endpoint:
     """A web server in a process of its own, which can be killed or hung."""
@@ -138,13 +155,15 @@ class System:
     folder: Path
     api: str = ""
     """URL of the API of our first node."""
+    tree: Path = ROOT
+    """The source tree that our nodes run from."""
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def start(self) -> None:
         """Start the system's processes."""
         for number, words in enumerate(self.words):
             log = (self.folder / f"log{number}").open("wb")
-            environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+            environment = {**os.environ, "PYTHONPATH": str(self.tree)}
             process = subprocess.Popen(words, stdout=log, stderr=log, cwd=self.folder, env=environment)
             self.processes.append(process)
 
@@ -184,6 +203,14 @@ def ours(
     )
 
 
+def is_serving(cluster: System) -> bool:
+    """Return whether all of our nodes have the zone."""
+    urls = [cluster.api.replace("127.0.0.1", address) for address, _ in cluster.servers]
+    with contextlib.suppress(requests.RequestException):
+        return all(requests.get(f"{url}/v1/zones/failover.test", timeout=10).ok for url in urls)
+    return False
+
+
 def gdnsd(folder: Path, addresses: list[str], port: int) -> System:
     """Return one gdnsd; it probes every two seconds at most."""
     dns = free_port()
@@ -205,6 +232,16 @@ def pdns(folder: Path, addresses: list[str], port: int) -> System:
     (folder / "zone").write_text(PDNS_ZONE.format(port=port, endpoints=endpoints))
     words = [[_path("pdns_server"), f"--config-dir={folder}"]]
     return System("PowerDNS Lua", [("127.0.0.1", dns)], words, folder)
+
+
+def unbound(folder: Path, servers: list[tuple[str, int]]) -> System:
+    """Return an Unbound with default settings of its cache, which asks these servers for the zone."""
+    dns = free_port()
+    folder.mkdir(parents=True)
+    stubs = "".join(f"    stub-addr: {address}@{port}\n" for address, port in servers)
+    (folder / "unbound.conf").write_text(UNBOUND.format(folder=folder, dns=dns) + stubs)
+    words = [[_path("unbound"), "-d", "-c", str(folder / "unbound.conf")]]
+    return System("Unbound", [("127.0.0.1", dns)], words, folder)
 
 
 SYSTEMS: dict[str, tuple[str, Callable[[Path, list[str], int], System]]] = {

@@ -1,0 +1,322 @@
+"""Visitors: failed curl requests through two Unbound caches, while servers crash or operators change them.
+
+Three nodes check the servers with the default settings. The rows run side by side, each with its own names and servers.
+curl cannot be given a resolver without root, so a visitor asks its cache and passes all addresses on, in their order.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import os
+import shutil
+import socket
+import sys
+import tempfile
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import dns.asyncquery
+import dns.exception
+import dns.message
+import dns.rdatatype
+import requests
+
+from node.health.service import HealthSettings
+from node.util.fields import to_data
+from scripts.bench.support import failover_systems as systems
+from scripts.bench.support.commits import build_tree, export_commit
+
+ZONE = "failover.test"
+SHORT_TTL_S = 5
+"""The default TTL of a service."""
+VISIT_PERIOD_S = 1 / 3
+_WARM_UP_S = 2
+"""Seconds of visits before a row's event, so that the caches have nearly all of their TTL left."""
+_AFTERMATH_S = 5
+"""Seconds of visits after both the event and the TTL have ended."""
+_REFUSED = 7
+"""The exit code of ``qdns`` for a conflict."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    numbers = range(len(SCENARIOS))
+    parser.add_argument("--rows", nargs="+", type=int, choices=numbers, default=numbers, help="default: all")
+    parser.add_argument(
+        "--ttl", type=int, default=30, help="the long TTL of rows 1 to 3, in seconds (default %(default)s)"
+    )
+    parser.add_argument("--commit", help="run the nodes and qdns of this commit, not of the working tree")
+
+
+class WebServer:
+    """Responds to each request with ``status``."""
+
+    def __init__(self, address: str, port: int) -> None:
+        self.address = address
+        self.status = 200
+        self._listener = socket.create_server((address, port))
+        self._server: asyncio.Server | None = None
+
+    async def start(self) -> None:
+        self._server = await asyncio.start_server(self._respond, sock=self._listener)
+
+    def stop(self) -> None:
+        """Refuse new connections."""
+        if self._server is not None:
+            self._server.close()
+
+    async def _respond(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 %d \r\nContent-Length: 0\r\nConnection: close\r\n\r\n" % self.status)
+
+
+@dataclass
+class Row:
+    """The service, the three web servers and the results of one row."""
+
+    number: int
+    cluster: systems.System
+    port: int
+    long_ttl_s: int
+    can_wait_for_caches: bool
+    """Whether this version of ``qdns`` has ``--wait expired``."""
+    visits: list[tuple[float, bool]] = field(default_factory=list)
+    """The start of each request on ``time.monotonic``, and whether it succeeded."""
+    event_s: float = 0.0
+    remark: str = ""
+
+    def __post_init__(self) -> None:
+        self.service = self.visited_name = f"row{self.number}.{ZONE}"
+        self.servers = [WebServer(f"127.45.{self.number}.{host}", self.port) for host in (1, 2, 3)]
+        self.addresses = [server.address for server in self.servers]
+
+    async def call(self, method: str, path: str, body: object = None) -> Any:
+        """Send a request to the API, and return its JSON."""
+        url = self.cluster.api + path
+        response = await asyncio.to_thread(requests.request, method, url, json=body, timeout=30)
+        if not response.ok:
+            raise RuntimeError(f"row {self.number}: {method} {path}: {response.text}")
+        return response.json()
+
+    async def put_record(self, name: str, type_: str, rdatas: list[str], ttl_s: int) -> None:
+        await self.call("PUT", f"/v1/zones/{ZONE}/rrsets/{name}/{type_}", {"rdatas": rdatas, "ttl": ttl_s})
+
+    async def put_service(self, endpoints: list[str], ttl_s: int = SHORT_TTL_S, **keys: str) -> None:
+        """Create the service, and wait until each endpoint has a verdict."""
+        path = f"/v1/services/{self.service}"
+        body = {"healthcheck": f"http://{{}}:{self.port}/", "endpoints": endpoints, "ttl": ttl_s, **keys}
+        await self.call("PUT", path, to_data(HealthSettings()) | body)
+        async with asyncio.timeout(60):
+            while True:
+                shown = await self.call("GET", path)
+                if all(endpoint["verdict"] != "undecided" for endpoint in shown["endpoints"]):
+                    return
+                await asyncio.sleep(0.3)
+
+    async def qdns(self, *words: str, may_be_refused: bool = False) -> bool:
+        """Run a command, and return whether it was accepted."""
+        code, output = await _run_qdns(self.cluster, *words)
+        if code and not (may_be_refused and code == _REFUSED):
+            raise RuntimeError(f"row {self.number}: qdns {' '.join(words)} exited with {code}: {output}")
+        return code == 0
+
+    async def drain_and_stop(self, printed_wait_s: int = 0) -> None:
+        """Switch the first server off as a careful operator does. An older version only prints a time to wait."""
+        wait = "expired" if self.can_wait_for_caches else "all"
+        await self.qdns("endpoint", "drain", f"{self.service}/{self.addresses[0]}", "--wait", wait)
+        if not self.can_wait_for_caches:
+            await asyncio.sleep(printed_wait_s)
+        self.servers[0].stop()
+        self.remark = f"stopped after {time.monotonic() - self.event_s:.0f} s"
+
+
+async def _run_qdns(cluster: systems.System, *words: str) -> tuple[int, str]:
+    """Return the exit code and the output of a command."""
+    environment = {**os.environ, "PYTHONPATH": str(cluster.tree), "QDNS_API": cluster.api}
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "node", *words),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        cwd=cluster.tree,
+        env=environment,
+    )
+    output = await process.communicate()
+    return await process.wait(), output[0].decode()
+
+
+async def _prepare_standby(row: Row) -> None:
+    await row.put_service(row.addresses[:2], mode="active-standby")
+
+
+async def _prepare_long_ttl(row: Row) -> None:
+    await row.put_service(row.addresses[:2], row.long_ttl_s, mode="active-standby")
+
+
+async def _prepare_alias(row: Row) -> None:
+    await _prepare_standby(row)
+    row.visited_name = f"alias.{row.service}"
+    await row.put_record(row.visited_name, "ALIAS", [row.service], row.long_ttl_s)
+
+
+async def _prepare_one_down(row: Row) -> None:
+    row.servers[1].status = 503
+    await row.put_service(row.addresses[:2])
+
+
+async def _prepare_single(row: Row) -> None:
+    await row.put_service(row.addresses[:1])
+
+
+async def _prepare_host_name(row: Row) -> None:
+    await row.put_record(f"pool.{row.service}", "A", row.addresses[:2], SHORT_TTL_S)
+    await row.put_service([f"pool.{row.service}"])
+
+
+async def _crash(row: Row) -> None:
+    row.servers[0].stop()
+
+
+async def _drain_behind_alias(row: Row) -> None:
+    await row.drain_and_stop(SHORT_TTL_S)
+
+
+async def _lower_ttl_and_drain(row: Row) -> None:
+    await row.qdns("service", "set", row.service, "--ttl", str(SHORT_TTL_S))
+    await row.drain_and_stop(SHORT_TTL_S)
+
+
+async def _drain_last_healthy(row: Row) -> None:
+    is_accepted = await row.qdns("endpoint", "drain", f"{row.service}/{row.addresses[0]}", may_be_refused=True)
+    row.remark = "accepted" if is_accepted else "refused"
+
+
+async def _add_unready_servers(row: Row) -> None:
+    for server in row.servers[1:]:
+        server.status = 503
+        await row.qdns("endpoint", "create", f"{row.service}/{server.address}")
+
+
+async def _fail_one_address(row: Row) -> None:
+    row.servers[0].status = 503
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """What a row sets up, and what then happens to it."""
+
+    title: str
+    prepare: Callable[[Row], Awaitable[None]]
+    event: Callable[[Row], Awaitable[None]]
+
+
+SCENARIOS = (
+    Scenario("the active server crashes", _prepare_standby, _crash),
+    Scenario("a server with the long TTL is drained and stopped", _prepare_long_ttl, Row.drain_and_stop),
+    Scenario("the same behind an ALIAS with the long TTL", _prepare_alias, _drain_behind_alias),
+    Scenario("the same just after the TTL was lowered to 5 s", _prepare_long_ttl, _lower_ttl_and_drain),
+    Scenario("the healthy one of two endpoints is drained", _prepare_one_down, _drain_last_healthy),
+    Scenario("two servers that still answer 503 are added", _prepare_single, _add_unready_servers),
+    Scenario("one of two addresses of a host name answers 503", _prepare_host_name, _fail_one_address),
+)
+
+
+async def _resolve(name: str, cache: tuple[str, int]) -> list[str]:
+    """Return the IPv4 addresses of a name in the order of the answer; none after an error."""
+    try:
+        response = await dns.asyncquery.udp(dns.message.make_query(name, "A"), cache[0], 5, cache[1])
+    except (OSError, dns.exception.DNSException):
+        return []
+    return [rdata.to_text() for rrset in response.answer if rrset.rdtype == dns.rdatatype.A for rdata in rrset]
+
+
+async def _visit(row: Row, cache: tuple[str, int]) -> bool:
+    """Return whether one request succeeds. curl tries the next address if one refuses, but not after a 503."""
+    addresses = await _resolve(row.visited_name, cache)
+    if not addresses:
+        return False
+    host = f"{row.visited_name}:{row.port}"
+    options = ("--disable", "--silent", "--fail", "--noproxy", "*", "--max-time", "5")
+    curl = await asyncio.create_subprocess_exec(
+        "curl", *options, "--resolve", f"{host}:{','.join(addresses)}", f"http://{host}/"
+    )
+    return await curl.wait() == 0
+
+
+async def _keep_visiting(row: Row, cache: tuple[str, int], ended: asyncio.Event) -> None:
+    while not ended.is_set():
+        started_s = time.monotonic()
+        row.visits.append((started_s, await _visit(row, cache)))
+        await asyncio.sleep(started_s + VISIT_PERIOD_S - time.monotonic())
+
+
+async def _play(row: Row, caches: list[tuple[str, int]]) -> None:
+    """Let the row's event happen while there is a visitor behind each cache."""
+    ended = asyncio.Event()
+    async with asyncio.TaskGroup() as visitors:
+        for cache in caches:
+            visitors.create_task(_keep_visiting(row, cache, ended))
+        await asyncio.sleep(_WARM_UP_S)
+        row.event_s = time.monotonic()
+        await asyncio.gather(SCENARIOS[row.number].event(row), asyncio.sleep(max(row.long_ttl_s, SHORT_TTL_S)))
+        await asyncio.sleep(_AFTERMATH_S)
+        ended.set()
+
+
+async def _measure(
+    cluster: systems.System, caches: list[tuple[str, int]], arguments: argparse.Namespace
+) -> list[Row]:
+    code, _ = await _run_qdns(cluster, "wait", "--help")
+    port = systems.free_port()
+    rows = [Row(number, cluster, port, arguments.ttl, code == 0) for number in sorted(set(arguments.rows))]
+    servers = [server for row in rows for server in row.servers]
+    try:
+        await asyncio.gather(*(server.start() for server in servers))
+        await asyncio.gather(*(SCENARIOS[row.number].prepare(row) for row in rows))
+        await asyncio.gather(*(_play(row, caches) for row in rows))
+    finally:
+        for server in servers:
+            server.stop()
+    return rows
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Measure and print."""
+    for program in ("curl", "unbound"):
+        if not shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin"):
+            raise SystemExit(f"this benchmark needs {program}; install it")
+    with tempfile.TemporaryDirectory(prefix="bench-visitors-") as home, contextlib.ExitStack() as stack:
+        cluster = systems.ours(Path(home) / "ours", [], 80)
+        if arguments.commit:
+            cluster.tree = Path(home) / "tree"
+            export_commit(arguments.commit, cluster.tree)
+            build_tree(cluster.tree)
+        caches = [systems.unbound(Path(home) / f"unbound{number}", cluster.servers) for number in (1, 2)]
+        for system in (cluster, *caches):
+            stack.callback(system.stop)
+            system.start()
+        systems.wait_until(lambda: systems.is_serving(cluster), "the cluster")
+        rows = asyncio.run(_measure(cluster, [cache.servers[0] for cache in caches], arguments))
+    show(rows)
+    print(f"\nload of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
+    return 0
+
+
+def show(rows: list[Row]) -> None:
+    """Print the table. Times count from the start of each row's event."""
+    print("| | what happens | failed requests | last failure | watched for | remark |")
+    print("|---|---|---|---|---|---|")
+    for row in rows:
+        failures_s = [started_s - row.event_s for started_s, succeeded in row.visits if not succeeded]
+        cells = (
+            str(row.number),
+            SCENARIOS[row.number].title,
+            f"{len(failures_s)} of {len(row.visits)}",
+            f"{max(failures_s):.1f} s" if failures_s else "-",
+            f"{max(row.visits)[0] - row.event_s:.0f} s",
+            row.remark,
+        )
+        print(f"| {' | '.join(cells)} |")

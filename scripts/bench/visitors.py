@@ -34,7 +34,10 @@ SHORT_TTL_S = 5
 """The default TTL of a service."""
 VISIT_PERIOD_S = 1 / 3
 _WARM_UP_S = 2
-"""Seconds of visits before a row's event, so that the caches have nearly all of their TTL left."""
+"""Seconds from the start of one visitor to that of the next, and then to the row's event.
+
+So the caches expire at different times. With TTL 5, the first asks again just after a crash, and gets the dead address once more.
+"""
 _AFTERMATH_S = 5
 """Seconds of visits after both the event and the TTL have ended."""
 _REFUSED = 7
@@ -259,7 +262,7 @@ async def _play(row: Row, caches: list[tuple[str, int]]) -> None:
     async with asyncio.TaskGroup() as visitors:
         for cache in caches:
             visitors.create_task(_keep_visiting(row, cache, ended))
-        await asyncio.sleep(_WARM_UP_S)
+            await asyncio.sleep(_WARM_UP_S)
         row.event_s = time.monotonic()
         await asyncio.gather(SCENARIOS[row.number].event(row), asyncio.sleep(max(row.long_ttl_s, SHORT_TTL_S)))
         await asyncio.sleep(_AFTERMATH_S)

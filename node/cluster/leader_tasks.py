@@ -10,9 +10,11 @@ from dataclasses import dataclass
 import structlog
 
 from node.cluster.cluster import Cluster
+from node.state.apply.former_record_expiry import EXPIRED_ZONES_MAX
 from node.state.apply.overrides import due_publishers
 from node.state.apply.tokens import has_future_tokens
-from node.state.model.command import ClearVotes, ExpireImports, Seed, SetFormat
+from node.state.former_records import needs_expiry
+from node.state.model.command import ClearVotes, ExpireFormerRecords, ExpireImports, Seed, SetFormat
 from node.state.model.command_types import ApplySchedule
 from node.state.node_tags import DEFAULT_TAGS, NodeTags, decode
 from node.state.state import Accepted, Refused, State, iter_publishers
@@ -26,6 +28,7 @@ VOTE_LEASE_S_MIN = 7.0
 """Minimum seconds for which a silent node keeps its votes. Nodes replace a connection that was silent for 4 s."""
 _SCHEDULE_S_MAX = 2.0
 """Seconds after which the schedule lets the leader's other tasks have a turn."""
+_FORMER_RECORDS_PERIOD_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +66,7 @@ class LeaderTasks:
         self._refused_at: int | None = None
         self._leading_since_s: float | None = None
         self._imports: dict[str, tuple[int, float]] = {}
+        self._next_expiry_s = 0.0
 
     async def run(self) -> None:
         while True:
@@ -85,6 +89,7 @@ class LeaderTasks:
         await self._seed_when_ready(status, leading_s)
         await self._drop_idle_imports(status.node)
         await self._keep_schedule(status.node)
+        await self._expire_former_records(status.node)
         if leading_s < self._settings.vote_lease_s:
             return  # a new leader does not know yet who is silent
         for name in silent_voters(self._cluster.state, status, self._settings.vote_lease_s):
@@ -112,6 +117,19 @@ class LeaderTasks:
         if state.evaluate_from is not None or state.stale_publishers:
             return True
         return is_agreed and (bool(due_publishers(state, now_ms)) or has_future_tokens(state, now_ms))
+
+    async def _expire_former_records(self, node: str) -> None:
+        """Only the agreed time counts: a clock that is ahead would drop what resolvers still have."""
+        clock = self._cluster.status().clock
+        if not clock.is_agreed or self._monotonic_s() < self._next_expiry_s:
+            return
+        now_ms, table = clock.now_ms(), self._cluster.state.former_records
+        zones = sorted(zone for zone, former in table.items() if needs_expiry(former, now_ms))
+        if len(zones) <= EXPIRED_ZONES_MAX:
+            self._next_expiry_s = self._monotonic_s() + _FORMER_RECORDS_PERIOD_S
+        if zones:
+            command = ExpireFormerRecords(now_ms, tuple(zones[:EXPIRED_ZONES_MAX]))
+            await self._cluster.propose(command, actor=node, reason="scheduled")
 
     async def _drop_idle_imports(self, node: str) -> None:
         now_s, imports = self._monotonic_s(), self._cluster.state.imports

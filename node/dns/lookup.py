@@ -25,7 +25,7 @@ from node.zone.budget import charge
 from node.zone.name import NAME_BYTES_MAX, ROOT, Name, iter_ancestors, parent
 from node.zone.name_tree import NameNode
 from node.zone.rrset import ANY, CNAME, DNAME, DS, NS, NSEC, RRSIG, SOA, RRset
-from node.zone.zone import Zone
+from node.zone.zone import Zone, negative_ttl
 
 STEPS_MAX = 16
 """Maximum number of CNAMEs and DNAMEs that are followed for one question."""
@@ -275,8 +275,7 @@ class _Walk:
         """Add the SOA and the proof for NXDOMAIN or NODATA; the SOA has the negative TTL (RFC 2308 section 3)."""
         self.kind = kind
         self.source = zone.name
-        # The last field of an SOA is its MINIMUM.
-        ttl = min(soa.ttl, int.from_bytes(soa.rdatas[0][-4:], "big"))
+        ttl = negative_ttl(soa)
         apex = zone.node(zone.name)
         assert apex is not None
         self.authorities += self._signed(apex, msgspec.structs.replace(soa, ttl=ttl), zone.name)

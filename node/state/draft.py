@@ -15,6 +15,7 @@ import msgspec
 
 from node.state.auto_hints import FOLLOWERS_MAX, crowded_target, with_hints
 from node.state.changes.older_events import with_older_event
+from node.state.former_records import with_former_records
 from node.state.model.class_types import ClassRRset
 from node.state.model.command import BatchCommand, ChangeZone, CommitImport, Entry, Step
 from node.state.state import (
@@ -597,7 +598,16 @@ class Draft:
             imports=self.state.imports is not self.base.imports,
             digests=tuple(self._digests),
         )
-        self.update(index=self.index, **self._event_fields())
+        former_records = with_former_records(
+            self.base,
+            self.state,
+            self.changed_zones,
+            self.touched_keys("class_rrsets"),
+            self.changed_publishers,
+            self.index,
+            self.entry.at_ms,
+        )
+        self.update(index=self.index, former_records=former_records, **self._event_fields())
         return Applied(self.state, result, changed)
 
     def accepted(self, serial: int | None = None) -> Accepted:

@@ -34,6 +34,7 @@ class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     byte_count: int = 0
     aliases: list[RRset] = []
     hint_followers: dict[Name, Followers] = {}
+    ttl_counts: dict[int, int] = {}
 
 
 def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
@@ -58,6 +59,9 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     followers = iter(zone.hint_followers.items())
     while by_target := dict(islice(followers, names_max)):
         yield ZonePart(hint_followers=by_target)
+    ttl_counts = iter(zone.ttl_counts.items())
+    while by_ttl := dict(islice(ttl_counts, names_max)):
+        yield ZonePart(ttl_counts=by_ttl)
     yield ZonePart(rrset_count=zone.rrset_count, record_count=zone.record_count, byte_count=zone.byte_count)
 
 
@@ -85,6 +89,7 @@ class ZoneBuilder:
         self._nsec3 = NO_NSEC3
         self._aliases: dict[Name, RRset] = {}
         self._followers: Map[Name, Followers] = Map()
+        self._ttl_counts: dict[int, int] = {}
 
     def add_part(self, part: ZonePart) -> None:
         """Add the next part. Raises ``LookupError`` if it does not fit."""
@@ -100,6 +105,7 @@ class ZoneBuilder:
         self._bytes += part.byte_count
         self._aliases.update((alias.name, alias) for alias in part.aliases)
         self._followers = self._followers.update(part.hint_followers)
+        self._ttl_counts.update(part.ttl_counts)
         self._nsec3 = self._nsec3.with_changes({node.name: node for node in part.nsec3_nodes})
         # A name with both kinds of records is in the second tree.
         self._nsec_owners += [(self._nsec3.get(name) or self._nodes[name]).name for name in part.nsec_owners]
@@ -129,4 +135,5 @@ class ZoneBuilder:
             nsec3_owners=self._nsec3,
             aliases=Map(self._aliases),
             hint_followers=self._followers,
+            ttl_counts=Map(self._ttl_counts),
         )

@@ -176,6 +176,13 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
     """The enabled ALIAS records by name. They are in ``nodes``, too."""
     hint_followers: "Map[Name, Followers]" = Map()
     """The RRsets with automatic hints, by the name whose addresses they follow."""
+    ttl_counts: "Map[int, int]" = Map()
+    """The number of RRsets with each TTL."""
+
+    @property
+    def longest_ttl(self) -> int:
+        """The longest TTL of an RRset in seconds."""
+        return max(self.ttl_counts, default=0)
 
     @property
     def is_signed(self) -> bool:
@@ -331,7 +338,22 @@ def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
         byte_count=zone.byte_count + bytes_added - bytes_removed,
         aliases=_change_aliases(zone.aliases, nodes, removed + added),
         hint_followers=_change_followers(zone.hint_followers, removed, added),
+        ttl_counts=_change_ttl_counts(zone.ttl_counts, removed, added),
     )
+
+
+def _change_ttl_counts(counts: "Map[int, int]", removed: list[RRset], added: list[RRset]) -> "Map[int, int]":
+    """Return ``Zone.ttl_counts`` after a change."""
+    differences: dict[int, int] = {}
+    for rrset in added:
+        differences[rrset.ttl] = differences.get(rrset.ttl, 0) + 1
+    for rrset in removed:
+        differences[rrset.ttl] = differences.get(rrset.ttl, 0) - 1
+    for ttl, difference in differences.items():
+        if difference:
+            count = counts.get(ttl, 0) + difference
+            counts = counts.set(ttl, count) if count else counts.delete(ttl)
+    return counts
 
 
 def _change_followers(
@@ -403,6 +425,11 @@ def digest_with(digest: int, rrsets: Iterable[RRset]) -> int:
 def serial_of(soa: RRset) -> int:
     """Return the serial in an SOA."""
     return int.from_bytes(soa.rdatas[0][-20:-16], "big")
+
+
+def negative_ttl(soa: RRset) -> int:
+    """Return the seconds for which resolvers keep a negative response (RFC 2308 section 5)."""
+    return min(soa.ttl, int.from_bytes(soa.rdatas[0][-4:], "big"))
 
 
 def soa_with_serial(soa: RRset, serial: int) -> RRset:

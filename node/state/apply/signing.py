@@ -36,6 +36,7 @@ from node.state.apply.leases import UNLEASABLE_TYPES, describe_lease
 from node.state.apply.signing_time import advanced, set_back
 from node.state.apply.zones import zone_not_found
 from node.state.draft import DELEGATED, KEY_TTL, Draft
+from node.state.former_records import longest_cached_s
 from node.state.model.command_base import applies
 from node.state.model.command_types import KeepSignatures, NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Refused, Result, State, ZoneSigning, is_automatic, is_read_only, parent_zone
@@ -190,7 +191,8 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
         index=draft.index,
     )
     if _is_small(zone, signing):
-        signing = _with_first_signatures(signing, max(rrset.ttl for rrset in zone.iter_rrsets()))
+        cached_s = longest_cached_s(draft.state, zone.name, zone.longest_ttl, command.now_s)
+        signing = _with_first_signatures(signing, cached_s)
         signing = msgspec.structs.replace(signing, valid_until_s=command.now_s + VALIDITY_S - SPREAD_S)
         _enter(draft, command.zone, signing, "signed")
     else:
@@ -487,6 +489,9 @@ def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
     signing = advanced(signing, command.now_s)
     if command.complete:
         signing = msgspec.structs.replace(signing, valid_until_s=command.valid_until_s)
+        # After a TTL fell from a day to a minute, caches still have the record for a day.
+        cached_s = longest_cached_s(draft.state, zone.name, command.longest_ttl, command.now_s)
+        command = msgspec.structs.replace(command, longest_ttl=cached_s)
     if command.complete and signing.step == "signing":
         signing = _with_first_signatures(signing, command.longest_ttl)
     following = _following_step(signing, command)

@@ -208,6 +208,15 @@ class ExpireImports(BaseCommand, frozen=True):
     imports: tuple[tuple[str, int], ...]
 
 
+class ExpireFormerRecords(BaseCommand, frozen=True):
+    """Drop the former records of these zones, or correct their times, by a time that a majority agrees on."""
+
+    is_automatic = True
+
+    now_ms: int
+    zones: tuple[Name, ...]
+
+
 class LeasePeriod(msgspec.Struct, frozen=True, array_like=True):
     """One period of a lease: from the log index at which it was granted or renewed."""
 

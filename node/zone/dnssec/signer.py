@@ -60,6 +60,7 @@ from node.zone.zone import (
     Delta,
     Replacement,
     Zone,
+    negative_ttl,
     next_version,
     put_all,
     set_serial,
@@ -517,7 +518,7 @@ class Signer:
         """Return the TTL of negative responses (RFC 9077)."""
         soa = nodes[self._zone].get(SOA)
         assert soa is not None
-        return min(soa.ttl, int.from_bytes(soa.rdatas[0][-4:], "big"))
+        return negative_ttl(soa)
 
     def _owner(self, name: Name) -> Name | None:
         """Return the owner of the NSEC or NSEC3 record of a name; None if it would be too long."""

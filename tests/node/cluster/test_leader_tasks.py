@@ -23,7 +23,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import SetMaintenance
 from node.state.node_tags import NodeTags
-from node.state.state import Accepted
+from node.state.state import Accepted, FormerRecords
 from node.zone.name import from_text
 from raft.consensus.clocks import ClockStatus
 from raft.proposal import Committed, NotCommitted, Outcome
@@ -159,6 +159,18 @@ def test_abandoned_import_is_deleted(clock: Clock) -> None:
     clock.now_s += 20
     asyncio.run(tasks.run_once())
     assert 0 == len(log.state.imports)
+
+
+def test_former_records_go_only_by_the_agreed_time(clock: Clock) -> None:
+    log = FakeLog(replace(LEADER, clock=ClockStatus(is_agreed=False, is_disputed=True)))
+    asyncio.run(log.propose(SEED))
+    ended = Map({WWW: FormerRecords(until_ms=1)})
+    log.state = msgspec.structs.replace(log.state, former_records=ended)
+    asyncio.run(leader_tasks(log, clock).run_once())
+    assert ended == log.state.former_records
+    log.role = LEADER
+    asyncio.run(leader_tasks(log, clock).run_once())
+    assert not log.state.former_records
 
 
 def test_nothing_ends_without_an_agreed_time(clock: Clock) -> None:

@@ -1,0 +1,249 @@
+"""Remember until when resolvers may have records that DNS no longer gives, or now gives with a shorter TTL.
+
+Example: www has 192.0.2.7 with TTL 3600. At 10:00 the TTL falls to 5, and at 10:01 the address is removed. That makes
+two rows, which end at 11:00 and at 10:01:05. Readers take the latest end, so an end never moves back.
+
+Writing never drops a row, as the time of an entry may come from a wrong clock. Rows that do not fit are folded into
+one, and the leader drops those of a zone by the time that a majority agrees on. ``node.state.exposure`` reads them.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
+
+from immutables import Map
+from msgspec.structs import replace
+
+from node.health.selection import record_of
+from node.health.service import HostName, RecordValue
+from node.state.state import (
+    FormerRecord,
+    FormerRecords,
+    Publisher,
+    ServiceState,
+    State,
+    find_publisher,
+    record_values,
+)
+from node.util.times import is_in_future
+from node.zone.address_hints import SVCB_TYPES, iter_literal_hints
+from node.zone.budget import try_charge
+from node.zone.name import Name
+from node.zone.name_tree import NO_NODE
+from node.zone.rrset import (
+    AAAA,
+    ALIAS,
+    ANY,
+    CNAME,
+    DNAME,
+    MX,
+    NS,
+    SOA,
+    SRV,
+    A,
+    RRset,
+    names_in,
+    served_rrset,
+)
+from node.zone.zone import Zone, negative_ttl
+
+ROWS_MAX = 256
+"""Rows of a zone besides the recent ones."""
+RECENT_ROWS_MAX = 48
+COMPARED_NAMES_MAX = 10_000
+"""A larger zone that is replaced or deleted as a whole gets one row for all of its records."""
+CACHED_S_MAX = 7 * 86_400
+"""Resolvers keep no record longer, whatever its TTL (RFC 8767 section 4)."""
+KEPT_MS = 86_400_000
+"""Rows stay this long after their end, to show that a server is safe to switch off."""
+
+_NAPTR = 35
+HOST_TYPES = frozenset({CNAME, DNAME, MX, NS, SRV, _NAPTR, *SVCB_TYPES})
+"""The types that send clients to a host name."""
+
+_HOUR_MS = 3_600_000
+_NAME_STEPS = 3
+_ROW_STEPS = 2
+_NO_ROWS = FormerRecords()
+_end_of = attrgetter("until_ms")
+
+_Loss = tuple[Name, int, bytes, int]
+"""Name, type, server and TTL; see ``FormerRecord``."""
+
+
+def servers_in(rrset: RRset) -> Collection[bytes]:
+    """Return the packed addresses and the host names to which a served RRset sends clients."""
+    if rrset.type in (A, AAAA):
+        return rrset.rdatas
+    if rrset.type not in HOST_TYPES:
+        return ()
+    servers: list[bytes] = [name for rdata in rrset.rdatas for name in names_in(rrset.type, rdata)]
+    if rrset.type in SVCB_TYPES:
+        servers += [address for rdata in rrset.rdatas for _, address in iter_literal_hints(rdata)]
+    return servers
+
+
+def servers_outside_zone(state: State, publisher: Publisher) -> list[tuple[int, bytes]]:
+    """Return type and server of what a service or ALIAS publishes, as far as our zones do not show it.
+
+    These are CNAME targets that are chosen for each query, and records that only a push target has. Host names
+    whose addresses are published have the type ALIAS.
+    """
+    values: Iterable[RecordValue] = () if publisher.zone in state.zones else record_values(publisher)
+    if publisher.definition.answer == "cname":
+        if isinstance(publisher, ServiceState) and publisher.service.chooses_endpoints:
+            values = map(HostName, publisher.published)
+        return list(map(record_of, values))
+    hosts = [(ALIAS, record_of(HostName(key))[1]) for key in publisher.published if key in publisher.hosts]
+    return [*map(record_of, values), *hosts]
+
+
+def with_former_records(
+    before: State,
+    after: State,
+    changed_zones: Mapping[Name, Collection[Name] | None],
+    class_names: Collection[Name],
+    publishers: Collection[Name],
+    index: int,
+    at_ms: int,
+) -> "Map[Name, FormerRecords]":
+    """Return ``State.former_records`` after an entry; the same object if no record left. Never raises ``OverBudget``.
+
+    ``changed_zones``, ``class_names`` and ``publishers`` say where the States may differ; see ``Draft``.
+    """
+    table = after.former_records
+    losses: dict[Name, list[_Loss]] = {}
+    for apex, names in changed_zones.items():
+        old = before.zones.get(apex)
+        if old is not None:
+            if lost := _zone_losses(old, after.zones.get(apex), names):
+                losses[apex] = lost
+        elif before.restored != after.restored:
+            # The former cluster may have answered with anything until now.
+            losses[apex] = [(apex, ANY, b"", after.zones[apex].longest_ttl)]
+        elif (former := table.get(apex)) is not None:
+            # The zone may have another owner now, who must not see the names of the deleted one.
+            folded = _fold(apex, former.rows, at_ms)
+            table = table.set(apex, replace(former, recent=(), older=(), folded=folded))
+    if class_names or publishers:
+        for apex, loss in _iter_losses_outside_zones(before, after, class_names, publishers):
+            losses.setdefault(apex, []).append(loss)
+    if not losses:
+        return table
+    # An entry is never earlier than the one before it, whatever the clock of its node said.
+    previous = before.events.get(before.events_next - 1)
+    if previous is not None and previous.at_ms > at_ms:
+        at_ms = previous.at_ms
+    for apex, lost in sorted(losses.items()):
+        table = table.set(apex, _with_rows(table.get(apex, _NO_ROWS), apex, lost, index, at_ms))
+    return table
+
+
+def _zone_losses(before: Zone, after: Zone | None, names: Collection[Name] | None) -> list[_Loss]:
+    old_nodes = before.nodes
+    if names is None:
+        if len(old_nodes) > COMPARED_NAMES_MAX or not try_charge(_NAME_STEPS * len(old_nodes)):
+            return [(before.name, ANY, b"", before.longest_ttl)]
+        names = old_nodes
+    losses: list[_Loss] = []
+    for name in names:
+        old_node = old_nodes.get(name)
+        if old_node is None:
+            continue
+        new_node = NO_NODE if after is None else after.nodes.get(name, NO_NODE)
+        for old in old_node.plain:
+            new = new_node.get(old.type)
+            if new is not old:
+                losses += _rrset_losses(old, new)
+    return losses
+
+
+def _rrset_losses(old: RRset, new: RRset | None) -> list[_Loss]:
+    if not old.is_served:
+        return []
+    if old.type == SOA:  # it changes with each serial, and matters for negative responses only
+        is_shorter = new is None or negative_ttl(new) < negative_ttl(old)
+        return [(old.name, SOA, b"", negative_ttl(old))] if is_shorter else []
+    old = served_rrset(old)
+    servers = servers_in(old)
+    if new is not None and not new.disabled and (new := served_rrset(new)).ttl >= old.ttl:
+        if set(new.rdatas).issuperset(old.rdatas):
+            return []
+        servers = set(servers).difference(servers_in(new))
+    return [(old.name, old.type, server, old.ttl) for server in servers or (b"",)]
+
+
+def _iter_losses_outside_zones(
+    before: State, after: State, class_names: Collection[Name], publishers: Collection[Name]
+) -> Iterator[tuple[Name, _Loss]]:
+    if before.restored != after.restored:
+        for rows in after.class_rrsets.values():
+            yield from ((row.zone, (row.zone, ANY, b"", row.rrset.ttl)) for row in rows)
+        for stored in after.services.values():
+            yield stored.zone, (stored.zone, ANY, b"", stored.service.ttl)
+        return
+    for name in class_names:
+        kept = {row.key: row.rrset for row in after.class_rrsets.get(name, ())}
+        for row in before.class_rrsets.get(name, ()):
+            if (rrset := kept.get(row.key)) is not row.rrset:
+                yield from ((row.zone, loss) for loss in _rrset_losses(row.rrset, rrset))
+    for fqdn in publishers:
+        old, new = find_publisher(before, fqdn), find_publisher(after, fqdn)
+        if old is None or (not old.hosts and old.zone in before.zones and old.definition.answer != "cname"):
+            continue
+        servers = set(servers_outside_zone(before, old))
+        if new is not None and new.ttl >= old.ttl:
+            servers.difference_update(servers_outside_zone(after, new))
+        yield from ((old.zone, (fqdn, type_, server, old.ttl)) for type_, server in servers)
+
+
+def _with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int, at_ms: int) -> FormerRecords:
+    """Add rows. Most writes only append to the few recent ones; sorting all rows would cost more than the write."""
+    try_charge(_ROW_STEPS * len(losses))
+    recent, older, folded, until_ms = list(former.recent), former.older, former.folded, former.until_ms
+    # Sorted, because the losses come out of sets and maps.
+    for name, type_, server, ttl in sorted(set(losses)) if len(losses) > 1 else losses:
+        cached_s = min(ttl, CACHED_S_MAX)
+        row = FormerRecord(name, type_, server, cached_s, index, at_ms + 1000 * cached_s)
+        until_ms = max(until_ms, row.until_ms)
+        if type_ == ANY:
+            folded = _fold(apex, (row, folded or row), at_ms)
+        else:
+            recent.append(row)
+    if len(recent) > RECENT_ROWS_MAX:
+        rows = sorted((*older, *recent), key=_end_of)
+        recent, older = [], tuple(rows[-ROWS_MAX:])
+        if excess := rows[:-ROWS_MAX]:
+            folded = _fold(apex, (*excess, folded or excess[0]), at_ms)
+    return FormerRecords(tuple(recent), older, folded, max(former.at_ms, at_ms), until_ms)
+
+
+def _fold(apex: Name, rows: Sequence[FormerRecord], now_ms: int) -> FormerRecord:
+    """Return one row that covers these. The TTL of a row that has ended must not prolong later waits."""
+    last = max(rows, key=_end_of)
+    ttl = max([row.ttl for row in rows if row.until_ms > now_ms], default=last.ttl)
+    return FormerRecord(apex, ANY, b"", ttl, max([row.index for row in rows]), last.until_ms)
+
+
+def needs_expiry(former: FormerRecords, now_ms: int) -> bool:
+    """Return whether the rows of a zone can go, or have a time from a clock that was ahead."""
+    # Whole hours, so that one entry serves many zones.
+    return former.until_ms + KEPT_MS < now_ms - now_ms % _HOUR_MS or is_in_future(former.at_ms, now_ms)
+
+
+def after_expiry(former: FormerRecords, now_ms: int) -> FormerRecords | None:
+    """Return the rows of a zone that ``needs_expiry``; None if they go. A TTL that began in the future begins now."""
+    if not is_in_future(former.at_ms, now_ms):
+        return None
+
+    def correct(row: FormerRecord) -> FormerRecord:
+        return replace(row, until_ms=min(row.until_ms, now_ms + 1000 * row.ttl))
+
+    folded = None if former.folded is None else correct(former.folded)
+    corrected = FormerRecords(tuple(map(correct, former.recent)), tuple(map(correct, former.older)), folded)
+    return replace(corrected, at_ms=now_ms, until_ms=max(map(_end_of, corrected.rows)))
+
+
+def longest_cached_s(state: State, zone: Name, longest_ttl: int, now_s: int) -> int:
+    """Return for how many seconds resolvers may keep present or former records of a zone with this longest TTL."""
+    rows = state.former_records.get(zone, _NO_ROWS).rows
+    return max([longest_ttl, *(min(row.ttl, -(-row.until_ms // 1000) - now_s) for row in rows)])

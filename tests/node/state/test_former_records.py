@@ -1,0 +1,228 @@
+"""Until when resolvers may have records that DNS no longer gives."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.state import former_records, snapshot
+from node.state.apply.signing import SLACK_S
+from node.state.exposure import find_exposure
+from node.state.former_records import CACHED_S_MAX, KEPT_MS, RECENT_ROWS_MAX, ROWS_MAX
+from node.state.model.command import (
+    ChangeZone,
+    CommitImport,
+    DeleteService,
+    DeleteZone,
+    ExpireFormerRecords,
+    PutZone,
+    StageImport,
+)
+from node.state.model.command_types import DeleteRRset, PutRRset, SignZone
+from node.state.state import State, ZoneView
+from node.state.zone_view import update_view
+from node.zone.name import from_text, plain
+from node.zone.rrset import ANY, A, type_to_text
+from tests.node.state.conftest import rrset
+from tests.support.state import signing
+from tests.support.state.classes import for_class, with_classes
+from tests.support.state.hosts import COM, LB, ORG, SETTINGS, HostCluster, alias, pool, record, unchecked
+from tests.support.state.restore import restore
+
+SERVER, OTHER = "192.0.2.7", "192.0.2.8"
+WWW = "www.example.org"
+
+
+@pytest.fixture(name="log")
+def _log() -> HostCluster:
+    return HostCluster()
+
+
+def put(name: str, *addresses: str, ttl: int = 60) -> ChangeZone:
+    return ChangeZone(ORG, (PutRRset(rrset(name, "A", *addresses, ttl=ttl)),))
+
+
+def published(state: State, server: str = SERVER) -> list[str]:
+    return [f"{plain(row.name)} {type_to_text(row.type)}" for row in find_exposure(state, server).published]
+
+
+def cached_s(log: HostCluster, server: str = SERVER) -> float:
+    """Return the seconds until caches have forgotten a server that is not published."""
+    assert [] == published(log.state, server)
+    return max(0, find_exposure(log.state, server).until_ms - log.now_ms) / 1000
+
+
+def test_removed_address_is_cached_for_its_ttl(log: HostCluster) -> None:
+    log.do(put("www", SERVER))
+    log.do(put("www", SERVER, OTHER, ttl=90))
+    assert ([f"{WWW} A"], 0) == (published(log.state), len(log.state.former_records))
+    log.do(put("www", OTHER, ttl=5))
+    log.wait(20)
+    assert (70, 0) == (cached_s(log), cached_s(log, "192.0.2.9"))
+
+
+def test_end_of_a_longer_ttl_never_moves_back(log: HostCluster) -> None:
+    log.do(put("www", SERVER, ttl=3600))
+    log.do(put("www", SERVER, ttl=5))
+    log.wait(600)
+    log.do(put("www", OTHER, ttl=5))
+    assert 3000 == cached_s(log)
+
+
+def test_no_resolver_keeps_a_record_for_years(log: HostCluster) -> None:
+    log.do(put("www", SERVER, ttl=2**31 - 1))
+    log.do(put("www", OTHER))
+    assert CACHED_S_MAX == cached_s(log)
+
+
+def test_disabled_record_has_left(log: HostCluster) -> None:
+    log.do(put("www", SERVER))
+    log.do(ChangeZone(ORG, (PutRRset(replace(rrset("www", "A", SERVER), disabled=True)),)))
+    log.wait(10)
+    log.do(record(WWW, "A"))
+    assert 50 == cached_s(log)
+
+
+def test_failover_reaches_aliases_and_hints(log: HostCluster) -> None:
+    log.do(pool(WWW, SERVER, OTHER, ttl=30))
+    log.do(alias("example.com", WWW))
+    log.do(record(WWW, "HTTPS", "1 . ipv4hint=auto"))
+    assert {f"{WWW} A", f"{WWW} HTTPS", "example.com A"} == set(published(log.state))
+    log.vote(WWW, SERVER, up=False)
+    rows = find_exposure(log.state, SERVER).former
+    assert 3 == len({(row.name, row.type) for row in rows})
+    assert 30 <= cached_s(log)
+
+
+def test_host_name_counts_where_records_lead_to_it(log: HostCluster) -> None:
+    log.do(record("mail.example.org", "A", SERVER))
+    log.do(record("example.org", "MX", "10 MAIL.example.org."))
+    assert ["example.org MX"] == published(log.state, "mail.example.org")
+    log.do(record("example.org", "MX", "10 other.example.org."))
+    assert 60 == cached_s(log, "mail.example.org")
+
+
+def test_host_name_as_endpoint_is_remembered_after_its_service(log: HostCluster) -> None:
+    log.do(unchecked(WWW, LB, ttl=5))
+    log.agree(WWW, SERVER)
+    assert [f"{WWW} ALIAS"] == published(log.state, LB)
+    log.do(DeleteService(from_text(WWW)))
+    assert 5 == cached_s(log, LB) == cached_s(log)
+
+
+def test_cname_target_by_weight_is_not_in_the_zone(log: HostCluster) -> None:
+    command = pool(WWW, "a.example.net", "b.example.net", answer="cname", selection="weighted", ttl=30)
+    endpoints = tuple(replace(endpoint, priority=1) for endpoint in command.service.endpoints)
+    log.do(replace(command, service=replace(command.service, endpoints=endpoints)))
+    assert ("a.example.net", [f"{WWW} CNAME"]) == (log.answer(WWW), published(log.state, "b.example.net"))
+    log.vote(WWW, "b.example.net", up=False)
+    assert 30 == cached_s(log, "b.example.net")
+
+
+def test_service_that_only_push_targets_have(log: HostCluster) -> None:
+    log.do(pool("www.pushed.test", SERVER, OTHER, ttl=30))
+    assert ["www.pushed.test A"] == published(log.state)
+    log.vote("www.pushed.test", SERVER, up=False)
+    assert 30 == cached_s(log)
+
+
+def test_records_of_classes() -> None:
+    cluster = with_classes()
+    assert ["mail.example.org A"] == published(cluster.state, "10.0.0.25")
+    cluster.do(for_class("office", "mail", "A"), at_ms=5_000)
+    exposure = find_exposure(cluster.state, "10.0.0.25")
+    assert ([], 65_000) == (exposure.published, exposure.until_ms)
+
+
+def test_deleted_zone_keeps_its_ends_and_a_new_owner_sees_no_names(log: HostCluster) -> None:
+    log.do(put("secret", SERVER, ttl=100_000))
+    log.do(DeleteZone(ORG))
+    assert (100_000, 0) == (cached_s(log), cached_s(log, OTHER))
+    log.do(PutZone(ORG, SETTINGS))
+    assert 100_000 == cached_s(log)
+    assert [(ORG, ANY)] == [(row.name, row.type) for row in log.state.former_records[ORG].rows]
+
+
+@pytest.mark.parametrize(("names_max", "other_s"), [(100, 0), (1, 100_000)])
+def test_import_is_compared_or_folded(
+    log: HostCluster, monkeypatch: pytest.MonkeyPatch, names_max: int, other_s: int
+) -> None:
+    monkeypatch.setattr(former_records, "COMPARED_NAMES_MAX", names_max)
+    log.do(put("www", SERVER, ttl=100_000))
+    log.do(StageImport("one", ORG, 0, (DeleteRRset(from_text(WWW), A),)))
+    log.do(CommitImport(ORG, "one", 1))
+    assert (100_000, other_s) == (cached_s(log), cached_s(log, OTHER))
+    assert 100_000 > log.state.zones[ORG].longest_ttl
+
+
+def test_rows_that_do_not_fit_keep_their_ends(log: HostCluster) -> None:
+    addresses = [f"10.0.{number // 200}.{number % 200}" for number in range(2 * ROWS_MAX)]
+    ends = {}
+    for number, address in enumerate(addresses):
+        ttl = 600 + number * 37 % 500
+        log.do(put("www", address, ttl=ttl))
+        log.now_ms += 100
+        ends[address] = log.now_ms + 1000 * ttl
+    log.do(record(WWW, "A"))
+    assert len(log.state.former_records[ORG].rows) <= ROWS_MAX + RECENT_ROWS_MAX + 1
+    assert all(find_exposure(log.state, address).until_ms >= end for address, end in ends.items())
+    loaded = snapshot.load(snapshot.dump(log.state, is_sorted=False))
+    assert (log.state.former_records, log.state.zones) == (loaded.former_records, loaded.zones)
+
+
+def test_digest_has_the_rows(log: HostCluster) -> None:
+    log.do(put("www", SERVER))
+    log.do(put("www", OTHER))
+    assert snapshot.digest(log.state) != snapshot.digest(
+        replace(log.state, former_records=State().former_records)
+    )
+
+
+def test_entry_from_a_clock_that_is_ahead_drops_nothing(log: HostCluster) -> None:
+    log.do(put("www", SERVER, ttl=3600))
+    log.do(put("www", OTHER, ttl=5))
+    log.now_ms += 400 * KEPT_MS
+    log.do(put("www", "192.0.2.9"))
+    log.now_ms -= 400 * KEPT_MS
+    log.do(ExpireFormerRecords(log.now_ms, (ORG,)))
+    assert (3600, 5) == (cached_s(log), cached_s(log, OTHER))
+
+
+def test_entry_from_a_clock_that_is_behind_ends_no_earlier(log: HostCluster) -> None:
+    log.do(put("www", SERVER))
+    log.now_ms -= KEPT_MS
+    log.do(put("www", OTHER))
+    log.now_ms += KEPT_MS
+    assert 60 == cached_s(log)
+
+
+def test_rows_go_a_day_after_their_end(log: HostCluster) -> None:
+    log.do(put("www", SERVER))
+    log.do(put("www", OTHER))
+    log.do(ExpireFormerRecords(log.now_ms + KEPT_MS, (ORG, COM)))
+    assert ORG in log.state.former_records
+    log.do(ExpireFormerRecords(log.now_ms + 2 * KEPT_MS, (ORG, COM)))
+    assert not log.state.former_records
+
+
+def test_view_has_only_its_zones(log: HostCluster) -> None:
+    log.do(put("www", SERVER))
+    log.do(put("www", OTHER))
+    own, foreign = (update_view(ZoneView(readable=frozenset({zone})), log.state) for zone in (ORG, COM))
+    assert find_exposure(own, SERVER).former
+    assert ([], []) == find_exposure(foreign, SERVER) == find_exposure(foreign, OTHER)
+
+
+def test_after_a_restore_anything_may_be_cached_for_the_longest_ttl(log: HostCluster) -> None:
+    log.do(put("www", SERVER, ttl=200_000))
+    log.do(put("www", OTHER, ttl=100_000))
+    state = restore(log.state).state
+    assert [(ANY, 100_000)] == [(row.type, row.ttl) for row in state.former_records[ORG].rows]
+    assert 1_000 + 100_000_000 == find_exposure(state, SERVER).until_ms
+
+
+def test_ds_waits_for_a_ttl_that_has_fallen() -> None:
+    cluster, at_ms = signing.Cluster(), 1000 * (signing.TIME_S - SLACK_S)
+    cluster.do(put("www", SERVER, ttl=signing.DAY_S), at_ms)
+    cluster.do(put("www", SERVER, ttl=60), at_ms)
+    cluster.do(SignZone(ORG, signing.KEY, signing.TIME_S))
+    assert cluster.zone.longest_ttl < signing.DAY_S - SLACK_S
+    assert signing.TIME_S - SLACK_S + signing.DAY_S == cluster.state.signing[ORG].ds_from_s

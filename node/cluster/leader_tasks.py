@@ -66,7 +66,7 @@ class LeaderTasks:
         self._refused_at: int | None = None
         self._leading_since_s: float | None = None
         self._imports: dict[str, tuple[int, float]] = {}
-        self._next_expiry_s = 0.0
+        self._next_expiry_s = monotonic_s() + _FORMER_RECORDS_PERIOD_S
 
     async def run(self) -> None:
         while True:

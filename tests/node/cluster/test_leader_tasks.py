@@ -166,10 +166,12 @@ def test_former_records_go_only_by_the_agreed_time(clock: Clock) -> None:
     asyncio.run(log.propose(SEED))
     ended = Map({WWW: FormerRecords(until_ms=1)})
     log.state = msgspec.structs.replace(log.state, former_records=ended)
-    asyncio.run(leader_tasks(log, clock).run_once())
+    tasks = leader_tasks(log, clock)
+    clock.now_s += 60
+    asyncio.run(tasks.run_once())
     assert ended == log.state.former_records
     log.role = LEADER
-    asyncio.run(leader_tasks(log, clock).run_once())
+    asyncio.run(tasks.run_once())
     assert not log.state.former_records
 
 

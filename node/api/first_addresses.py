@@ -69,12 +69,12 @@ async def add_first_addresses(
     new_zones = {zone for step in steps for zone in step.own_zones() if zone not in state.zones}
     missing: list[MissingAddresses] = []
     refusals = []
-    first: dict[int, dict[str, tuple[str, ...]]] = {}
+    first: dict[int, dict[str, HostResult]] = {}
     for change in changes:
         is_limited = not is_admin or change.is_limited
         results = _derive_results(context, change, lookups, is_limited=is_limited)
         first.setdefault(change.position, {}).update(
-            (name, result.addresses) for name, result in results.items() if result.addresses
+            (name, result) for name, result in results.items() if result.addresses
         )
         failures = list(_iter_failures(change.definition, results, lookups, new_zones, is_limited=is_limited))
         missing += failures
@@ -85,8 +85,10 @@ async def add_first_addresses(
         await asyncio.sleep(deadline_s - loop.time())
     if refusals:
         raise refusals[0]
-    for position, addresses in first.items():
-        steps[position] = replace(steps[position], first_addresses=tuple(addresses.items()))
+    for position, results in first.items():
+        addresses = tuple((name, result.addresses) for name, result in results.items())
+        ttls = tuple((name, result.ttl) for name, result in results.items() if result.ttl is not None)
+        steps[position] = replace(steps[position], first_addresses=addresses, first_ttls=ttls)
     return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], missing
 
 

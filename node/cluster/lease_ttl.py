@@ -28,7 +28,7 @@ from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, CNAME, NS, SOA, A, RRset
+from node.zone.rrset import AAAA, CNAME, NS, SOA, A, RRset, with_ttl_limit
 from node.zone.zone import Replacement, Zone, with_served_rrsets
 from raft.proposal import Outcome
 
@@ -398,6 +398,6 @@ def _limit_rrset(rrset: RRset | None, rdata: bytes, limit: int) -> RRset | None:
     if rrset is None:
         return None
     if limit:
-        return rrset if rrset.ttl <= limit else msgspec.structs.replace(rrset, ttl=limit)
+        return with_ttl_limit(rrset, limit)
     remaining = without_record(rrset, rdata)
     return None if remaining is None or remaining.disabled else remaining

@@ -26,7 +26,7 @@ from node.zone.dnssec.keys import Keyring, ZoneKey
 from node.zone.dnssec.signer import sign_like
 from node.zone.name import NAME_BYTES_MAX, Name, iter_ancestors, parent
 from node.zone.name_tree import NO_NODE, NameNode
-from node.zone.rrset import AAAA, ANY, CNAME, DNAME, RRSIG, SOA, A, RRset, make_rrset
+from node.zone.rrset import AAAA, ANY, CNAME, DNAME, RRSIG, SOA, A, RRset, make_rrset, with_ttl_limit
 from node.zone.zone import Zone
 
 Key = tuple[Name, Name]
@@ -267,8 +267,8 @@ class ClassViews:
         self._own_sites: tuple[str, ...] = ()
         self._rules: dict[Name, tuple[ServiceState, SelectionRule]] = {}
         """The rule of each service that has one, and the state that it was made from."""
-        self._aliases: dict[Key, Name] = {}
-        """The service that answers for each ALIAS to a service."""
+        self._aliases: dict[Key, tuple[Name, int]] = {}
+        """For each ALIAS to a service: the service that answers, and the served TTL of the ALIAS."""
 
     def of(self, state: State) -> ClassView:
         """Return the view for a state. Only the parts whose tables in the state have changed are made again."""
@@ -318,7 +318,7 @@ class ClassViews:
                 answering = answering_publisher(state, publisher)
             key, source = (publisher.zone, fqdn), answering.definition.fqdn
             if answering is not publisher:
-                self._aliases[key] = source
+                self._aliases[key] = source, publisher.ttl
             if isinstance(answering, AliasState) or not answering.service.chooses_endpoints:
                 continue
             if source not in self._rules:
@@ -333,15 +333,17 @@ class ClassViews:
 
 
 def _with_aliases(
-    rrsets: "Map[Name, tuple[ClassRRset, ...]]", aliases: Mapping[Key, Name]
+    rrsets: "Map[Name, tuple[ClassRRset, ...]]", aliases: Mapping[Key, tuple[Name, int]]
 ) -> "Map[Name, tuple[ClassRRset, ...]]":
     """Give each ALIAS the addresses that classes have at its service, unless a class has its own at the ALIAS."""
     extended = rrsets
-    for (zone, name), target in aliases.items():
+    for (zone, name), (target, ttl) in aliases.items():
         own = rrsets.get(name, ())
         own_types = {(class_rrset.class_name, class_rrset.rrset.type) for class_rrset in own}
         inherited = [
-            msgspec.structs.replace(class_rrset, zone=zone, rrset=as_owner(class_rrset.rrset, name))
+            msgspec.structs.replace(
+                class_rrset, zone=zone, rrset=with_ttl_limit(as_owner(class_rrset.rrset, name), ttl)
+            )
             for class_rrset in rrsets.get(target, ())
             if class_rrset.rrset.type in (A, AAAA)
             and (class_rrset.class_name, class_rrset.rrset.type) not in own_types

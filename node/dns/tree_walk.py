@@ -25,7 +25,7 @@ from node.zone.name import (
     wildcard_of,
 )
 from node.zone.name_tree import NameNode
-from node.zone.rrset import AAAA, DNAME, DS, MESSAGE_BYTES_MAX, MX, NS, NSEC3, RRSIG, SRV, A, RRset
+from node.zone.rrset import AAAA, DNAME, DS, MESSAGE_BYTES_MAX, MX, NS, NSEC3, RRSIG, SRV, A, RRset, served_ttl
 from node.zone.zone import Zone
 
 _NOTHING = NameNode()
@@ -102,7 +102,7 @@ def signatures(node: NameNode, rrset: RRset) -> list[RRset]:
     # The rdatas are sorted, and start with the covered type.
     start = bisect_left(signed.rdatas, covering)
     rdatas = signed.rdatas[start : bisect_right(signed.rdatas, covering, start, key=lambda rdata: rdata[:2])]
-    return [RRset(rrset.name, RRSIG, rrset.ttl, rdatas)] if rdatas else []
+    return [RRset(rrset.name, RRSIG, served_ttl(rrset), rdatas)] if rdatas else []
 
 
 def as_owner(rrset: RRset, owner: Name) -> RRset:

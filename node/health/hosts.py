@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.zone.name import Name
+from node.zone.rrset import AAAA, A
 
 FAMILY_ADDRESSES_MAX = 16
 """Addresses that a host name has at most in each of IPv4 and IPv6."""
@@ -21,10 +22,13 @@ SILENT_WAIT_MS = 30_000
 """Time for which voters that differ on a new name wait for those without a report."""
 CHANGE_WAIT_MS = 360_000
 """Time for which voters may differ while a target changes. Each looks it up at least every five minutes."""
+LOOKUP_TTL_MIN, LOOKUP_TTL_MAX = 5, 3600
+"""Limits in seconds of the TTL that counts for a name on other servers."""
 NO_ADDRESS = "no-address"
 
 Basis = Literal["first", "majority", "differing", "own"]
 Family = Literal["both", "ipv4", "ipv6"]
+RECORD_TYPES: dict[Family, tuple[int, ...]] = {"both": (A, AAAA), "ipv4": (A,), "ipv6": (AAAA,)}
 
 
 class HostReport(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -34,6 +38,8 @@ class HostReport(msgspec.Struct, frozen=True, omit_defaults=True):
     """As ``limit_addresses`` returns them; empty for NXDOMAIN or no address."""
     at_ms: int
     problem: str = ""
+    ttl: int | None = None
+    """The TTL of the addresses in seconds, before a cache counted it down."""
 
 
 class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -68,11 +74,31 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     """A limited client named it. Voters drop addresses that the egress policy forbids."""
     zones: tuple[Name, ...] | None = None
     """The zones that may be read for it; None for all. Names in other zones are looked up like foreign ones."""
+    own_ttl: int | None = None
+    """The lowest TTL of the records, services and ALIAS records of our zones that lead to the addresses."""
+    lookup_ttl: int | None = None
+    """The TTL of ``lookup`` that the voters agree on."""
+
+    @property
+    def ttl(self) -> int | None:
+        """Seconds for which a resolver could keep the addresses if it looked the name up itself; None if unknown."""
+        return lowest_ttl(self.own_ttl, self.lookup_ttl)
 
     @property
     def is_gone(self) -> bool:
         """Whether the name is unresolved and has no addresses left."""
         return bool(self.unresolved_ms) and not self.addresses
+
+
+def lowest_ttl(*ttls: int | None) -> int | None:
+    """Return the lowest of the TTLs that are known, or None."""
+    return min((ttl for ttl in ttls if ttl is not None), default=None)
+
+
+def limit_by_host(ttl: int, host: HostState) -> int:
+    """Return the TTL for records that repeat the addresses of a host name; ``ttl`` is their own."""
+    limit = host.ttl
+    return ttl if limit is None else min(ttl, limit)
 
 
 def resolved(host: HostState, addresses: tuple[str, ...], basis: Basis) -> HostState:
@@ -98,6 +124,7 @@ def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over:
     majority = len(voters) // 2 + 1
     if len(reports) < majority:
         return replace(host, disputed_ms=0)
+    host = replace(host, lookup_ttl=_agree_on_ttl(host.lookup_ttl, reports, majority))
     ((addresses, count),) = Counter(report.addresses for report in reports).most_common(1)
     if count >= majority and addresses:
         return resolved(host, addresses, "majority")
@@ -114,6 +141,19 @@ def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over:
         if (may_be_starting or may_be_changing) and not is_wait_over:
             return replace(host, disputed_ms=host.disputed_ms or max(1, at_ms))
     return resolved(host, _combine([report.addresses for report in reports], majority), "differing")
+
+
+def _agree_on_ttl(present: int | None, reports: Sequence[HostReport], majority: int) -> int | None:
+    """Move the TTL only as far as a majority asks for, so that one odd resolver cannot move it.
+
+    With three voters, 60 stays after the reports 5, 60, 60 and also after 5, 60 alone. It becomes 30 after 5, 30, 60.
+    """
+    ttls = sorted(report.ttl for report in reports if report.ttl is not None)
+    if present is None:
+        present = min(ttls, default=None)
+    if present is None or len(ttls) < majority:
+        return present
+    return min(max(present, ttls[-majority]), ttls[majority - 1])
 
 
 def _is_confirmed(host: HostState) -> bool:

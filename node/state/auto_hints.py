@@ -52,12 +52,12 @@ def _filled(state: State, zone: Zone, changes: _Changes, rrset: RRset) -> RRset:
     for rdata in rrset.rdatas:
         charge(20 + len(rdata) // 4)
         target = effective_target(rrset.name, rdata)
-        addresses: dict[int, tuple[bytes, ...]] = {A: (), AAAA: ()}
+        addresses = {}
         if not answers_vary(state, zone.name, target):
             for type_ in (A, AAAA):
                 records = changes.get((target, type_), zone.get(target, type_))
                 if records is not None and not records.disabled:
-                    addresses[type_] = records.rdatas
+                    addresses[type_] = records.ttl, records.rdatas
         rdatas.append(filled_rdata(rdata, addresses))
     return msgspec.structs.replace(rrset, rdatas=tuple(sorted(rdatas)))
 

@@ -11,7 +11,15 @@ from typing import NamedTuple
 from immutables import Map
 from msgspec.structs import replace
 
-from node.health.hosts import FAMILY_ADDRESSES_MAX, NO_ADDRESS, HostState, limit_addresses
+from node.health.hosts import (
+    FAMILY_ADDRESSES_MAX,
+    NO_ADDRESS,
+    RECORD_TYPES,
+    Family,
+    HostState,
+    limit_addresses,
+    lowest_ttl,
+)
 from node.health.service import Alias, Service, host_names
 from node.state.state import AliasState, Publisher, State, Watch, find_publisher, is_served, iter_publishers
 from node.zone.budget import charge
@@ -26,7 +34,7 @@ from node.zone.name import (
     plain,
 )
 from node.zone.name_tree import NO_NODE
-from node.zone.rrset import AAAA, CNAME, DNAME, NS, A
+from node.zone.rrset import AAAA, CNAME, DNAME, NS, A, RRset
 from node.zone.zone import Zone
 
 CNAMES_MAX = 8
@@ -38,7 +46,7 @@ _IPV4_MAPPED = bytes(10) + b"\xff\xff"
 
 
 class HostTarget(NamedTuple):
-    """Where a host name leads. Exactly one field besides ``names`` is set."""
+    """Where a host name leads. Exactly one field besides ``names`` and ``ttl`` is set."""
 
     names: tuple[Name, ...] = ()
     """The names that were read in our zones."""
@@ -47,6 +55,15 @@ class HostTarget(NamedTuple):
     lookup: str = ""
     """A name that other servers answer."""
     problem: str = ""
+    ttl: int | None = None
+    """The lowest TTL of the CNAME, DNAME and address records that were read; None if there were none."""
+
+
+class _Redirection(NamedTuple):
+    """Where a CNAME or DNAME leads."""
+
+    name: Name
+    ttl: int
 
 
 def readable_zones(zone: Name, host: str, own_zones: tuple[Name, ...] | None) -> tuple[Name, ...] | None:
@@ -61,37 +78,41 @@ def readable_zones(zone: Name, host: str, own_zones: tuple[Name, ...] | None) ->
     return tuple(sorted({zone, *above_host}))
 
 
-def find_target(state: State, host: str, zones: Collection[Name] | None) -> HostTarget:
+def find_target(state: State, host: str, zones: Collection[Name] | None, family: Family = "both") -> HostTarget:
     """Follow a host name through these zones, or all, as a resolver would (RFC 1034 section 4.3.2)."""
+    ttl = None
     name = from_text(host)
     names: list[Name] = []
     while len(names) <= CNAMES_MAX and name not in names:
         charge(20 + len(name))
         publisher = find_publisher(state, name)
         if publisher is not None and (zones is None or publisher.zone in zones):
-            return HostTarget((*names, name), publisher=name)
+            return HostTarget((*names, name), publisher=name, ttl=ttl)
         apex = next((above for above in iter_ancestors(name) if above in state.zones), None)
         if apex is None or (zones is not None and apex not in zones):
-            return HostTarget(tuple(names), lookup=plain(name))
+            return HostTarget(tuple(names), lookup=plain(name), ttl=ttl)
         names.append(name)
-        answer = _read_zone(state, state.zones[apex], name)
+        answer = _read_zone(state, state.zones[apex], name, family)
+        ttl = lowest_ttl(ttl, answer.ttl)
         if isinstance(answer, HostTarget):
-            return answer._replace(names=tuple(names))
-        name = answer
+            return answer._replace(names=tuple(names), ttl=ttl)
+        name = answer.name
     return HostTarget(tuple(names), problem=CNAME_LOOP)
 
 
-def _read_zone(state: State, zone: Zone, name: Name) -> HostTarget | Name:
+def _read_zone(state: State, zone: Zone, name: Name, family: Family) -> HostTarget | _Redirection:
     """Return the zone's answer for a name, or the name to which a CNAME or DNAME leads."""
     if not is_served(state, zone.name):
         return HostTarget(problem=NOT_SERVED)
     path = [above for above in iter_ancestors(name) if len(above) >= len(zone.name)]
     for above in reversed(path):
-        if above != zone.name and _rdatas(zone, above, NS):
+        if above != zone.name and _enabled(zone, above, NS):
             return HostTarget(lookup=plain(name))
-        if above != name and (targets := _rdatas(zone, above, DNAME)):
-            renamed = Name(name[: -len(above)] + targets[0].lower())
-            return renamed if len(renamed) <= NAME_BYTES_MAX else HostTarget(problem=NO_ADDRESS)
+        if above != name and (dname := _enabled(zone, above, DNAME)):
+            renamed = Name(name[: -len(above)] + dname.rdatas[0].lower())
+            if len(renamed) > NAME_BYTES_MAX:
+                return HostTarget(problem=NO_ADDRESS)
+            return _Redirection(renamed, dname.ttl)
     # A wildcard answers only below the closest name that exists (RFC 4592 section 3.3.1).
     encloser = next(
         (above for above in path if _is_visible(zone, above) or _is_kept_by_publisher(state, zone, above)), name
@@ -99,23 +120,23 @@ def _read_zone(state: State, zone: Zone, name: Name) -> HostTarget | Name:
     owner = name if encloser == name else Name(b"\x01*" + encloser)
     if _has_publisher(state, zone, owner):
         return HostTarget(publisher=owner)
-    if targets := _rdatas(zone, owner, CNAME):
-        return Name(targets[0].lower())
+    if cname := _enabled(zone, owner, CNAME):
+        return _Redirection(Name(cname.rdatas[0].lower()), cname.ttl)
+    rrsets = [rrset for type_ in RECORD_TYPES[family] if (rrset := _enabled(zone, owner, type_))]
     # Records are sorted, so the first ones are those that ``limit_addresses`` keeps.
-    rdatas = (
-        *_rdatas(zone, owner, A)[:FAMILY_ADDRESSES_MAX],
-        *_rdatas(zone, owner, AAAA)[:FAMILY_ADDRESSES_MAX],
-    )
+    rdatas = [rdata for rrset in rrsets for rdata in rrset.rdatas[:FAMILY_ADDRESSES_MAX]]
     charge(10 * len(rdatas))
     addresses = limit_addresses(
         str(ip_address(rdata)) for rdata in rdatas if not rdata.startswith(_IPV4_MAPPED)
     )
-    return HostTarget(addresses=addresses) if addresses else HostTarget(problem=NO_ADDRESS)
+    if not addresses:
+        return HostTarget(problem=NO_ADDRESS)
+    return HostTarget(addresses=addresses, ttl=min(rrset.ttl for rrset in rrsets))
 
 
-def _rdatas(zone: Zone, name: Name, type_: int) -> tuple[bytes, ...]:
+def _enabled(zone: Zone, name: Name, type_: int) -> RRset | None:
     rrset = zone.get(name, type_)
-    return () if rrset is None or rrset.disabled else rrset.rdatas
+    return None if rrset is None or rrset.disabled else rrset
 
 
 def _is_visible(zone: Zone, name: Name) -> bool:
@@ -251,7 +272,12 @@ def zone_changes(before: State, after: State, apex: Name, names: Collection[Name
 
 
 def _differ(old: Zone, new: Zone, name: Name, types: tuple[int, ...]) -> bool:
-    return any(_rdatas(old, name, type_) != _rdatas(new, name, type_) for type_ in types)
+    return any(_served(old, name, type_) != _served(new, name, type_) for type_ in types)
+
+
+def _served(zone: Zone, name: Name, type_: int) -> tuple[int, tuple[bytes, ...]] | None:
+    rrset = _enabled(zone, name, type_)
+    return None if rrset is None else (rrset.ttl, rrset.rdatas)
 
 
 def ancestor_changes(before: State, after: State, fqdn: Name) -> Iterator[Watch]:
@@ -277,12 +303,16 @@ def publisher_changes(fqdn: Name, old: Publisher | None, new: Publisher | None) 
 
 def _answer_inputs(publisher: Publisher) -> tuple[object, ...]:
     """Return all that the answers of a publisher depend on, also those by class and weight."""
-    hosts = [(host.addresses, host.publisher, host.levels, host.problem) for host in publisher.hosts.values()]
+    hosts = [
+        (host.addresses, host.publisher, host.levels, host.problem, host.ttl)
+        for host in publisher.hosts.values()
+    ]
     if isinstance(publisher, AliasState):
         return publisher.definition, publisher.is_down, hosts
     return (
         publisher.service,
         publisher.published,
+        publisher.own_ttl,
         publisher.is_down,
         publisher.overrides,
         publisher.maintenance,

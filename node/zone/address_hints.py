@@ -1,17 +1,19 @@
 """``ipv4hint=auto`` and ``ipv6hint=auto`` in SVCB and HTTPS records (RFC 9460 section 7.3).
 
-The stored value of an automatic hint is the byte ``MARK``, followed by the addresses that it has now. No valid record has
-a value of that length. So one rdata holds both of its forms:
+The stored value of an automatic hint is the byte ``MARK``, followed by the TTL and the addresses that it has now, if any.
+No valid record has a value of that length. So one rdata holds both of its forms:
 
-    stored     ipv4hint = 00 c0 00 02 01
-    written    ipv4hint = 00                 ``written_rdata``: compared, and shown as ``auto``
-    served     ipv4hint = c0 00 02 01        ``served_rdata``: answered, signed, transferred and pushed
+    stored     ipv4hint = 00  00 00 00 05  c0 00 02 01
+    written    ipv4hint = 00                            ``written_rdata``: compared, and shown as ``auto``
+    served     ipv4hint = c0 00 02 01                   ``served_rdata``: answered, signed, transferred and pushed
+
+The RRset keeps the TTL that its author wrote. It is served with at most the TTL of its hints; see ``limit_by_hints``.
 
 All functions accept invalid data.
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from node.zone.name import ROOT, Name
@@ -19,6 +21,7 @@ from node.zone.name import ROOT, Name
 SVCB_TYPES = frozenset({64, 65})
 """SVCB and HTTPS."""
 MARK = b"\x00"
+_ADDRESSES_START = len(MARK) + 4
 HINTS_MAX = 16
 """Maximum number of addresses in an automatic hint."""
 RECORDS_MAX, RRSET_BYTES_MAX = 8, 4_096
@@ -64,13 +67,19 @@ def _join(head: bytes, params: Params) -> bytes:
 
 def is_auto_value(key: int, value: bytes) -> bool:
     """Return whether a parameter is an automatic hint."""
-    return key in _ADDRESS_BYTES and len(value) % _ADDRESS_BYTES[key] == 1 and value.startswith(MARK)
+    if key not in _ADDRESS_BYTES or not value.startswith(MARK):
+        return False
+    return value == MARK or (len(value) - _ADDRESSES_START) % _ADDRESS_BYTES[key] == 0
+
+
+def _iter_first_params(rdata: bytes) -> Iterator[tuple[int, bytes]]:
+    # Keys ascend (RFC 9460 section 2.2), so the hints are among the first seven of perhaps thousands of parameters.
+    return islice(_iter_params(rdata), max(ADDRESS_TYPES) + 1)
 
 
 def auto_keys(rdata: bytes) -> list[int]:
     """Return the keys of a record's automatic hints: 4, 6, both or none."""
-    # Keys ascend (RFC 9460 section 2.2), so the hints are among the first seven of perhaps thousands of parameters.
-    first_params = dict(islice(_iter_params(rdata), max(ADDRESS_TYPES) + 1))
+    first_params = dict(_iter_first_params(rdata))
     return [key for key, value in first_params.items() if is_auto_value(key, value)]
 
 
@@ -87,9 +96,25 @@ def written_rdata(rdata: bytes) -> bytes:
     return _with_auto_values(rdata, lambda _: MARK)
 
 
-def filled_rdata(rdata: bytes, addresses: Mapping[int, Sequence[bytes]]) -> bytes:
-    """Return a record whose automatic hints have these addresses, which are given by record type."""
-    return _with_auto_values(rdata, lambda key: MARK + b"".join(addresses[ADDRESS_TYPES[key]][:HINTS_MAX]))
+def filled_rdata(rdata: bytes, records: Mapping[int, tuple[int, Sequence[bytes]]]) -> bytes:
+    """Return a record with filled automatic hints. ``records`` has TTL and addresses by the types that the target has."""
+
+    def value(key: int) -> bytes:
+        if ADDRESS_TYPES[key] not in records:
+            return MARK
+        ttl, addresses = records[ADDRESS_TYPES[key]]
+        return MARK + ttl.to_bytes(4) + b"".join(addresses[:HINTS_MAX])
+
+    return _with_auto_values(rdata, value)
+
+
+def limit_by_hints(ttl: int, rdatas: Iterable[bytes]) -> int:
+    """Return the TTL of an RRset, or that of the addresses in its automatic hints if it is lower."""
+    for rdata in rdatas:
+        for key, value in _iter_first_params(rdata):
+            if value != MARK and is_auto_value(key, value):
+                ttl = min(ttl, int.from_bytes(value[len(MARK) : _ADDRESSES_START]))
+    return ttl
 
 
 def largest_size(rdata: bytes) -> int:
@@ -104,7 +129,7 @@ def served_rdata(rdata: bytes) -> bytes:
         return rdata
     head, params = _split(rdata)
     for key in keys:
-        params[key] = params[key].removeprefix(MARK)
+        params[key] = params[key][_ADDRESSES_START:]
         if not params[key]:
             del params[key]
             # Clients reject a record that lacks a mandatory key, or has an empty list (RFC 9460 section 8).

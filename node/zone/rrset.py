@@ -146,6 +146,11 @@ def with_rdatas(rrset: RRset, rdatas: Collection[bytes], ttl: int) -> RRset:
     return with_records(changed, rdatas, rrset.disabled_rdatas) if rrset.disabled_rdatas else changed
 
 
+def with_ttl_limit(rrset: RRset, limit: int) -> RRset:
+    """Return the RRset with a TTL of at most ``limit`` seconds."""
+    return rrset if rrset.ttl <= limit else msgspec.structs.replace(rrset, ttl=limit)
+
+
 def without_deletion(rrset: RRset) -> RRset:
     """Return the RRset without the mark ``WrittenForm.is_deleted``, and without the comment that explains it."""
     if not rrset.is_marked_deleted:
@@ -212,15 +217,18 @@ def lowercase_names(type_: int, rdata: bytes) -> bytes:
 
 
 def served_rrset(rrset: RRset) -> RRset:
-    """Return an RRset as DNS has it, with the addresses of automatic hints; see ``node.zone.address_hints``."""
+    """Return an RRset as DNS has it, with the addresses and TTL of automatic hints; see ``node.zone.address_hints``."""
     if rrset.type not in SVCB_TYPES:
         return rrset
     rdatas = tuple(map(address_hints.served_rdata, rrset.rdatas))
-    return (
-        rrset
-        if rdatas == rrset.rdatas
-        else msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rdatas))
-    )
+    if rdatas == rrset.rdatas:
+        return rrset
+    return msgspec.structs.replace(rrset, ttl=served_ttl(rrset), rdatas=unique_rdatas(rrset.type, rdatas))
+
+
+def served_ttl(rrset: RRset) -> int:
+    """Return the TTL of ``served_rrset``."""
+    return address_hints.limit_by_hints(rrset.ttl, rrset.rdatas) if rrset.type in SVCB_TYPES else rrset.ttl
 
 
 def written_rrset(rrset: RRset) -> RRset:

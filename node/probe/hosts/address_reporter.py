@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 
 import structlog
 
-from node.health.hosts import HostState
+from node.health.hosts import HostReport, HostState
 from node.probe.hosts.host_lookups import HostResult
 from node.state.auto_hints import count_followers
 from node.state.model.command import AddressReport, Command, ReportAddresses
@@ -115,5 +115,7 @@ class AddressReporter:
                 yield AddressReport(fqdn, name, None)
             elif result.error or result.addresses is None:
                 continue
-            elif report is None or (report.addresses, report.problem) != (result.addresses, result.loop):
-                yield AddressReport(fqdn, name, result.addresses, result.loop)
+            elif report is None or report != HostReport(
+                result.addresses, report.at_ms, result.loop, result.ttl
+            ):
+                yield AddressReport(fqdn, name, result.addresses, result.loop, result.ttl)

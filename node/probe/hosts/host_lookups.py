@@ -13,9 +13,10 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from node.health.hosts import Family, HostState, in_family, limit_addresses
+from node.health.hosts import RECORD_TYPES, Family, HostState, in_family, limit_addresses, lowest_ttl
 from node.probe.hosts.resolver import AddressAnswer, Resolver
 from node.probe.hosts.rotation import RotationFilter
+from node.probe.hosts.ttl_estimate import TtlEstimate
 from node.state.host_targets import find_target
 from node.state.state import State, find_publisher, get_publisher, has_publisher
 from node.util.egress import EgressPolicy
@@ -37,8 +38,6 @@ _COMPARE_S = 60.0
 _CONTRADICTION_S = 2 * INTERVAL_S_MAX
 """Seconds for which NXDOMAIN for one family is ignored while the other has addresses."""
 
-_RECORD_TYPES: dict[Family, tuple[int, ...]] = {"both": (A, AAAA), "ipv4": (A,), "ipv6": (AAAA,)}
-
 _Queue = Literal["new", "working", "failing"]
 """Names wait only for others with the same past, so those that hang do not delay those that work."""
 
@@ -56,6 +55,8 @@ class HostResult(NamedTuple):
     """Why the last lookup gave no result. ``addresses`` are then from an earlier one."""
     failing_s: float = 0.0
     """Seconds for which there has been an ``error``."""
+    ttl: int | None = None
+    """The TTL of the addresses in seconds, as ``TtlEstimate`` finds it."""
 
 
 class _Outage(NamedTuple):
@@ -75,6 +76,8 @@ class HostLookup:
     publishers: set[Name] = field(default_factory=set)
     families: dict[int, RotationFilter] = field(default_factory=dict)
     """By record type. A family is missing until it has had a result."""
+    ttls: dict[int, TtlEstimate] = field(default_factory=dict)
+    """By record type. A family is missing until it has had addresses."""
     cnames: tuple[Name, ...] = ()
     is_loop: bool = False
     no_ipv6_until_s: float = 0.0
@@ -95,13 +98,16 @@ class HostLookup:
     def findings(self) -> tuple[object, ...]:
         """All that results are derived from, to see whether a lookup has changed anything."""
         addresses = {type_: family.addresses for type_, family in self.families.items()}
-        return addresses, self.cnames, self.is_loop, self.error
+        ttls = [estimate.ttl() for estimate in self.ttls.values()]
+        return addresses, ttls, self.cnames, self.is_loop, self.error
 
     def update(self, ipv4: AddressAnswer, ipv6: AddressAnswer, now_s: float) -> None:
         """Process a lookup. A family that fails keeps its addresses."""
         for type_, answer, other in ((A, ipv4, ipv6), (AAAA, ipv6, ipv4)):
             if answer.error:
                 continue
+            if answer.addresses:
+                self.ttls.setdefault(type_, TtlEstimate()).update(answer.ttl_s, now_s)
             # A resolver caches each type on its own. If a name is deleted and its A records expire first, the AAAA
             # records alone must not become the last addresses, which are kept for an hour.
             is_contradicted = answer.is_nxdomain and bool(other.addresses) and type_ in self.families
@@ -116,6 +122,13 @@ class HostLookup:
         self._update_outage("both", "" if ipv4.addresses or ipv6.addresses else self.error, now_s)
         self._update_outage("ipv4", ipv4.error, now_s)
         self._update_outage("ipv6", ipv6_error, now_s)
+
+    def ttl_of(self, addresses: Iterable[str], former_ttl: int | None) -> int | None:
+        """Return the lowest TTL of the families of these addresses; see ``TtlEstimate.ttl`` for ``former_ttl``."""
+        types = {AAAA if ":" in address else A for address in addresses}
+        return lowest_ttl(
+            *(self.ttls[type_].ttl(former_ttl) if type_ in self.ttls else former_ttl for type_ in types)
+        )
 
     def _update_outage(self, family: Family, error: str, now_s: float) -> None:
         before = self.outages.pop(family, None)
@@ -212,10 +225,17 @@ class HostLookups:
         # After a restart, a family that fails at once has the addresses that this node or the cluster had before.
         own_report = dict(stored.reports).get(self._node)
         former = stored.addresses if own_report is None else own_report.addresses
+        former_ttl = stored.lookup_ttl if own_report is None else own_report.ttl
         publisher = find_publisher(self._state(), fqdn)
         family = "both" if publisher is None else publisher.definition.family
         result = self.derive_result(
-            host, fqdn, former, family=family, is_limited=stored.is_limited, is_redirected=bool(stored.names)
+            host,
+            fqdn,
+            former,
+            former_ttl,
+            family=family,
+            is_limited=stored.is_limited,
+            is_redirected=bool(stored.names),
         )
         if result.error and not result.addresses and _hides_failures(stored):
             return HostResult((), result.loop)
@@ -308,6 +328,7 @@ class HostLookups:
         host: HostLookup,
         fqdn: Name,
         former: tuple[str, ...] = (),
+        former_ttl: int | None = None,
         *,
         family: Family = "both",
         is_limited: bool,
@@ -318,12 +339,12 @@ class HostLookups:
         ``is_redirected``: a CNAME, DNAME or delegation of our zones led to the name. A limited client may have set that.
         """
         addresses: list[str] = []
-        for type_ in _RECORD_TYPES[family]:
+        for type_ in RECORD_TYPES[family]:
             if type_ in host.families:
                 addresses += host.families[type_].addresses
             else:
                 addresses += in_family(former, "ipv4" if type_ == A else "ipv6")
-        has_results = [type_ in host.families for type_ in _RECORD_TYPES[family]]
+        has_results = [type_ in host.families for type_ in RECORD_TYPES[family]]
         is_conclusive = all(has_results) or (any(has_results) and bool(addresses))
         if is_limited:  # a name with forbidden addresses must look like one that does not exist
             addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
@@ -333,8 +354,10 @@ class HostLookups:
             result = HostResult((), f"its CNAME records lead back to {plain(fqdn)}")
         elif host.is_loop and not is_limited:
             result = HostResult((), "its CNAME records form a loop or too long a chain")
+        elif is_conclusive:
+            result = HostResult(limit_addresses(addresses), ttl=host.ttl_of(addresses, former_ttl))
         else:
-            result = HostResult(limit_addresses(addresses) if is_conclusive else None)
+            result = HostResult(None)
         outage = host.outages.get(family)
         if outage is None:
             return result

@@ -49,6 +49,7 @@ class _Author(NamedTuple):
     is_limited: bool
     limited: frozenset[Name]
     addresses: dict[str, tuple[str, ...]]
+    ttls: dict[str, int]
 
 
 def target_of(alias: RRset) -> str:
@@ -125,10 +126,11 @@ def update_aliases(draft: Draft, command: Command, result: Accepted) -> Result:
 
 def _read_author(command: Command, changes: Iterable[tuple[Name, Name]]) -> _Author:
     if isinstance(command, RecordsCommand):
-        return _Author(command.is_limited, frozenset(command.limited), dict(scan(command.first_addresses)))
+        addresses, ttls = dict(scan(command.first_addresses)), dict(scan(command.first_ttls))
+        return _Author(command.is_limited, frozenset(command.limited), addresses, ttls)
     # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited,
     # although an administrator sends the command.
-    return _Author(True, frozenset(name for _, name in changes), {})
+    return _Author(True, frozenset(name for _, name in changes), {}, {})
 
 
 def _allow_loop(draft: Draft, name: Name) -> None:
@@ -201,6 +203,7 @@ def _define(draft: Draft, author: _Author, old: AliasState | None, alias: Alias)
             alias,
             alias.target,
             author.addresses,
+            author.ttls,
             is_limited=author.is_limited,
             is_restored=is_restored,
         )

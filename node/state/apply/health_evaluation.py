@@ -133,13 +133,13 @@ def endpoint_event(draft: Draft, kind: str, service: Service | Alias, address: s
     draft.add_event(kind, f"{fqdn} {address}", service=fqdn, endpoint=address, **data)
 
 
-def report_published(draft: Draft, before: Publisher, after: Publisher) -> None:
+def report_published(draft: Draft, before: Publisher, after: Publisher, former_ttl: int) -> None:
     """Add an event with the withdrawn and published addresses, the reasons, and a changed TTL."""
     withdrawn = [address for address in before.published if address not in after.published]
     published = [address for address in after.published if address not in before.published]
     reasons = _selection_reasons(after)
     fqdn, records = to_text(after.definition.fqdn), record_values(after)
-    is_cname, has_new_ttl = after.definition.answer == "cname", before.ttl != after.ttl
+    is_cname, has_new_ttl = after.definition.answer == "cname", former_ttl != after.ttl
     draft.add_event(
         "service.records_changed",
         fqdn,
@@ -148,7 +148,7 @@ def report_published(draft: Draft, before: Publisher, after: Publisher) -> None:
         withdrawn_reasons=",".join(reasons.get(address, "removed") for address in withdrawn[:LISTED_MAX]),
         published=" ".join(published),
         published_reasons=",".join(reasons.get(address, "fallback") for address in published[:LISTED_MAX]),
-        ttl_before=str(before.ttl) if has_new_ttl else "",
+        ttl_before=str(former_ttl) if has_new_ttl else "",
         ttl=str(after.ttl) if has_new_ttl else "",
         answer="cname" if is_cname else "",
         # Without host names, the records are the published endpoints.
@@ -200,14 +200,21 @@ def endpoint_voters(draft: Draft, endpoint: Endpoint) -> tuple[str, ...]:
     return tuple(name for name in names if name in endpoint.probe_from) if endpoint.probe_from else names
 
 
-def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[RecordValue, ...] | None = None) -> None:
+def evaluate_service(
+    draft: Draft,
+    fqdn: Name,
+    former_values: tuple[RecordValue, ...] | None = None,
+    former_ttl: int | None = None,
+) -> None:
     """Update the verdicts of all endpoints, then the published records.
 
-    ``former_values`` are the ``record_values`` from before a change of the host names.
+    ``former_values`` and ``former_ttl`` are the ``record_values`` and the served TTL from before a change of the host names.
     """
     service_state = draft.state.services[fqdn]
     if former_values is None:
         former_values = record_values(service_state)
+    if former_ttl is None:
+        former_ttl = service_state.ttl
     charge(40 + len(service_state.endpoints) * (10 + len(draft.state.members)))
     sites = {member.name: member.site for member in draft.state.members}
     endpoints = tuple(
@@ -239,12 +246,12 @@ def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[RecordValue,
         )
         after = _end_needless_holds(draft, after)
         _report_service(draft, service_state, after)
-    # The TTL follows ``is_unsettled``, so the RRsets can change while the addresses stay.
-    is_republished = (after.published, after.ttl) != (service_state.published, service_state.ttl)
+    # The TTL follows ``is_unsettled`` and the host names, so the RRsets can change while the addresses stay.
+    is_republished = (after.published, after.ttl) != (service_state.published, former_ttl)
     is_republished = is_republished or set(record_values(after)) != set(former_values)
     if is_republished:
         after = msgspec.structs.replace(after, published_index=draft.index)
-        report_published(draft, service_state, after)
+        report_published(draft, service_state, after, former_ttl)
     # Storing marks the service as changed, which makes work for all that follow the State.
     if after != service_state:
         store_service(draft, after)
@@ -413,11 +420,12 @@ def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> 
             draft.add_event("service.up", text, service=text)
 
 
-def write_rrsets(draft: Draft, publisher: Publisher) -> None:
+def write_rrsets(draft: Draft, publisher: Publisher, ttl: int | None = None) -> None:
     """Update the RRsets in our zone at the end of the command; a zone that is not ours is only pushed to."""
+    ttl = publisher.ttl if ttl is None else ttl
     definition, values = publisher.definition, record_values(publisher)
     charge(15 + 5 * len(values))
-    rrsets = {rrset.type: rrset for rrset in address_rrsets(definition, values, publisher.ttl)}
+    rrsets = {rrset.type: rrset for rrset in address_rrsets(definition, values, ttl)}
     for type_ in managed_types(definition):
         draft.change_later(definition.zone, Replacement(definition.fqdn, type_, rrsets.get(type_)))
 

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from node.health.hosts import (
     FAMILY_ADDRESSES_MAX,
     LEVELS_MAX,
-    NO_ADDRESS,
+    LOOKUP_TTL_MAX,
+    LOOKUP_TTL_MIN,
     Family,
     HostReport,
     HostState,
@@ -20,6 +21,7 @@ from node.health.hosts import (
     expiry_ms,
     in_family,
     limit_addresses,
+    lowest_ttl,
     resolved,
     unresolved,
     wait_end_ms,
@@ -63,6 +65,7 @@ from node.state.state import (
     find_publisher,
     get_publisher,
     published_addresses,
+    published_hosts,
     record_values,
     with_hosts,
 )
@@ -89,7 +92,7 @@ TOO_DEEP = "too-deep"
 def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) -> dict[str, HostState]:
     """Return ``ServiceState.hosts`` for a new definition. Remaining host names keep their state."""
     service, hosts = command.service, {}
-    first_addresses = dict(scan(command.first_addresses))
+    first_addresses, first_ttls = dict(scan(command.first_addresses)), dict(scan(command.first_ttls))
     for key in host_names(service):
         if old is None or key not in old.hosts:
             hosts[key] = new_host(
@@ -98,6 +101,7 @@ def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) ->
                 service,
                 key,
                 first_addresses,
+                first_ttls,
                 is_limited=command.is_limited,
                 is_restored=key in command.limited,
             )
@@ -114,6 +118,7 @@ def new_host(
     definition: Service | Alias,
     key: str,
     first_addresses: Mapping[str, tuple[str, ...]],
+    first_ttls: Mapping[str, int],
     *,
     is_limited: bool,
     is_restored: bool,
@@ -131,7 +136,13 @@ def new_host(
     # An ALIAS with a new target keeps its answer until the target is known.
     former = published_addresses(old) if old is not None and mirrored_host(definition) else ()
     addresses = in_family(first_addresses.get(host.lookup) or former, definition.family)
-    return replace(host, addresses=limit_addresses(addresses))
+    is_borrowed = bool(addresses) and not first_addresses.get(host.lookup)
+    ttl = LOOKUP_TTL_MIN if is_borrowed else _limit_lookup_ttl(first_ttls.get(host.lookup))
+    return replace(host, addresses=limit_addresses(addresses), lookup_ttl=ttl)
+
+
+def _limit_lookup_ttl(ttl: int | None) -> int | None:
+    return None if ttl is None else min(max(ttl, LOOKUP_TTL_MIN), LOOKUP_TTL_MAX)
 
 
 def _with_new_family(host: HostState, command: PutService) -> HostState:
@@ -238,28 +249,29 @@ def _put_hosts(draft: Draft, before: Publisher, hosts: dict[str, HostState]) -> 
     after = with_retired(draft, before, with_hosts(before, hosts))
     store_publisher(draft, after)
     if isinstance(after, ServiceState):
-        evaluate_service(draft, after.service.fqdn, record_values(before))
+        evaluate_service(draft, after.service.fqdn, record_values(before), before.ttl)
         return
     charge(_ALIAS_STEPS)
-    if after.host.addresses != record_values(before):
+    if (after.host.addresses, after.ttl) != (record_values(before), before.ttl):
         draft.put_alias(replace(after, published_index=draft.index))
-        report_published(draft, before, after)
+        report_published(draft, before, after, before.ttl)
         write_rrsets(draft, after)
 
 
 def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostState:
     """Return the host name with what our zones, or else the voters, say about it now."""
-    target, at_ms = find_target(draft.state, key, host.zones), draft.entry.at_ms
+    target, at_ms = find_target(draft.state, key, host.zones, family), draft.entry.at_ms
     host = replace(host, names=target.names, publisher=target.publisher, levels=0, is_down=False)
     if target.lookup != host.lookup:
-        host = replace(host, lookup=target.lookup, reports=(), disputed_ms=0, basis="first")
+        # The former addresses stay until the voters report, and caches must not keep them for long.
+        ttl = LOOKUP_TTL_MIN if host.addresses else None
+        host = replace(host, lookup=target.lookup, reports=(), disputed_ms=0, basis="first", lookup_ttl=ttl)
     if target.lookup:
-        return _agree(draft, host)
+        return _agree(draft, replace(host, own_ttl=target.ttl))
     if target.problem:
         return unresolved(host, target.problem, "own", at_ms)
     if target.publisher is None:
-        addresses = in_family(target.addresses, family)
-        return resolved(host, addresses, "own") if addresses else unresolved(host, NO_ADDRESS, "own", at_ms)
+        return resolved(replace(host, own_ttl=target.ttl, lookup_ttl=None), target.addresses, "own")
     inner = get_publisher(draft.state, target.publisher)
     # In a loop, each publisher is one level above the next. So all of them count up to the limit and stop there.
     levels = 1 + max((inner_host.levels for inner_host in scan(inner.hosts).values()), default=0)
@@ -267,7 +279,10 @@ def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostS
         return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
     keys = list(map(str, record_values(inner)))  # addresses, or the one name of its CNAME
     addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
-    return resolved(replace(host, levels=levels, is_down=inner.is_down), in_family(addresses, family), "own")
+    # The TTL of a service that answers with a CNAME does not include that of the CNAME's target.
+    ttl = lowest_ttl(target.ttl, inner.ttl, *(inner_host.ttl for inner_host in published_hosts(inner).values()))
+    host = replace(host, levels=levels, is_down=inner.is_down, own_ttl=ttl, lookup_ttl=None)
+    return resolved(host, in_family(addresses, family), "own")
 
 
 def _agree(draft: Draft, host: HostState, *, is_wait_over: bool = False) -> HostState:
@@ -341,10 +356,13 @@ def _with_report(
     # The family may have changed while the report was on its way.
     addresses = limit_addresses(in_family(report.addresses, family))
     problem = "" if addresses else report.problem[:PROBLEM_CHARACTERS_MAX]
+    new = HostReport(
+        addresses, draft.entry.at_ms, problem, _limit_lookup_ttl(report.ttl) if addresses else None
+    )
     by_node = dict(host.reports)
-    if node in by_node and (by_node[node].addresses, by_node[node].problem) == (addresses, problem):
+    if node in by_node and replace(by_node[node], at_ms=new.at_ms) == new:
         return host
-    by_node[node] = HostReport(addresses, draft.entry.at_ms, problem)
+    by_node[node] = new
     return replace(host, reports=tuple(sorted(by_node.items())))
 
 

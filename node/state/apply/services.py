@@ -168,15 +168,15 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
             service=text,
             **health_evaluation.list_values("kept", list(map(str, values))),
         )
-        # The records get the ordinary TTL, not ``ttl_min``: nothing would raise it again.
-        health_evaluation.write_rrsets(draft, msgspec.structs.replace(old, is_unsettled=False))
+        # The records get the ordinary TTL, not ``ttl_min`` or that of a host name: nothing would raise it again.
+        health_evaluation.write_rrsets(draft, old, old.service.ttl)
         gone = tuple(address for address in health_evaluation.owned_values(old) if address not in values)
         health_evaluation.remember_removed(draft, old.service, gone)
         return draft.accepted()
     draft.add_event("service.deleted", text, service=text)
     nothing = msgspec.structs.replace(old.service, endpoints=())
     health_evaluation.report_published(
-        draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=())
+        draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=()), old.own_ttl
     )
     health_evaluation.remove_rrsets(draft, old)
     health_evaluation.remember_removed(draft, old.service, health_evaluation.owned_values(old))
@@ -199,7 +199,13 @@ def put_endpoint(draft: Draft, command: PutEndpoint) -> Result:
     service = msgspec.structs.replace(old.service, endpoints=endpoints)
     return put_service(
         draft,
-        PutService(service, command.if_index, command.is_limited, first_addresses=command.first_addresses),
+        PutService(
+            service,
+            command.if_index,
+            command.is_limited,
+            first_addresses=command.first_addresses,
+            first_ttls=command.first_ttls,
+        ),
     )
 
 

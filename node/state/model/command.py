@@ -81,6 +81,8 @@ class Seed(BaseCommand, frozen=True):
 
 FirstAddresses: TypeAlias = tuple[tuple[str, tuple[str, ...]], ...]
 """Host names that the proposer looked up, each with its canonical addresses; see ``node.state.host_targets``."""
+FirstTtls: TypeAlias = tuple[tuple[str, int], ...]
+"""The same names, each with the TTL of its addresses in seconds."""
 
 
 class RecordsCommand(ZoneCommand, frozen=True, kw_only=True):
@@ -91,6 +93,7 @@ class RecordsCommand(ZoneCommand, frozen=True, kw_only=True):
     limited: tuple[Name, ...] = ()
     """Names whose ALIAS is limited if the command gives it a new target. Undo sets them."""
     first_addresses: FirstAddresses = ()
+    first_ttls: FirstTtls = ()
 
     def from_limited_client(self) -> Self:
         """Return the command with ``is_limited``."""
@@ -245,6 +248,7 @@ class PutService(BaseCommand, frozen=True):
     """Addresses of endpoints that are limited if the command adds or redefines them. Undo sets them."""
     first_addresses: FirstAddresses = ()
     """New host names have these addresses until the voters agree."""
+    first_ttls: FirstTtls = ()
 
     def own_zones(self) -> Iterable[Name]:
         """Return the zone in which the service will be."""
@@ -290,6 +294,7 @@ class PutEndpoint(ServiceCommand, frozen=True):
     is_limited: bool = False
     """As in ``PutService``."""
     first_addresses: FirstAddresses = ()
+    first_ttls: FirstTtls = ()
 
     def from_limited_client(self) -> Self:
         """Return the command with ``is_limited``."""
@@ -348,6 +353,8 @@ class AddressReport(msgspec.Struct, frozen=True, omit_defaults=True):
     """
     problem: str = ""
     """Why there is no address, such as a loop of CNAMEs."""
+    ttl: int | None = None
+    """See ``HostReport.ttl``."""
 
 
 class ReportAddresses(BaseCommand, frozen=True):

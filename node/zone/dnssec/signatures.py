@@ -280,5 +280,6 @@ def _library_rdata(type_: int, rdata: bytes) -> dns.rdata.Rdata:
 
 
 def _library_rdataset(rrset: RRset) -> dns.rdataset.Rdataset:
-    rdatas = [_library_rdata(rrset.type, rdata) for rdata in served_rrset(rrset).rdatas]
+    rrset = served_rrset(rrset)
+    rdatas = [_library_rdata(rrset.type, rdata) for rdata in rrset.rdatas]
     return dns.rdataset.from_rdata_list(rrset.ttl, rdatas)

@@ -54,6 +54,7 @@ from node.zone.rrset import (
     canonical_rdatas,
     comparison_steps,
     hashing_problem,
+    served_ttl,
 )
 from node.zone.serial import add
 from node.zone.zone import (
@@ -213,7 +214,7 @@ class Signer:
 
     def _prepare(self, key: _Key, rrset: RRset) -> _Unsigned:
         """Return an RRSIG without its signature (RFC 4034 section 3.1)."""
-        name, type_, ttl = rrset.name, rrset.type, rrset.ttl
+        name, type_, ttl = rrset.name, rrset.type, served_ttl(rrset)
         charge(key.steps + covering_steps(rrset))
         labels = len(sort_key(name)) - (name[:2] == b"\x01*")  # a wildcard's asterisk does not count
         # A checksum in place of a random number, so that all nodes get the same end.

@@ -39,7 +39,7 @@ from node.state.model.command_types import (
     SignZone,
 )
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
-from node.state.state import Accepted, State, find_publisher, record_values
+from node.state.state import Accepted, State, find_publisher, get_publisher, record_values
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, SOA, A, RRset, rdata_to_text
@@ -153,7 +153,11 @@ def _check_aliases(state: State) -> None:
         answer = {
             (rdata_to_text(rrset.type, rdata), rrset.ttl) for rrset in addresses for rdata in rrset.rdatas
         }
-        assert {(value, alias.ttl) for value in record_values(state.aliases[name])} == answer
+        stored = state.aliases[name]
+        assert {(value, stored.ttl) for value in record_values(stored)} == answer
+        assert stored.ttl <= alias.ttl
+        if stored.host.publisher is not None and not stored.host.unresolved_ms and not state.stale_publishers:
+            assert stored.ttl <= get_publisher(state, stored.host.publisher).ttl
     assert with_usage(state).usage == state.usage
 
 

@@ -1,0 +1,80 @@
+"""Estimates the TTL that a name has at its authoritative servers, from what resolvers answer.
+
+A resolver counts the TTL down: a record with 60 may come with 60, 17 or 3. To follow that would write a log entry and a
+new serial at every lookup. So the largest recent value counts, and it is rounded down to a usual TTL.
+"""
+
+from collections import deque
+
+from node.health.hosts import LOOKUP_TTL_MAX, LOOKUP_TTL_MIN
+
+_USUAL_TTLS = (
+    LOOKUP_TTL_MIN,
+    10,
+    15,
+    20,
+    30,
+    45,
+    60,
+    90,
+    120,
+    180,
+    240,
+    300,
+    600,
+    900,
+    1200,
+    1800,
+    LOOKUP_TTL_MAX,
+)
+_JITTER_S = 2
+"""Seconds by which two answers with the same meaning can differ: resolvers round, and we ask after their cache expired."""
+_SAMPLES_MAX = 64
+"""A resolver with many caches gives any part of the TTL. Among this many answers, one has more than 3/4 of it."""
+_STEADY_SAMPLES = 3
+_STEADY_VALUES_MAX = 6
+"""A resolver with one cache gives few different values, also if the TTL has changed."""
+
+
+def _round_ttl(ttl_s: int) -> int:
+    """Round down to a usual TTL, but 59 to 60: a busy resolver has fetched the record a moment before we ask."""
+    return max((usual for usual in _USUAL_TTLS if usual <= ttl_s + 1), default=LOOKUP_TTL_MIN)
+
+
+class TtlEstimate:
+    """The TTLs in the recent answers for one family of one name."""
+
+    __slots__ = ("_expiry_s", "_samples")
+
+    def __init__(self) -> None:
+        self._samples: deque[int] = deque(maxlen=_SAMPLES_MAX)
+        self._expiry_s = 0.0
+
+    def update(self, ttl_s: int, now_s: float) -> None:
+        """Process the TTL of an answer with addresses."""
+        # The same cache entry, counted down, says nothing new.
+        if not self._samples or abs(now_s + ttl_s - self._expiry_s) > _JITTER_S:
+            self._samples.append(min(ttl_s, LOOKUP_TTL_MAX))
+        self._expiry_s = now_s + ttl_s
+
+    def ttl(self, former: int | None = None) -> int:
+        """Return the TTL in seconds; call ``update`` first.
+
+        ``former`` is what this node reported last, perhaps before a restart. A larger TTL replaces it at once. A smaller
+        one may only be counted down, so it needs three equal answers, or very many if the answers vary.
+        """
+        samples = list(self._samples)
+        latest = samples[-_STEADY_SAMPLES:]
+        is_steady = (
+            len(latest) == _STEADY_SAMPLES
+            and max(latest) - min(latest) < _JITTER_S
+            and len(set(samples[-_SAMPLES_MAX // 4 :])) <= _STEADY_VALUES_MAX
+        )
+        largest = max(latest if is_steady else samples)
+        if former is None:
+            return _round_ttl(largest)
+        if is_steady:
+            has_fallen = largest < former - _JITTER_S
+        else:
+            has_fallen = len(samples) == _SAMPLES_MAX and largest <= former * 3 // 4
+        return _round_ttl(largest) if has_fallen else max(former, _round_ttl(largest))

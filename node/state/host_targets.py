@@ -308,12 +308,13 @@ def _answer_inputs(publisher: Publisher) -> tuple[object, ...]:
         for host in publisher.hosts.values()
     ]
     if isinstance(publisher, AliasState):
-        return publisher.definition, publisher.is_down, hosts
+        return publisher.definition, publisher.is_down, publisher.is_blind, hosts
     return (
         publisher.service,
         publisher.published,
         publisher.own_ttl,
         publisher.is_down,
+        publisher.is_down and publisher.is_blind,
         publisher.overrides,
         publisher.maintenance,
         [endpoint.verdict for _, endpoint in publisher.endpoints],

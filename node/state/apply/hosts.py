@@ -261,7 +261,15 @@ def _put_hosts(draft: Draft, before: Publisher, hosts: dict[str, HostState]) -> 
 def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostState:
     """Return the host name with what our zones, or else the voters, say about it now."""
     target, at_ms = find_target(draft.state, key, host.zones, family), draft.entry.at_ms
-    host = replace(host, names=target.names, publisher=target.publisher, levels=0, is_down=False)
+    host = replace(
+        host,
+        names=target.names,
+        publisher=target.publisher,
+        levels=0,
+        is_down=False,
+        is_blind=False,
+        is_empty=False,
+    )
     if target.lookup != host.lookup:
         # The former addresses stay until the voters report, and caches must not keep them for long.
         ttl = LOOKUP_TTL_MIN if host.addresses else None
@@ -279,9 +287,11 @@ def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostS
         return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
     keys = list(map(str, record_values(inner)))  # addresses, or the one name of its CNAME
     addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
+    is_blind = inner.is_down and inner.is_blind
+    host = replace(host, levels=levels, is_down=inner.is_down, is_blind=is_blind, is_empty=not keys)
     # The TTL of a service that answers with a CNAME does not include that of the CNAME's target.
     ttl = lowest_ttl(target.ttl, inner.ttl, *(inner_host.ttl for inner_host in published_hosts(inner).values()))
-    host = replace(host, levels=levels, is_down=inner.is_down, own_ttl=ttl, lookup_ttl=None)
+    host = replace(host, own_ttl=ttl, lookup_ttl=None)
     return resolved(host, in_family(addresses, family), "own")
 
 

@@ -81,6 +81,8 @@ class Seed(BaseCommand, frozen=True):
 
 FirstAddresses: TypeAlias = tuple[tuple[str, tuple[str, ...]], ...]
 """Host names that the proposer looked up, each with its canonical addresses; see ``node.state.host_targets``."""
+FirstTtls: TypeAlias = tuple[tuple[str, int], ...]
+"""The same names, each with the TTL of its addresses in seconds."""
 
 
 class RecordsCommand(ZoneCommand, frozen=True, kw_only=True):
@@ -91,6 +93,7 @@ class RecordsCommand(ZoneCommand, frozen=True, kw_only=True):
     limited: tuple[Name, ...] = ()
     """Names whose ALIAS is limited if the command gives it a new target. Undo sets them."""
     first_addresses: FirstAddresses = ()
+    first_ttls: FirstTtls = ()
 
     def from_limited_client(self) -> Self:
         """Return the command with ``is_limited``."""
@@ -208,6 +211,15 @@ class ExpireImports(BaseCommand, frozen=True):
     imports: tuple[tuple[str, int], ...]
 
 
+class ExpireFormerRecords(BaseCommand, frozen=True):
+    """Drop the former records of these zones, or correct their times, by a time that a majority agrees on."""
+
+    is_automatic = True
+
+    now_ms: int
+    zones: tuple[Name, ...]
+
+
 class LeasePeriod(msgspec.Struct, frozen=True, array_like=True):
     """One period of a lease: from the log index at which it was granted or renewed."""
 
@@ -245,6 +257,7 @@ class PutService(BaseCommand, frozen=True):
     """Addresses of endpoints that are limited if the command adds or redefines them. Undo sets them."""
     first_addresses: FirstAddresses = ()
     """New host names have these addresses until the voters agree."""
+    first_ttls: FirstTtls = ()
 
     def own_zones(self) -> Iterable[Name]:
         """Return the zone in which the service will be."""
@@ -290,6 +303,7 @@ class PutEndpoint(ServiceCommand, frozen=True):
     is_limited: bool = False
     """As in ``PutService``."""
     first_addresses: FirstAddresses = ()
+    first_ttls: FirstTtls = ()
 
     def from_limited_client(self) -> Self:
         """Return the command with ``is_limited``."""
@@ -350,6 +364,8 @@ class AddressReport(msgspec.Struct, frozen=True, omit_defaults=True):
     """
     problem: str = ""
     """Why there is no address, such as a loop of CNAMEs."""
+    ttl: int | None = None
+    """See ``HostReport.ttl``."""
 
 
 class ReportAddresses(BaseCommand, frozen=True):

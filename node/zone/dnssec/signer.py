@@ -54,12 +54,14 @@ from node.zone.rrset import (
     canonical_rdatas,
     comparison_steps,
     hashing_problem,
+    served_ttl,
 )
 from node.zone.serial import add
 from node.zone.zone import (
     Delta,
     Replacement,
     Zone,
+    negative_ttl,
     next_version,
     put_all,
     set_serial,
@@ -213,7 +215,7 @@ class Signer:
 
     def _prepare(self, key: _Key, rrset: RRset) -> _Unsigned:
         """Return an RRSIG without its signature (RFC 4034 section 3.1)."""
-        name, type_, ttl = rrset.name, rrset.type, rrset.ttl
+        name, type_, ttl = rrset.name, rrset.type, served_ttl(rrset)
         charge(key.steps + covering_steps(rrset))
         labels = len(sort_key(name)) - (name[:2] == b"\x01*")  # a wildcard's asterisk does not count
         # A checksum in place of a random number, so that all nodes get the same end.
@@ -517,7 +519,7 @@ class Signer:
         """Return the TTL of negative responses (RFC 9077)."""
         soa = nodes[self._zone].get(SOA)
         assert soa is not None
-        return min(soa.ttl, int.from_bytes(soa.rdatas[0][-4:], "big"))
+        return negative_ttl(soa)
 
     def _owner(self, name: Name) -> Name | None:
         """Return the owner of the NSEC or NSEC3 record of a name; None if it would be too long."""

@@ -6,6 +6,7 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.v1.bulk import change_row, try_commands
+from node.api.write_warnings import iter_service_warnings
 from node.responses.plans import DryRun, ExpectedEvent
 from node.state.changes.audit import is_undoable
 from node.state.changes.audit_log import find_entry
@@ -22,12 +23,14 @@ def preview(context: ApiContext, request: Request, proposal: Proposal) -> Respon
     ``context`` is that of the client. Raises ``Problem`` if the write would be refused.
     """
     visible = context.state()
-    applied = try_commands((*proposal.staging, proposal.command), request, context)
-    assert applied is not None
+    trial = try_commands((*proposal.staging, proposal.command), request, context)
+    assert trial is not None
+    applied = trial.applied
     after = applied.state
+    request.warnings += iter_service_warnings(after, proposal.command, after.index)
     if isinstance(visible, ZoneView):
         after = msgspec.structs.replace(visible, source=after)
-    body = DryRun(changed=getattr(applied.result, "changed", False))
+    body = DryRun(changed=getattr(applied.result, "changed", False), answers=trial.answers)
     entry = find_readable_entry(after, applied.state.index)
     if entry is not None:
         body.changes = [change_row(difference) for difference in find_differences(entry, raise_if_cancelled)]

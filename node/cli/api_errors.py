@@ -15,8 +15,9 @@ import requests
 import urllib3
 
 from node.cli.api_address import shown
-from node.cli.errors import BusyFailure, ExitCode, Failure, PreconditionFailure
+from node.cli.errors import BusyFailure, ExitCode, Failure, PreconditionFailure, RefusedDryRun
 from node.cli.output import Json
+from node.health.terms import ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER
 
 TRIES_MAX = 3
 PAUSE_S = 0.3
@@ -133,6 +134,9 @@ def _refused(problem: Json) -> Exception:
         return ReadOnly(detail)
     if code == "not_ready":
         return RetryLater(detail)
+    hint = _HINTS.get(code) or str(problem.get("hint") or "").replace(ALLOW_EMPTY_PARAMETER, ALLOW_EMPTY_OPTION)
+    if problem.get("refusals"):
+        return RefusedDryRun(problem, hint)
     errors = problem.get("errors") or []
     facts = [f"{error.get('pointer', '')} {error.get('message', '')}".strip() for error in errors]
     if len(errors) == 1:
@@ -142,7 +146,7 @@ def _refused(problem: Json) -> Exception:
         detail,
         EXIT_CODES.get(code, ExitCode.BUG),
         facts=facts if len(facts) > 1 else (),
-        hint=_HINTS.get(code) or str(problem.get("hint") or ""),
+        hint=hint,
     )
 
 

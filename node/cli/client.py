@@ -494,6 +494,8 @@ class Client:
         """Send a request. Raises ``RetryLater``, or ``Failure`` for a write that may have arrived."""
         connect_s, read_s = self._timeout
         read_s = max(read_s, read_timeout_s, DOWNLOAD_TIMEOUT_S if stream else 0)
+        if self._writes.allows_empty and (method in WRITE_METHODS or url.endswith("/undo")):
+            params = {**(params or {}), "allow_empty": "true"}
         if method in WRITE_METHODS:
             params = {**(params or {}), **self._write_params}
             headers = {**(headers or {}), **_reason_header(self._writes.reason)}

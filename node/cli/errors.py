@@ -54,6 +54,16 @@ class BusyFailure(Failure):
     """The node has no capacity for the request now."""
 
 
+class RefusedDryRun(Failure):
+    """A write would make answers worse; ``problem`` has all of them as ``answers`` and ``refusals``."""
+
+    def __init__(self, problem: dict[str, Any], hint: str) -> None:
+        first, *others = problem["refusals"]
+        message = f"the change would be refused for {1 + len(others)} reasons" if others else first
+        super().__init__(message, ExitCode.CONFLICT, facts=problem["refusals"] if others else (), hint=hint)
+        self.problem = problem
+
+
 class ConfigFailure(Failure):
     """The configuration is invalid; ``text`` has all errors."""
 

@@ -226,8 +226,8 @@ for_option = click.option(
     metavar="TIME",
     help="Duration (unlimited).",
 )
-allow_empty_option = click.option(
-    "--allow-empty", is_flag=True, help="Allow a service without any published address."
+allow_empty_option = setting_option(
+    "--allow-empty", is_flag=True, help="Allow a service without a healthy endpoint."
 )
 
 

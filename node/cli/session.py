@@ -42,6 +42,7 @@ class Settings:
     wait: str | None = None
     """With ``all``, a write returns when all nodes answer with the new data."""
     dry_run: bool = False
+    allow_empty: bool = False
     yes: bool = False
     reason: str = ""
 
@@ -87,7 +88,7 @@ class Session:
     @cached_property
     def writes(self) -> Writes:
         """Return the record of this command's writes."""
-        return Writes(self.settings.reason, self.settings.dry_run)
+        return Writes(self.settings.reason, self.settings.dry_run, self.settings.allow_empty)
 
     @cached_property
     def out(self) -> Printer:

@@ -9,6 +9,7 @@ class Writes:
 
     reason: str = ""
     is_dry_run: bool = False
+    allows_empty: bool = False
     undo_indexes: list[int] = field(default_factory=list)
     is_irreversible: bool = False
     """Whether ``qdns undo`` cannot reverse one of the writes."""

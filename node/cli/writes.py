@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from node.cli.errors import DryRunResult, ExitCode
+from node.cli.errors import DryRunResult, ExitCode, RefusedDryRun
 from node.cli.options import client_options, setting_option
 from node.cli.output import Json, Printer
 from node.cli.session import Session
 
 if TYPE_CHECKING:
-    from node.responses.plans import DryRun, PlanChange
+    from node.responses.plans import AnswerChange, DryRun, PlanChange
 
 
 CHANGES_SHOWN_MAX = 60
@@ -55,6 +55,10 @@ def _as_write(function: Callable[..., Any]) -> Callable[..., Any]:
             return function(session, **values)
         except DryRunResult as result:
             return _report_dry_run(session, result.reply)
+        except RefusedDryRun as refused:
+            if session.settings.dry_run:
+                _show_refused(session.out, refused.problem)
+            raise
         finally:  # also after an error: a command can fail after its write, such as the transfer of a new zone
             _show_undo(session)
 
@@ -71,6 +75,16 @@ def _report_dry_run(session: Session, reply: Json) -> ExitCode:
     return ExitCode.DIFFERENT if dry_run.changed else ExitCode.DONE
 
 
+def _show_refused(out: Printer, problem: Json) -> None:
+    from node.cli.decoding import decode
+    from node.responses.plans import AnswerChange
+
+    if out.is_for_people:
+        show_answers(out, [decode(AnswerChange, answer) for answer in problem["answers"]])
+    else:
+        out.document({"dry_run": True, "answers": problem["answers"], "refusals": problem["refusals"]})
+
+
 def _show_dry_run(reply: DryRun, out: Printer) -> None:
     if not reply.changed:
         out.line("dry run: nothing would change")
@@ -79,6 +93,7 @@ def _show_dry_run(reply: DryRun, out: Printer) -> None:
     if not reply.changes:
         for event in reply.events:
             out.line(f"  ~ {event.subject}   {event.text or event.kind}")
+    show_answers(out, reply.answers)
     out.line("dry run: nothing was changed" + ("" if reply.can_undo else "; qdns undo could not reverse this"))
 
 
@@ -100,6 +115,20 @@ def show_changes(out: Printer, changes: list[PlanChange]) -> None:
         out.line(change_line(change))
     if len(changes) > CHANGES_SHOWN_MAX:
         out.line(f"  ... and {len(changes) - CHANGES_SHOWN_MAX} more")
+
+
+def show_answers(out: Printer, answers: list[AnswerChange]) -> None:
+    """Print all DNS answers that a plan or dry run would change."""
+    if answers:
+        out.line("answers that would change:")
+    for answer in answers:
+        clients = f" ({answer.clients})" if answer.clients else ""
+        texts = []
+        if answer.before != answer.after:
+            texts.append(" -> ".join(", ".join(records) or "none" for records in (answer.before, answer.after)))
+        if answer.before and answer.after and answer.ttl_before != answer.ttl:
+            texts.append(f"TTL {answer.ttl_before} -> {answer.ttl}")
+        out.line(f"  {answer.name} {answer.type}{clients}   {'; '.join(texts)}")
 
 
 def change_line(change: PlanChange) -> str:

@@ -18,7 +18,7 @@ from node.api.v1.audit import (
     propose_undo,
     read_entry_filter,
 )
-from node.api.v1.bulk import change_row, plan_row
+from node.api.v1.bulk import change_row, try_plan
 from node.dashboard.layout import form, page, redirect_with_message, render_page
 from node.dashboard.login import OWN_PAGE
 from node.dashboard.sentences import event_summaries
@@ -124,7 +124,9 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
 
 def _undo_page(context: ApiContext, request: Request) -> Response:
     plan, state = plan_entry_undo(context, request)
-    row, index = plan_row(plan, state.index), request.values["index"]
+    # If the undo makes an answer worse, the commit asks whether to go on.
+    row = try_plan(plan, state, replace(request, query={"allow_empty": "true"}), context)
+    index = request.values["index"]
     changes = [change for change in row.changes if change.change != "left"]
     entry = find_readable_entry(state, int(index))
     return render_page(
@@ -140,7 +142,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
 def post_undo(context: ApiContext, request: Request) -> Reply:
     """Undo a log entry as it was shown, or at once if nothing of it has changed since. Then go to ``next``."""
     plan, state = plan_entry_undo(context, request)
-    is_partial = any(change.change == "left" for change in plan_row(plan, state.index).changes)
+    is_partial = any(change.change == "left" for change in try_plan(plan, state, request, context).changes)
     if "plan" not in request.form and (is_partial or not plan.steps):
         return RedirectResponse(request.path, 303)
     reply = propose_undo(request, plan, state, request.form.get("plan", ""))

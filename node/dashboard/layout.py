@@ -92,7 +92,7 @@ def form(
         scope,
         render_problem=render_problem_page,
         documented=False,
-        form=FormHandling(read_form, ask_for_confirmation, attach_warnings),
+        form=FormHandling(read_form, ask_for_confirmation, ask_to_allow_empty, attach_warnings),
         accepts_zone_scopes=accepts_zone_scopes,
         counts_for_quota=counts_for_quota,
         is_heavy=is_heavy,
@@ -462,6 +462,21 @@ def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | No
     # Anybody can write such a link, and the message does not say whose change one click would undo.
     can_undo = entry is not None and entry.actor == request.identity.name and is_undoable(entry)
     return {"index": int(text), "text": message, "can_undo": can_undo}
+
+
+def ask_to_allow_empty(context: ApiContext, request: Request, problem: Problem) -> Response:
+    """Show why a form would make an answer worse, and offer to send it again with ``allow_empty``."""
+    sent = {
+        **fields_to_repeat(context, request),
+        "step": request.form.get("step", ""),
+        "reason": request.reason,
+    }
+    response = render_page(
+        "allow_empty.html.j2", context, request, part="services", command="qdns service list", path=request.path,
+        detail=problem.detail, advice=problem.hint.rpartition(", or add ")[0], sent=sent,
+    )  # fmt: skip
+    response.status_code = problem.status
+    return response
 
 
 def ask_for_confirmation(context: ApiContext, request: Request, problem: Unconfirmed) -> Response:

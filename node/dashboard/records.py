@@ -10,7 +10,7 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.request_body import read_model
-from node.api.v1.bulk import plan_row, propose_plan, try_plan
+from node.api.v1.bulk import propose_plan, try_plan
 from node.api.v1.models import RecordsBody
 from node.api.v1.records import plan_records
 from node.dashboard.layout import form, page, redirect_after, render_page
@@ -40,8 +40,7 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     if sent.get("step") == "commit":
         reply = propose_plan(plan, model.plan, state)
         return redirect_after(reply, "/activity", "Records changed.") if isinstance(reply, Proposal) else reply
-    try_plan(plan, state, request, context)
-    row = plan_row(plan, state.index)
+    row = try_plan(plan, state, request, context)
     changes = [change for change in row.changes if change.change != "left"]
     selection = {key: value for key, value in body.items() if value and key != "plan"}
     return render_page(

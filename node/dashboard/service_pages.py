@@ -353,16 +353,15 @@ def _read_duration(sent: Mapping[str, str]) -> dict[str, float]:
 def _read_action(sent: Mapping[str, str], fqdn: str, address: str) -> tuple[Handler, Row | None, str]:
     """Return the handler of the form's action, the body it takes, and the message after it. Raises ``Problem``."""
     until = _read_duration(sent)
-    limits = until | ({"allow_empty": True} if "allow_empty" in sent else {})
     start = {"from_at": f"{sent['from_at']}Z"} if sent.get("from_at") else {}
     held = {"endpoints": [f"{fqdn}/{address}"], "action": "failback"}
     actions: dict[str, tuple[Handler, Row | None, str]] = {
-        "drain": (overrides.put_drain, limits, f"{address} drained."),
+        "drain": (overrides.put_drain, until, f"{address} drained."),
         "undrain": (overrides.delete_drain, None, f"{address} is no longer drained."),
-        "force-up": (overrides.put_force, {"verdict": "up"} | limits, f"{address} forced up."),
-        "force-down": (overrides.put_force, {"verdict": "down"} | limits, f"{address} forced down."),
+        "force-up": (overrides.put_force, {"verdict": "up"} | until, f"{address} forced up."),
+        "force-down": (overrides.put_force, {"verdict": "down"} | until, f"{address} forced down."),
         "unforce": (overrides.delete_force, None, f"{address} follows its health check again."),
-        "failover": (overrides.put_failover, {"to": address} | limits, f"Failed over to {address}."),
+        "failover": (overrides.put_failover, {"to": address} | until, f"Failed over to {address}."),
         "failback": (overrides.delete_failover, None, "Overrides cleared. Drained endpoints stay drained."),
         "end-hold": (overrides.post_overrides, held, f"{address} is no longer on hold."),
         "maintenance": (

@@ -92,15 +92,6 @@ def family_service(service: Service, address: str) -> Service:
     return _of_family(service, is_ipv6=":" in address)
 
 
-def would_be_empty(service: Service, before: Collection[str], after: Collection[str]) -> bool:
-    """Return whether the service, or a family with its own selection, would lose its last record."""
-    if not service.separate_families:
-        return bool(before) and not after
-    families_before = {":" in address for address in before}
-    families_after = {":" in address for address in after}
-    return not families_before <= families_after
-
-
 def _of_family(service: Service, *, is_ipv6: bool) -> Service:
     return msgspec.structs.replace(
         service,

@@ -2,6 +2,11 @@
 
 from typing import Literal
 
+ALLOW_EMPTY_OPTION = "--allow-empty"
+ALLOW_EMPTY_PARAMETER = "?allow_empty=true"
+"""How hints name the permission to make an answer worse: for ``qdns``, and for other clients of the API."""
+
+
 OverrideKind = Literal["drain", "up", "down"]
 
 

@@ -19,6 +19,20 @@ class PlanChange(Struct):
     text: Annotated[str, doc("human-readable description")]
 
 
+class AnswerChange(Struct):
+    """A DNS answer that follows from a change: of a service, an ALIAS, or a record with automatic hints."""
+
+    name: str
+    type: str
+    clients: Annotated[
+        str, doc("who gets it: `class NAME`, or `site NAME` for the nodes there; empty for all others")
+    ]
+    before: Annotated[list[str], doc("the records; with a selection by weight, all that an answer can have")]
+    after: list[str]
+    ttl_before: int | None
+    ttl: int | None
+
+
 class PlanCounts(Struct):
     """Number of changes by kind."""
 
@@ -35,6 +49,12 @@ class PlanRow(Struct):
     plan: Annotated[str, doc("equal for plans that do the same")]
     changes: list[PlanChange]
     counts: PlanCounts
+
+
+class TriedPlan(PlanRow):
+    """Changes that a request would make, with the answers that would follow."""
+
+    answers: list[AnswerChange] = []
 
 
 class AppliedPlan(PlanRow):
@@ -57,5 +77,6 @@ class DryRun(msgspec.Struct, kw_only=True):
     dry_run: bool = True
     changed: bool
     changes: list[PlanChange] = []
+    answers: list[AnswerChange] = []
     events: list[ExpectedEvent] = []
     can_undo: bool = False

@@ -95,6 +95,8 @@ class FormHandling:
     """Checks the CSRF token, and fills ``Request.form``. Raises ``Problem``."""
     ask_for_confirmation: "Callable[[ApiContext, Request, Unconfirmed], Response]"
     """Returns a page that sends the form again, with a confirmation."""
+    ask_to_allow_empty: "Callable[[ApiContext, Request, Problem], Response]"
+    """Returns a page that sends the form again, with ``allow_empty``."""
     attach_warnings: "Callable[[ApiContext, Request, Response, list[str]], None]"
     """Makes the page after the form show warnings: a browser follows the redirect, and shows no header."""
 
@@ -223,6 +225,11 @@ class Request:
     def is_dry_run(self) -> bool:
         """Whether the client only asks what a write would change."""
         return self.is_write and self.query.get("dry_run") == "true"
+
+    @property
+    def allows_empty(self) -> bool:
+        """Whether the write may leave services without a healthy endpoint."""
+        return self.query.get("allow_empty") == "true" or "allow_empty" in self.form
 
     @property
     def reason(self) -> str:

@@ -8,6 +8,7 @@ from typing import Any, Literal
 from starlette.responses import Response
 
 from node.api.http.json_encoding import PROBLEM, encode
+from node.health.terms import ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER
 from node.imports.errors import ImportRefused
 from node.state.state import Refused, State
 from node.util.decoded_data import InvalidData
@@ -85,8 +86,16 @@ def problem_response(problem: Problem) -> Response:
     return Response(encode(value | problem.members), problem.status, headers, PROBLEM)
 
 
+class NeedsAllowEmpty(Problem):
+    """A write would make the answer of a service worse."""
+
+
 def refusal_problem(refused: Refused) -> Problem:
     """Return the problem for a refused command."""
+    if refused.hint.endswith((ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER)):
+        return NeedsAllowEmpty(
+            "conflict", refused.detail, refused.hint.replace(ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER)
+        )
     return Problem(refused.code.replace("-", "_"), refused.detail, refused.hint)
 
 

@@ -62,7 +62,10 @@ _WAIT_ALL = Parameter(
     "answer when all running nodes answer DNS queries from the new data, or after 10 s (202)",
 )
 DRY_RUN = Parameter(
-    "dry_run", FLAG, "change nothing; the response has changed, changes, events and can_undo instead"
+    "dry_run", FLAG, "change nothing; the response has changed, changes, answers, events and can_undo instead"
+)
+ALLOW_EMPTY = Parameter(
+    "allow_empty", FLAG, "true: a service may lose its last healthy endpoint, or publish one that is down"
 )
 
 

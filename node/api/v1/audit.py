@@ -10,12 +10,12 @@ from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_response, read_count, read_limit
 from node.api.http.request_body import read_model
-from node.api.http.routes import Route
-from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
+from node.api.http.routes import ALLOW_EMPTY, Route
+from node.api.v1.bulk import change_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
 from node.responses.events import AuditEntryRow, AuditEvent, AuditRequest
-from node.responses.plans import AppliedPlan, PlanRow
+from node.responses.plans import AppliedPlan, TriedPlan
 from node.responses.times import format_time, parse_time
 from node.state.changes.audit import is_about
 from node.state.changes.audit_log import iter_newest
@@ -159,13 +159,15 @@ def _describe_summary(summary: AuditSummary) -> str:
 # --- undo -------------------------------------------------------------------------------------------
 
 
-@Route("GET", "/v1/audit/{index}/undo", "read", returns=PlanRow, accepts_zone_scopes=True)
+@Route(
+    "GET", "/v1/audit/{index}/undo", "read", returns=TriedPlan, query=(ALLOW_EMPTY,), accepts_zone_scopes=True
+)
 def get_undo(context: ApiContext, request: Request) -> Compute:
     """Show what it would change to undo a log entry."""
 
     def show() -> Response:
         plan, state = plan_entry_undo(context, request)
-        return json_response(plan_row(plan, state.index), state.index)
+        return json_response(try_plan(plan, state, request, context), state.index)
 
     return Compute(show, kind="past")
 
@@ -176,6 +178,7 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
     "read",
     UndoBody,
     returns=AppliedPlan,
+    query=(ALLOW_EMPTY,),
     is_heavy=True,
     accepts_zone_scopes=True,
 )
@@ -184,7 +187,9 @@ def post_undo(context: ApiContext, request: Request) -> Reply:
 
     Later changes stay.
     """
-    return propose_undo(request, *plan_entry_undo(context, request), read_model(UndoBody, request).plan)
+    plan, state = plan_entry_undo(context, request)
+    try_plan(plan, state, request, context)
+    return propose_undo(request, plan, state, read_model(UndoBody, request).plan)
 
 
 def propose_undo(request: Request, plan: Plan, state: State, agreed: str) -> Reply:
@@ -212,5 +217,4 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         plan = plan_undo(state, entry, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error)) from None
-    try_plan(plan, state, request, context)
     return plan, state

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
+from typing import NamedTuple
 from uuid import uuid4
 
 import msgspec
@@ -18,24 +19,27 @@ from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks
 from node.api.auth.confirmation import require_confirmation
 from node.api.auth.zone_access import identity_on
+from node.api.changed_answers import find_changed_answers
 from node.api.context import ApiContext
 from node.api.http.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import as_dict, encode
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.request_body import read_model
-from node.api.http.routes import Route, find_route
+from node.api.http.routes import ALLOW_EMPTY, Route, find_route
 from node.api.v1.models import BatchBody, BatchOperation
 from node.api.v1.responses import write_response
 from node.health.service import host_names, service_problem
 from node.responses.builders.zones import settings_row
 from node.responses.field_types import Row
-from node.responses.plans import AppliedPlan, PlanChange, PlanCounts, PlanRow
+from node.responses.plans import AnswerChange, AppliedPlan, PlanChange, PlanCounts, PlanRow, TriedPlan
 from node.state import backup, snapshot
 from node.state.all_kinds import KINDS
+from node.state.apply.worse_answers import find_worse_answers, make_refusal
 from node.state.changes import plan as wire
 from node.state.changes.plan import Plan, TooManyDifferences, make_plan
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.staging import split_steps
+from node.state.host_targets import with_watchers
 from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Purpose, Step, ZoneSettings
 from node.state.model.command_types import (
@@ -43,7 +47,7 @@ from node.state.model.command_types import (
     Put,
 )
 from node.state.model.token_scopes import whole_zones
-from node.state.state import Accepted, Applied, Refused, State
+from node.state.state import Accepted, Applied, Refused, State, ZoneView, find_publisher
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.fields import Spec, hide_secrets, to_data
 from node.zone.budget import describe_excess, steps_max
@@ -93,6 +97,7 @@ def _fits_in_batch(command: Command) -> bool:
     "/v1/batch",
     "read",
     BatchBody,
+    query=(ALLOW_EMPTY,),
     body_bytes_max=ENTRY_BYTES_MAX,
     is_heavy=True,
     accepts_zone_scopes=True,
@@ -158,46 +163,93 @@ def _step(context: ApiContext, request: Request, operation: BatchOperation) -> S
     return reply.command
 
 
+class Trial(NamedTuple):
+    """The outcome of commands on a copy of the State."""
+
+    applied: Applied
+    """Of the last command."""
+    answers: list[AnswerChange]
+
+
 def state_after(state: State, command: Command, request: Request, context: ApiContext) -> State:
-    """Return the State after a command of this client. Raises ``Problem`` if it would be refused."""
+    """Return the State after a command of this client. Raises ``Problem`` if it would be refused.
+
+    A command that makes an answer worse passes: later commands of the same write may make up for it.
+    """
     return _try_command(state, command, request, context).state
 
 
-def _try_command(state: State, command: Command, request: Request, context: ApiContext) -> Applied:
-    identity = request.identity
-    entry = Entry(
+def _make_entry(command: Command, request: Request, context: ApiContext) -> Entry:
+    return Entry(
         command,
         context.cluster.now_ms(),
-        own_zones=whole_zones(identity.scopes),
-        has_small_budget=identity.has_small_budget,
+        own_zones=whole_zones(request.identity.scopes),
+        has_small_budget=request.identity.has_small_budget,
+        allow_empty=True,
     )
-    applied = apply_entry(state, state.index + 1, entry, context.cluster.keyring)
+
+
+def _try_command(state: State, command: Command, request: Request, context: ApiContext) -> Applied:
+    applied = apply_entry(
+        state, state.index + 1, _make_entry(command, request, context), context.cluster.keyring
+    )
     if isinstance(applied.result, Refused):
         raise refusal_problem(applied.result)
     return applied
 
 
-def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) -> None:
+def _find_answers(
+    state: State, command: Command, applied: Applied, request: Request, context: ApiContext
+) -> list[AnswerChange]:
+    """Return the answers that a command has changed in ``state``.
+
+    Raises ``Problem`` if the commit would be refused for them; it has the members ``answers`` and ``refusals``.
+    """
+    visible, after = context.state(), applied.state
+    if isinstance(after, ZoneView):  # its source is still the State before the command
+        after = msgspec.structs.replace(after, source=after)
+    answers = find_changed_answers(visible, state, after, applied.changed)
+    postponed = (fqdn for fqdn, index in after.stale_publishers.items() if index == after.index)
+    if any(find_publisher(visible, fqdn) is not None for fqdn in postponed):
+        request.warnings.append("more answers would change a moment later; they are too many to list")
+    entry = _make_entry(command, request, context)
+    worse = (
+        [] if request.allows_empty else find_worse_answers(state, after, entry, set(applied.changed.publishers))
+    )
+    if worse:
+        problem = refusal_problem(make_refusal(after.index, worse[:1]))
+        problem.members |= {"answers": answers, "refusals": [refusal.detail for refusal in worse]}
+        raise problem
+    return answers
+
+
+def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) -> TriedPlan:
     """Run the commands of a plan on a copy of the State. Raises ``Problem`` if the commit would be refused."""
+    row = TriedPlan(**as_dict(plan_row(plan, state.index)))
     if not plan.steps:
-        return
+        return row
+    if isinstance(state, ZoneView):
+        state = with_watchers(state)  # so that the client's ALIAS records and services follow
     staging, last = split_steps(state, plan.steps, uuid4().hex)
-    for command in until_cancelled((*staging, last)):
+    for command in until_cancelled(staging):
         state = state_after(state, command, request, context)
+    row.answers = _find_answers(state, last, _try_command(state, last, request, context), request, context)
+    return row
 
 
-def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> Applied | None:
-    """Authorize and run commands on a copy of the State; return the result of the last one, if there is any.
+def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> Trial | None:
+    """Authorize and run commands on a copy of the State; None if there are none.
 
     Raises ``Problem`` if the commit would be refused.
     """
-    state, applied = context.state().whole, None
+    state, trial = context.state().whole, None
     for command in until_cancelled(commands):
         require_allowed(request.identity, command, state)
         require_permitted_checks(context, request.identity, command, state)
         applied = _try_command(state, command, request, context)
+        trial = Trial(applied, _find_answers(state, command, applied, request, context))
         state = applied.state
-    return applied
+    return trial
 
 
 def _unconditional(step: Step, base: State) -> Step:
@@ -281,7 +333,8 @@ def _record_row(rrset: RRset) -> Row:
     "POST",
     "/v1/plan",
     "read",
-    returns=PlanRow,
+    returns=TriedPlan,
+    query=(ALLOW_EMPTY,),
     body_bytes_max=DESIRED_BYTES_MAX,
     is_heavy=True,
     makes_entry=False,
@@ -292,8 +345,7 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     plan_request = _read(request)
     state = context.state()
     plan = _plan(plan_request, state)
-    try_plan(plan, state, request, context)
-    return json_response(plan_row(plan, state.index), state.index)
+    return json_response(try_plan(plan, state, request, context), state.index)
 
 
 @Route(
@@ -301,6 +353,7 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     "/v1/apply",
     "read",
     returns=AppliedPlan,
+    query=(ALLOW_EMPTY,),
     body_bytes_max=DESIRED_BYTES_MAX,
     is_heavy=True,
     accepts_zone_scopes=True,

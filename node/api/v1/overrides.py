@@ -13,10 +13,10 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
-from node.api.http.routes import SHORT_BYTES_MAX, Route
+from node.api.http.routes import ALLOW_EMPTY, SHORT_BYTES_MAX, Route
 from node.api.v1.responses import write_response
 from node.api.v1.services import find_service, read_address
-from node.health.service import Endpoint, Service, endpoint_key
+from node.health.service import Endpoint, Service, endpoint_key, find_endpoint
 from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
 from node.responses.field_types import Row
@@ -62,7 +62,6 @@ class TimedBody(Body):
 class DrainBody(TimedBody):
     """An endpoint is withdrawn."""
 
-    allow_empty: Annotated[bool, Meta(description="whether a service may lose its last record")] = False
     automated: Annotated[
         bool, Meta(description="set by an automation, which never replaces the override of a person")
     ] = False
@@ -107,7 +106,6 @@ class FailoverBody(TimedBody, kw_only=True):
     """Only some endpoints are used: an address, a name, a pattern of these, a network, tag:TAG or site:SITE."""
 
     to: Annotated[str, Meta(examples=["198.51.100.20"])]
-    allow_empty: bool = False
 
 
 def find_endpoints(state: State, patterns: list[str]) -> tuple[EndpointKey, ...]:
@@ -186,6 +184,7 @@ Model = TypeVar("Model", bound=Body)
     "endpoints:operate",
     DrainBody,
     returns=OverridesChanged,
+    query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
 def put_drain(context: ApiContext, request: Request) -> Proposal:
@@ -200,6 +199,7 @@ def put_drain(context: ApiContext, request: Request) -> Proposal:
     "endpoints:operate",
     ForceBody,
     returns=OverridesChanged,
+    query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
 def put_force(context: ApiContext, request: Request) -> Proposal:
@@ -213,6 +213,7 @@ def put_force(context: ApiContext, request: Request) -> Proposal:
     "/v1/services/{fqdn}/endpoints/{address}/drain",
     "endpoints:operate",
     returns=OverridesChanged,
+    query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
 def delete_drain(context: ApiContext, request: Request) -> Proposal:
@@ -225,6 +226,7 @@ def delete_drain(context: ApiContext, request: Request) -> Proposal:
     "/v1/services/{fqdn}/endpoints/{address}/force",
     "endpoints:operate",
     returns=OverridesChanged,
+    query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
 def delete_force(context: ApiContext, request: Request) -> Proposal:
@@ -239,22 +241,34 @@ def delete_force(context: ApiContext, request: Request) -> Proposal:
     OverridesBody,
     returns=OverridesChanged,
     is_heavy=True,
+    query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
 def post_overrides(context: ApiContext, request: Request) -> Proposal:
     """Drain, force or release many endpoints, all or nothing."""
     body = read_model(OverridesBody, request)
-    if body.action in ("release", "failback") and (
-        body.for_s is not None or body.allow_empty or body.automated
-    ):
-        detail = f"for_s, allow_empty and automated have no effect with the action {body.action}"
+    if body.action in ("release", "failback") and (body.for_s is not None or body.automated):
+        detail = f"for_s and automated have no effect with the action {body.action}"
         raise Problem("invalid", detail, "leave them out")
     keys = find_endpoints(context.state(), body.endpoints)
     if body.action == "failback":
         return _overrides_proposal(EndHolds(keys), keys)
     if body.action == "release":
         return _overrides_proposal(ClearOverrides(keys), keys)
-    return _set_overrides(context, keys, _KINDS[body.action], body)
+    sites = _named_sites(context.state(), keys, body.endpoints) if body.action == "drain" else ()
+    return _set_overrides(context, keys, _KINDS[body.action], body, sites)
+
+
+def _named_sites(state: State, keys: Sequence[EndpointKey], patterns: list[str]) -> tuple[str, ...]:
+    """Return the sites of these endpoints that a pattern names with ``site:``."""
+    selectors = {pattern.partition("/")[2] for pattern in patterns if "/site:" in pattern}
+    endpoints = (find_endpoint(state.services[key.fqdn].service, key.address) for key in keys)
+    by_site = {endpoint.site: endpoint for endpoint in endpoints if endpoint is not None}
+    return tuple(
+        site
+        for site in sorted(by_site)
+        if any(matches_endpoint(by_site[site], selector) for selector in selectors)
+    )
 
 
 @Route(
@@ -263,6 +277,7 @@ def post_overrides(context: ApiContext, request: Request) -> Proposal:
     "endpoints:operate",
     FailoverBody,
     returns=OverridesChanged,
+    query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
 def put_failover(context: ApiContext, request: Request) -> Proposal:
@@ -282,7 +297,7 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
         return _overrides_proposal(ClearOverrides(chosen_keys), chosen_keys)
     until_ms = body.until_ms(context.cluster.now_ms())
     # The chosen endpoints are not forced up: they lose their overrides, and their health checks still decide.
-    command = SetOverrides(others, "down", until_ms, allow_empty=body.allow_empty, cleared=chosen_keys)
+    command = SetOverrides(others, "down", until_ms, cleared=chosen_keys)
     return _overrides_proposal(command, (*chosen_keys, *others))
 
 
@@ -291,6 +306,7 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     "/v1/services/{fqdn}/failover",
     "endpoints:operate",
     returns=OverridesChanged,
+    query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
 def delete_failover(context: ApiContext, request: Request) -> Reply:
@@ -329,6 +345,7 @@ def put_maintenance(context: ApiContext, request: Request) -> Proposal:
     "/v1/services/{fqdn}/maintenance",
     "endpoints:operate",
     returns=MaintenanceChanged,
+    query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
 def delete_maintenance(context: ApiContext, request: Request) -> Proposal:
@@ -371,12 +388,14 @@ def _read_endpoint(context: ApiContext, request: Request) -> EndpointKey:
 
 
 def _set_overrides(
-    context: ApiContext, keys: Sequence[EndpointKey], kind: OverrideKind, body: DrainBody
+    context: ApiContext,
+    keys: Sequence[EndpointKey],
+    kind: OverrideKind,
+    body: DrainBody,
+    sites: tuple[str, ...] = (),
 ) -> Proposal:
     until_ms = body.until_ms(context.cluster.now_ms())
-    return _overrides_proposal(
-        SetOverrides(tuple(keys), kind, until_ms, body.allow_empty, body.automated), keys
-    )
+    return _overrides_proposal(SetOverrides(tuple(keys), kind, until_ms, body.automated, sites=sites), keys)
 
 
 def _clear_overrides(context: ApiContext, request: Request, *kinds: OverrideKind) -> Proposal:

@@ -8,10 +8,10 @@ from node.api.http.names import named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
-from node.api.v1.bulk import plan_row, propose_plan, try_plan
+from node.api.v1.bulk import propose_plan, try_plan
 from node.api.v1.models import RecordsBody
 from node.health.service import canonical_address
-from node.responses.plans import AppliedPlan, PlanRow
+from node.responses.plans import AppliedPlan, TriedPlan
 from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.record_changes import RecordSelection, plan_change
 from node.state.state import State
@@ -24,7 +24,7 @@ from node.zone.rrset import AAAA, A
     "/v1/records/plan",
     "read",
     RecordsBody,
-    returns=PlanRow,
+    returns=TriedPlan,
     is_heavy=True,
     makes_entry=False,
     accepts_zone_scopes=True,
@@ -33,8 +33,7 @@ def post_records_plan(context: ApiContext, request: Request) -> Response:
     """Show what a change of many records would do."""
     state = context.state()
     plan = plan_records(state, read_model(RecordsBody, request))
-    try_plan(plan, state, request, context)
-    return json_response(plan_row(plan, state.index), state.index)
+    return json_response(try_plan(plan, state, request, context), state.index)
 
 
 @Route(

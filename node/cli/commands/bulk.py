@@ -9,14 +9,14 @@ import click
 
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
-from node.cli.options import LogIndex, Seconds, complete_zones
+from node.cli.options import LogIndex, Seconds, allow_empty_option, complete_zones
 from node.cli.output import Json
 from node.cli.session import Session
-from node.cli.writes import CHANGES_SHOWN_MAX, change_line, show_changes, write_options
+from node.cli.writes import CHANGES_SHOWN_MAX, change_line, show_answers, show_changes, write_options
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
-    from node.responses.plans import PlanRow
+    from node.responses.plans import TriedPlan
 
 
 _zone_option = click.option(
@@ -80,6 +80,7 @@ def set_ttl(
 
 @click.command("undo", cls=Command, example="qdns undo 48240 --dry-run")
 @click.argument("indexes", metavar="INDEX...", type=LogIndex(), nargs=-1, required=True)
+@allow_empty_option
 @write_options
 def undo(session: Session, indexes: tuple[int, ...]) -> int:
     """Undo earlier changes.
@@ -107,20 +108,21 @@ def _change(session: Session, body: Json) -> int:
     return _make_changes(session, plan, "/v1/records/apply", body)
 
 
-def _decode_plan(sent: Json) -> PlanRow:
+def _decode_plan(sent: Json) -> TriedPlan:
     # Imported here, because --help does not need msgspec.
     from node.cli.decoding import decode
-    from node.responses.plans import PlanRow
+    from node.responses.plans import TriedPlan
 
-    return decode(PlanRow, sent)
+    return decode(TriedPlan, sent)
 
 
-def _make_changes(session: Session, plan: PlanRow, path: str, body: Json) -> int:
+def _make_changes(session: Session, plan: TriedPlan, path: str, body: Json) -> int:
     """Show a plan, ask for confirmation, and make its changes. Raises ``Failure``."""
     out = session.out
     count = len(plan.changes) - plan.counts.left
     if out.is_for_people:
         show_changes(out, plan.changes)
+        show_answers(out, plan.answers)
         out.line(f"{pluralize(count, 'change')} to apply" if count else "no changes")
     elif session.settings.dry_run or not count:
         out.document(plan)

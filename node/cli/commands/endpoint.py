@@ -109,12 +109,13 @@ def show_endpoint(session: Session, place: str) -> None:
 
 @endpoint.command("create", cls=SpecCommand, load_options=_endpoint_options, example=_CREATE)
 @_place_argument
+@allow_empty_option
 @write_options
 def create_endpoint(session: Session, /, place: str, **options: object) -> None:
     """Add an endpoint to a service.
 
-    ENDPOINT is an IP address or a host name. It is published until enough nodes vote down. In active-standby mode, an
-    endpoint without --priority is the last standby.
+    ENDPOINT is an IP address or a host name. While another endpoint is up, it is published only after its first verdict
+    up. In active-standby mode, an endpoint without --priority is the last standby.
     """
     fqdn, address = _split(place)
     # Without the service, the API explains the error.
@@ -133,6 +134,7 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
     example="qdns endpoint set www.example.org/192.0.2.12 --weight 5",
 )
 @_place_argument
+@allow_empty_option
 @write_options
 def set_endpoint(session: Session, /, place: str, **options: object) -> None:
     """Change the settings of an endpoint.
@@ -148,6 +150,7 @@ def set_endpoint(session: Session, /, place: str, **options: object) -> None:
 
 @endpoint.command("delete", example="qdns endpoint delete www.example.org/192.0.2.12")
 @_place_argument
+@allow_empty_option
 @write_options
 def delete_endpoint(session: Session, place: str) -> None:
     """Remove an endpoint from its service.
@@ -167,18 +170,20 @@ _DRAIN = "qdns endpoint drain 'www.example.org/192.0.2.1*' --for 30m --reason 'k
 @for_option
 @allow_empty_option
 @write_options
-def drain(session: Session, /, places: tuple[str, ...], for_s: float | None, allow_empty: bool) -> None:
+def drain(session: Session, /, places: tuple[str, ...], for_s: float | None) -> None:
     """Remove endpoints from DNS temporarily.
 
     ENDPOINT is an address, a name, a network, tag:TAG, site:SITE or a pattern. Either all or none are drained.
+    With --dry-run, it lists all answers that would change, and all services that would have no healthy endpoint.
     """
-    reply = _override(session, places, "drain", for_s, allow_empty=allow_empty)
+    reply = _override(session, places, "drain", for_s)
     service_view.show_overrides(session.out, "drained", reply)
     session.undo_command = f"qdns endpoint undrain {shlex.join(places)}"
 
 
 @endpoint.command("undrain", example="qdns endpoint undrain 'www.example.org/*'")
 @click.argument("places", nargs=-1, required=True, metavar="SERVICE/ENDPOINT...")
+@allow_empty_option
 @write_options
 def undrain(session: Session, places: tuple[str, ...]) -> None:
     """Clear a drain or a forced state.
@@ -203,20 +208,19 @@ def force(
     places: tuple[str, ...],
     verdict: str,
     for_s: float | None,
-    allow_empty: bool,
 ) -> None:
     """Force endpoints up or down.
 
     The votes are ignored until you use auto.
     """
-    if verdict == "auto" and (for_s is not None or allow_empty):
-        raise usage("--for and --allow-empty cannot be used with auto", "remove the option")
+    if verdict == "auto" and for_s is not None:
+        raise usage("--for cannot be used with auto", "remove the option")
     if verdict == "auto":
         action, word = "release", "released"
     else:
         action, word = f"force-{verdict}", f"forced {verdict}"
         session.undo_command = f"qdns endpoint force {shlex.join(places)} auto"
-    reply = _override(session, places, action, for_s, allow_empty=allow_empty)
+    reply = _override(session, places, action, for_s)
     service_view.show_overrides(session.out, word, reply)
 
 
@@ -244,19 +248,10 @@ def failback(session: Session, places: tuple[str, ...]) -> None:
     service_view.show_overrides(session.out, "back", reply)
 
 
-def _override(
-    session: Session,
-    places: tuple[str, ...],
-    action: str,
-    for_s: float | None,
-    *,
-    allow_empty: bool = False,
-) -> OverridesChanged:
+def _override(session: Session, places: tuple[str, ...], action: str, for_s: float | None) -> OverridesChanged:
     body: Json = {"endpoints": list(places), "action": action}
     if for_s is not None:
         body["for_s"] = for_s
-    if allow_empty:
-        body["allow_empty"] = True
     return decode_result(OverridesChanged, session.client.write("POST", "/v1/overrides", body))
 
 

@@ -11,13 +11,13 @@ from node.cli.api_address import load_config
 from node.cli.decoding import as_sent, decode
 from node.cli.errors import ExitCode, usage
 from node.cli.main import Command
-from node.cli.options import client_options
+from node.cli.options import allow_empty_option, client_options
 from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.times import grouped
-from node.cli.writes import change_line, write_options
-from node.responses.plans import PlanRow
+from node.cli.writes import change_line, show_answers, write_options
+from node.responses.plans import TriedPlan
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -39,6 +39,7 @@ _PRUNE = click.option(
 @click.command(cls=Command, example="qdns plan -f cluster.toml")
 @_FILE
 @_PRUNE
+@allow_empty_option
 @client_options
 def plan(session: Session, file: Path | None, prune: bool) -> int:
     """Compare a file with the cluster.
@@ -49,7 +50,7 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
     challenges. Objects that are not in the file are kept, unless you use --prune.
     """
     config = _load(session, file)
-    planned = decode(PlanRow, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
+    planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
     _show(session, config, planned)
     if not _has_changes(planned):
         return ExitCode.DONE
@@ -59,6 +60,8 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
             words += ["-f", str(file)]
         if prune:
             words.append("--prune")
+        if session.settings.allow_empty:
+            words.append("--allow-empty")
         command = session.out.commands(shlex.join(words))
         session.out.line(f"{summary(planned)}.  Apply with: {command}")
     return ExitCode.DIFFERENT
@@ -67,6 +70,7 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
 @click.command(cls=Command, example="qdns apply -f cluster.toml --reason 'two more web servers'")
 @_FILE
 @_PRUNE
+@allow_empty_option
 @write_options
 def apply(session: Session, file: Path | None, prune: bool) -> None:
     """Change the cluster to match a file.
@@ -74,7 +78,7 @@ def apply(session: Session, file: Path | None, prune: bool) -> None:
     All changes take effect together. Shows them first and asks before it deletes anything.
     """
     config = _load(session, file)
-    planned = decode(PlanRow, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
+    planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
     if session.out.is_for_people:
         _show(session, config, planned)
     if not _has_changes(planned):
@@ -116,11 +120,11 @@ def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     return encode(desired, prune=prune, plan=agreed)
 
 
-def _has_changes(planned: PlanRow) -> bool:
+def _has_changes(planned: TriedPlan) -> bool:
     return bool(planned.counts.added or planned.counts.changed or planned.counts.removed)
 
 
-def _show(session: Session, config: "Config", planned: PlanRow) -> None:
+def _show(session: Session, config: "Config", planned: TriedPlan) -> None:
     out = session.out
     if not out.is_for_people:
         out.document(planned)
@@ -135,18 +139,19 @@ def _show(session: Session, config: "Config", planned: PlanRow) -> None:
         out.line(
             f"  ! kept, although not in the file: {', '.join(left[:_LEFT_SHOWN_MAX])}{more}. --prune deletes them"
         )
+    show_answers(out, planned.answers)
     if not _has_changes(planned):
         out.line("no differences")
 
 
-def summary(planned: PlanRow) -> str:
+def summary(planned: TriedPlan) -> str:
     """Return the number of changes by kind."""
     counts = planned.counts
     words = ((counts.changed, "change"), (counts.added, "add"), (counts.removed, "delete"))
     return ", ".join(f"{grouped(count)} to {word}" for count, word in words if count)
 
 
-def _confirm(planned: PlanRow) -> None:
+def _confirm(planned: TriedPlan) -> None:
     """Ask before objects are deleted. Raises ``Failure``."""
     removed = planned.counts.removed
     if not removed:

@@ -18,9 +18,17 @@ from typing import NoReturn
 import click
 
 from node.cli.api_address import segment
-from node.cli.errors import DryRunResult, ExitCode, Failure, os_reason, usage
+from node.cli.errors import (
+    DryRunResult,
+    ExitCode,
+    Failure,
+    PreconditionFailure,
+    RefusedDryRun,
+    os_reason,
+    usage,
+)
 from node.cli.main import Command
-from node.cli.options import complete_services
+from node.cli.options import allow_empty_option, complete_services
 from node.cli.output import Json, report
 from node.cli.session import Session
 from node.cli.terminal import printable
@@ -166,6 +174,7 @@ def _no_constant(text: str) -> NoReturn:
 
 @click.command("edit", cls=Command, example="EDITOR=nano qdns service edit www.example.org")
 @click.argument("fqdn", shell_complete=complete_services)
+@allow_empty_option
 @write_options
 def edit(session: Session, fqdn: str) -> None:
     """Edit a service in your editor.
@@ -181,7 +190,7 @@ def edit(session: Session, fqdn: str) -> None:
     draft = EditedFile(write_text(edited.before, edited.comments()))
     try:
         reply = _edit(draft, editor, edited, is_terminal=is_terminal)
-    except DryRunResult:
+    except (DryRunResult, RefusedDryRun):
         draft.remove()
         raise
     except Failure as failure:
@@ -248,7 +257,7 @@ def _with_saved_path(failure: Failure, draft: EditedFile) -> Failure:
         draft.remove()
         return failure
     hint = failure.hint
-    if failure.code is ExitCode.CONFLICT:
+    if isinstance(failure, PreconditionFailure):
         hint = "run the command again to edit the current service"
     return Failure(
         failure.message, failure.code, facts=(*failure.facts, f"your text is saved in {draft.path}"), hint=hint

@@ -2,9 +2,6 @@
 
 A hold begins with a verdict and has no end, as applying an entry reads no clock. ``ApplySchedule`` brings the
 cluster's time: the first one sets the end, a later one ends the hold.
-
-Overrides that would leave a service without records are refused unless allowed. That is decided here, so exactly one
-of two simultaneous drains of the last two endpoints succeeds.
 """
 
 import heapq
@@ -16,7 +13,6 @@ import msgspec
 from node.health import flap_damping
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.flap_damping import Hold
-from node.health.selection import would_be_empty
 from node.health.service import Maintenance, Override
 from node.state.apply.health_evaluation import endpoint_event, evaluate_service, store_service, without_holds
 from node.state.apply.hosts import began_in_future, iter_due_times, refresh_hosts
@@ -121,10 +117,12 @@ def set_overrides(draft: Draft, command: SetOverrides) -> Result:
     by_service = _by_service(command.endpoints, override)
     for fqdn, released in _by_service(command.cleared, None).items():
         by_service[fqdn] = released | by_service.get(fqdn, {})
+    sites = set(scan(command.sites)) if command.kind == "drain" else set()
     for fqdn, overrides in by_service.items():
-        refused = _put_overrides(draft, fqdn, overrides, command.allow_empty)
-        if refused:
-            return refused
+        for endpoint in draft.state.services[fqdn].service.endpoints if sites else ():
+            if endpoint.site in sites and overrides.get(endpoint.key) is not None:
+                overrides[endpoint.key] = msgspec.structs.replace(override, site=endpoint.site)
+        _put_overrides(draft, fqdn, overrides)
     return draft.accepted()
 
 
@@ -135,9 +133,7 @@ def clear_overrides(draft: Draft, command: ClearOverrides) -> Result:
     if error:
         return error
     for fqdn, overrides in _by_service(command.endpoints, None).items():
-        refused = _put_overrides(draft, fqdn, overrides, allow_empty=True)
-        if refused:
-            return refused
+        _put_overrides(draft, fqdn, overrides)
     return draft.accepted()
 
 
@@ -203,7 +199,7 @@ def _update_timers(draft: Draft, fqdn: Name, now_ms: int) -> None:
         if 0 < override.until_ms <= now_ms
     }
     if ended:
-        _put_overrides(draft, fqdn, ended, allow_empty=True)
+        _put_overrides(draft, fqdn, ended)
     _update_maintenance(draft, draft.state.services[fqdn], now_ms)
     _update_holds(draft, fqdn, now_ms)
 
@@ -339,9 +335,7 @@ def _report_maintenance(
     )
 
 
-def _put_overrides(
-    draft: Draft, fqdn: Name, changes: dict[str, Override | None], allow_empty: bool
-) -> Refused | None:
+def _put_overrides(draft: Draft, fqdn: Name, changes: dict[str, Override | None]) -> None:
     """Replace overrides of a service's endpoints (None ends one), then evaluate the service."""
     charge(_OVERRIDE_STEPS + 5 * len(draft.state.services[fqdn].endpoints))
     service_state = draft.state.services[fqdn]
@@ -355,19 +349,9 @@ def _put_overrides(
             overrides[address] = override
         _report_override(draft, fqdn, address, before, override)
     if overrides == dict(service_state.overrides):
-        return None
+        return
     store_service(draft, msgspec.structs.replace(service_state, overrides=tuple(sorted(overrides.items()))))
     evaluate_service(draft, fqdn)
-    after = draft.state.services[fqdn]
-    if not allow_empty and would_be_empty(service_state.service, service_state.published, after.published):
-        out = sum(1 for address, _ in after.endpoints if address not in after.published)
-        which = "any address of this IP version" if after.published else "any record"
-        return draft.refused(
-            "conflict",
-            f"this would leave {to_text(fqdn)} without {which}: {out} of {len(after.endpoints)} endpoints would be out of DNS",
-            "take them out one at a time, or add --allow-empty",
-        )
-    return None
 
 
 def _report_override(

@@ -10,6 +10,7 @@ from node.health.service import (
     Alias,
     Endpoint,
     EndpointAddress,
+    Override,
     Service,
     find_endpoint,
     redefined_endpoints,
@@ -114,6 +115,7 @@ def put_service(draft: Draft, command: PutService) -> Result:
     )
     if old is not None:
         after = health_evaluation.with_retired(draft, old, after)
+        after = _drain_joining_endpoints(draft, old, after)
         hosts.report_removed_hosts(draft, old, after.hosts)
     health_evaluation.store_service(draft, after)
     hosts.update_watches(draft, service.fqdn, old)
@@ -304,6 +306,32 @@ def _drop_former_voters(draft: Draft, service_state: ServiceState) -> None:
 
 
 # --- definitions ----------------------------------------------------------------------------------
+
+
+def _drain_joining_endpoints(draft: Draft, old: ServiceState, after: ServiceState) -> ServiceState:
+    """Drain the endpoints that come to a site which was drained as a whole, and whose endpoints all still are."""
+    old_overrides = dict(old.overrides)
+    drains: dict[str, Override] = {}
+    in_use = set()
+    for endpoint in old.service.endpoints if old_overrides else ():
+        override = old_overrides.get(endpoint.key)
+        if override is None or override.kind == "up":
+            in_use.add(endpoint.site)
+        elif override.site and override.site == endpoint.site:
+            drains.setdefault(endpoint.site, override)
+    if drains.keys() <= in_use:
+        return after
+    old_sites = {endpoint.key: endpoint.site for endpoint in old.service.endpoints}
+    overrides = dict(after.overrides)
+    for endpoint in after.service.endpoints:
+        is_joining = old_sites.get(endpoint.key) != endpoint.site and endpoint.key not in overrides
+        if is_joining and endpoint.site in drains and endpoint.site not in in_use:
+            drain = overrides[endpoint.key] = drains[endpoint.site]
+            until_ms = str(drain.until_ms or "")
+            health_evaluation.endpoint_event(
+                draft, "endpoint.drained", after.service, endpoint.key, site=endpoint.site, until_ms=until_ms
+            )
+    return msgspec.structs.replace(after, overrides=tuple(sorted(overrides.items())))
 
 
 def _has_limited_check(old: ServiceState | None, command: PutService) -> bool:

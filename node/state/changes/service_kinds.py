@@ -89,13 +89,13 @@ class _OverrideKind(BaseKind[Override]):
                 if old.get(address) != new.get(address):
                     yield Change(self, (fqdn, address), old.get(address), new.get(address))
 
-    def command(self, change: Change[Override], state: State, /) -> Step:
+    def command(self, change: Change[Override], _state: State, /) -> Step:
         fqdn, address = change.key
         endpoints = (EndpointKey(fqdn, address),)
         if change.after is None:
             return ClearOverrides(endpoints)
-        is_new = fqdn not in state.services  # the service comes back as it was, even without any address
-        return SetOverrides(endpoints, change.after.kind, change.after.until_ms, is_new)
+        sites = (change.after.site,) if change.after.site else ()
+        return SetOverrides(endpoints, change.after.kind, change.after.until_ms, sites=sites)
 
     def differences(self, change: Change[Override]) -> Iterator[PlanDifference]:
         yield _switch_difference(change, "no override")
@@ -120,6 +120,14 @@ def _overrides_of(state: State, fqdn: Name) -> dict[str, Override]:
     return {} if service_state is None else dict(service_state.overrides)
 
 
+def _is_override_of_new(change: Change[Override], before: State) -> bool:
+    """Return whether the override came with its service, or with an endpoint that joined a drained site."""
+    fqdn, address = change.key
+    if fqdn not in before.services:
+        return True
+    return bool(change.after and change.after.site) and address not in dict(before.services[fqdn].endpoints)
+
+
 def _switch_difference(change: Change[Any], absent_text: str) -> PlanDifference:
     """Show an override or a maintenance as a change of its endpoint or service, which stays."""
     kind = change.kind
@@ -141,7 +149,7 @@ OVERRIDE = _OverrideKind(
     spec=Override,
     table="services",
     describe=lambda override: OVERRIDE_TEXTS[override.kind],
-    can_undo=lambda change, before, _after: change.key[0] in before.services,
+    can_undo=lambda change, before, _after: not _is_override_of_new(change, before),
 )
 MAINTENANCE = _MaintenanceKind(
     name="maintenance",

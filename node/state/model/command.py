@@ -440,6 +440,10 @@ class BatchCommand(BaseCommand, frozen=True, tag="batch"):
 
     steps: tuple["Step", ...]
 
+    def own_services(self) -> Iterable[Name]:
+        """Return the services of the steps."""
+        return [fqdn for step in self.steps for fqdn in step.own_services()]
+
     def from_limited_client(self) -> Self:
         """Return the batch with each step marked."""
         return msgspec.structs.replace(self, steps=tuple(step.from_limited_client() for step in self.steps))
@@ -489,6 +493,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     has_small_budget: bool = False
     """The actor may not write everything, and so has the smaller budget of work; see ``node.zone.budget``."""
     purpose: Purpose | None = None
+    allow_empty: bool = False
+    """The entry may leave services without a healthy endpoint; see ``node.state.apply.worse_answers``."""
 
 
 _encoder = msgspec.msgpack.Encoder()

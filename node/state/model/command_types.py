@@ -329,12 +329,12 @@ class SetOverrides(BaseCommand, frozen=True):
     endpoints: tuple[EndpointKey, ...]
     kind: OverrideKind
     until_ms: int = 0
-    allow_empty: bool = False
-    """Allow that a service has no records afterwards."""
     automated: bool = False
     """Set by an automation; it never replaces an operator's override."""
     cleared: tuple[EndpointKey, ...] = ()
     """Endpoints whose overrides end in the same step."""
+    sites: tuple[str, ...] = ()
+    """The sites that are drained as a whole; see ``Override.site``."""
 
     def own_services(self) -> Iterable[Name]:
         """Return the services of the endpoints."""

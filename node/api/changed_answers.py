@@ -1,0 +1,153 @@
+"""The DNS answers that follow from a write, for dry runs and plans.
+
+Records that the client writes itself are in the list of changes. These are the answers that the cluster derives: those
+of services and ALIAS records, also for each client class and site, and records with automatic hints.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from node.dns.selection import make_rule
+from node.health.selection import SERVICE_TYPES, address_rrsets
+from node.health.service import HostName
+from node.responses.plans import AnswerChange
+from node.state.state import (
+    Changed,
+    Publisher,
+    ServiceState,
+    State,
+    ZoneView,
+    answering_publisher,
+    find_publisher,
+    iter_publishers,
+    record_values,
+)
+from node.util.cancellation import until_cancelled
+from node.zone.address_hints import SVCB_TYPES, auto_targets
+from node.zone.name import Name, plain
+from node.zone.rrset import AAAA, CNAME, A, RRset, rdata_to_text, served_rrset, type_to_text
+
+_ALL_CLIENTS = ""
+
+
+class _Answer(NamedTuple):
+    ttl: int | None = None
+    records: tuple[str, ...] = ()
+
+
+_Answers = dict[tuple[int, str], _Answer]
+"""The answers at one name, by type and by ``AnswerChange.clients``."""
+
+
+def find_changed_answers(visible: State, before: State, after: State, changed: Changed) -> list[AnswerChange]:
+    """Return the answers that differ between two States, in the zones that the client of ``visible`` may read."""
+    rows: list[AnswerChange] = []
+    for zone, name in until_cancelled(sorted(_affected_names(before, after, changed))):
+        if not isinstance(visible, ZoneView) or zone in visible.readable:
+            old, new = (_answers(visible, state, zone, name) for state in (before, after))
+            rows += _iter_differences(name, old, new)
+    for zone, name in until_cancelled(changed.names):
+        if not isinstance(visible, ZoneView) or zone in visible.readable:
+            rows += _iter_hint_differences(before, after, zone, name)
+    return sorted(rows, key=lambda row: (row.name, row.type, row.clients))
+
+
+def _affected_names(before: State, after: State, changed: Changed) -> set[tuple[Name, Name]]:
+    """Return zone and name of the services and ALIAS records whose answers may differ."""
+    publishers = [find_publisher(state, fqdn) for fqdn in changed.publishers for state in (before, after)]
+    if before.classes is not after.classes or before.class_rrsets is not after.class_rrsets:
+        publishers += [publisher for _, publisher in iter_publishers(after)]
+    return {(publisher.zone, publisher.definition.fqdn) for publisher in publishers if publisher is not None}
+
+
+def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
+    publisher = find_publisher(state, name)
+    answers: _Answers = {}
+    sources = [name]
+    if publisher is not None and publisher.zone == zone:
+        answers |= _published_answers(publisher)
+        answering = answering_publisher(state, publisher)
+        if isinstance(answering, ServiceState) and answering.service.prefer != "none":
+            answers |= _site_answers(visible, state, answering, publisher.ttl)
+        sources.insert(0, answering.definition.fqdn)  # an ALIAS gets the class records of its service
+    elif zone in state.zones:  # a service replaces these records, or leaves them behind
+        rrsets = filter(None, (state.zones[zone].get(name, type_) for type_ in SERVICE_TYPES))
+        answers |= {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets if not rrset.disabled}
+    for source in sources:
+        for row in state.class_rrsets.get(source, ()):
+            if row.rrset.type in (SERVICE_TYPES if source == name else (A, AAAA)):
+                answers[row.rrset.type, f"class {row.class_name}"] = _answer_of(row.rrset)
+    return answers
+
+
+def _published_answers(publisher: Publisher) -> _Answers:
+    definition = publisher.definition
+    if definition.answer == "cname":
+        # With a selection by weight, each published name can be the answer.
+        names = tuple(f"{HostName(key).text}." for key in publisher.published)
+        return {(CNAME, _ALL_CLIENTS): _Answer(publisher.ttl, names)} if names else {}
+    rrsets = address_rrsets(definition, record_values(publisher), publisher.ttl)
+    answers = {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets}
+    # A dry run looks nothing up, so the addresses of a new foreign host name are not known.
+    unknown = tuple(
+        f"the addresses of {key}"
+        for key, host in publisher.hosts.items()
+        if host.lookup and not host.reports and not host.addresses and not host.unresolved_ms
+    )
+    if unknown:
+        known = answers.get((A, _ALL_CLIENTS), _Answer()).records
+        answers[A, _ALL_CLIENTS] = _Answer(publisher.ttl, (*known, *unknown))
+    return answers
+
+
+def _site_answers(visible: State, state: State, service_state: ServiceState, ttl: int) -> _Answers:
+    """Return the answers of a service with ``prefer`` for each site of nodes, or each class, that gets its own."""
+    preferences: dict[str, tuple[str, ...]]
+    if service_state.service.prefer == "site":
+        members = (*state.members, *(learner.member for learner in state.learners))
+        preferences = {f"site {member.site}": (member.site,) for member in members if member.site}
+    else:
+        classes = visible.classes if isinstance(visible, ZoneView) else state.classes
+        preferences = {f"class {name}": row.spec.sites for name, row in classes.items()}
+    rule = make_rule(service_state, ())
+    answers: _Answers = {}
+    for clients, sites in preferences.items():
+        for type_ in rule.published:
+            site = next((site for site in sites if (type_, site) in rule.healthy), None)
+            if site is not None:
+                candidates = rule.healthy[type_, site]
+                if type_ == CNAME and rule.selection == "all":
+                    candidates = candidates[:1]
+                rdatas = sorted({rdata for candidate in candidates for rdata in candidate.rdatas})
+                answers[type_, clients] = _Answer(ttl, tuple(rdata_to_text(type_, rdata) for rdata in rdatas))
+    return answers
+
+
+def _answer_of(rrset: RRset) -> _Answer:
+    return _Answer(rrset.ttl, tuple(rdata_to_text(rrset.type, rdata) for rdata in sorted(rrset.rdatas)))
+
+
+def _iter_differences(name: Name, before: _Answers, after: _Answers) -> Iterator[AnswerChange]:
+    for type_, clients in before.keys() | after.keys():
+        general = tuple(answers.get((type_, _ALL_CLIENTS), _Answer()) for answers in (before, after))
+        old, new = before.get((type_, clients), general[0]), after.get((type_, clients), general[1])
+        if old != new and (clients == _ALL_CLIENTS or (old, new) != general):
+            yield AnswerChange(
+                plain(name),
+                type_to_text(type_),
+                clients,
+                list(old.records),
+                list(new.records),
+                old.ttl,
+                new.ttl,
+            )
+
+
+def _iter_hint_differences(before: State, after: State, zone: Name, name: Name) -> Iterator[AnswerChange]:
+    if zone not in before.zones or zone not in after.zones:
+        return
+    for type_ in SVCB_TYPES:
+        old, new = before.zones[zone].get(name, type_), after.zones[zone].get(name, type_)
+        if old is not None and new is not None and not new.disabled and auto_targets(name, new.rdatas):
+            was, now = ({(type_, _ALL_CLIENTS): _answer_of(served_rrset(rrset))} for rrset in (old, new))
+            yield from _iter_differences(name, was, now)

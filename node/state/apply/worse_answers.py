@@ -1,0 +1,172 @@
+"""Refuse a client's entry that makes the answer of a service worse, unless it has ``allow_empty``.
+
+This is decided in the log, so exactly one of two simultaneous drains of the last two endpoints succeeds.
+
+Only commands for services are checked. Votes and timers are never refused, and neither are writes of records: a server
+that removes its address from a host name reports that it is leaving, and the end of its lease would do the same.
+"""
+
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+from node.health.endpoint_texts import words_of
+from node.health.hosts import LEVELS_MAX
+from node.health.selection import split_families
+from node.health.service import Service
+from node.health.terms import ALLOW_EMPTY_OPTION, HealthVerdict
+from node.state.apply.health_evaluation import current_selection, format_some
+from node.state.draft import Draft
+from node.state.model.command import Entry
+from node.state.state import Refused, ServiceState, State, find_publisher
+from node.zone.budget import try_charge
+from node.zone.name import Name, plain
+
+
+class WorseAnswer(NamedTuple):
+    """Why an entry is refused for one service."""
+
+    detail: str
+    hint: str
+
+
+def refuse_worse_answers(draft: Draft) -> Refused | None:
+    """Refuse an entry for the first service whose answer it makes worse. Call it after ``follow_changes``."""
+    entry = draft.entry
+    if not draft.changed_services or entry.command.is_automatic or entry.allow_empty:
+        return None
+    worse = find_worse_answers(draft.base, draft.state, entry, draft.changed_publishers)
+    return make_refusal(draft.index, worse) if worse else None
+
+
+def make_refusal(index: int, worse: list[WorseAnswer]) -> Refused:
+    """Return the refusal that names the first of these services, and counts the others."""
+    detail, hint = worse[0]
+    if len(worse) > 1:
+        detail += f" (1 of {len(worse)} problems; a dry run lists all)"
+    return Refused(index, "conflict", detail, hint)
+
+
+def find_worse_answers(
+    before: State, after: State, entry: Entry, changed: Collection[Name]
+) -> list[WorseAnswer]:
+    """Return all reasons to refuse an entry. ``changed`` has the services and ALIAS records that it changed."""
+    worse: list[WorseAnswer] = []
+    for fqdn in sorted(_checked_publishers(after, entry, changed), key=plain):
+        old, new = before.services.get(fqdn), after.services.get(fqdn)
+        if old is not None and new is not None:
+            # The evaluation has cost more, and is paid for. Services that follow must not exhaust the budget.
+            try_charge(5 + len(new.endpoints))
+            worse += dict.fromkeys(_iter_worse(old, new))
+    return worse
+
+
+def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -> set[Name]:
+    """Return the changed services that the command names, and the publishers that have them as host names.
+
+    A client must not learn of a service in a zone of somebody else, nor be stopped by it.
+    """
+    checked = {fqdn for fqdn in entry.command.own_services() if fqdn in changed and fqdn in state.services}
+    if not checked:
+        return checked
+    zones = {state.services[fqdn].zone for fqdn in checked}.union(entry.own_zones or ())
+    others = [
+        publisher
+        for publisher in (find_publisher(state, fqdn) for fqdn in changed if fqdn not in checked)
+        if publisher is not None and (entry.own_zones is None or publisher.zone in zones)
+    ]
+    for _ in range(LEVELS_MAX):
+        checked |= {
+            publisher.definition.fqdn
+            for publisher in others
+            if any(host.publisher in checked for host in publisher.hosts.values())
+        }
+    return checked
+
+
+def _iter_worse(old: ServiceState, new: ServiceState) -> Iterator[WorseAnswer]:
+    answers = [(old.published, new.published)]
+    if new.maintenance is not None and new.maintenance.active:
+        # The records are frozen now. But a maintenance can end by its timer, and that is never refused.
+        answers.append((current_selection(old).published, current_selection(new).published))
+    for before, after in answers:
+        for part, family in zip(split_families(new.service), _family_names(new.service), strict=True):
+            was, now = (_of_family(keys, family) for keys in (before, after))
+            if problem := _compare(old, new, part, family, was, now):
+                yield problem
+
+
+def _family_names(service: Service) -> tuple[str, ...]:
+    return ("IPv4", "IPv6") if service.separate_families else ("",)
+
+
+def _of_family(keys: Collection[str], family: str) -> list[str]:
+    return [key for key in keys if not family or (":" in key) == (family == "IPv6")]
+
+
+def _compare(
+    old: ServiceState, new: ServiceState, part: Service, family: str, was: list[str], now: list[str]
+) -> WorseAnswer | None:
+    """Compare what ``part``, which is the service or one of its families, publishes before and after."""
+    old_health, new_health = _health(old), _health(new)
+    was_good = [key for key in was if old_health.get(key, "down") != "down"]
+    if not was_good:
+        return None  # any change may be the repair
+    keys = [endpoint.key for endpoint in part.endpoints]
+    if keys and dict(old.endpoints).keys().isdisjoint(keys) and not set(keys) & dict(new.overrides).keys():
+        return None  # all endpoints are replaced: they are published unchecked, and the response says so
+    if was == now and (old.hosts is new.hosts or all(_has_addresses(new, key) for key in now)):
+        return None  # such as the end of "force up" for the only endpoint, which fail-open keeps
+    name = plain(new.service.fqdn)
+    if not any(
+        new_health.get(key) == "up" or (new_health.get(key) == "undecided" and key in was) for key in now
+    ):
+        return _without_healthy(
+            new, f"{name} without a healthy {family} endpoint".replace("  ", " "), keys, was_good
+        )
+    down = [key for key in now if new_health.get(key) == "down" and key not in was]
+    if down:
+        verb, pronoun = ("is", "it") if len(down) == 1 else ("are", "them")
+        detail = f"this would make {name} fail open and publish {format_some(down)}, which {verb} down"
+        return WorseAnswer(detail, f"repair or drain {pronoun} first, or add {ALLOW_EMPTY_OPTION}")
+    return None
+
+
+def _health(service_state: ServiceState) -> dict[str, HealthVerdict]:
+    """Return the verdicts of the endpoints and fallbacks that have addresses. Fallbacks and "force up" are up."""
+    health: dict[str, HealthVerdict] = dict.fromkeys(service_state.service.fallback_keys, "up")
+    health |= {key: state.verdict for key, state in service_state.endpoints}
+    health |= {key: "up" for key, override in service_state.overrides if override.kind == "up"}
+    return {key: verdict for key, verdict in health.items() if _has_addresses(service_state, key)}
+
+
+def _has_addresses(service_state: ServiceState, key: str) -> bool:
+    host = service_state.hosts.get(key)
+    if host is None or host.addresses or service_state.service.answer == "cname":
+        return True
+    return bool(host.lookup) and not host.unresolved_ms  # a dry run looks nothing up
+
+
+def _without_healthy(new: ServiceState, subject: str, keys: list[str], was_good: list[str]) -> WorseAnswer:
+    """Say why none of the endpoints ``keys`` takes over from those that were good."""
+    reasons, health = dict(current_selection(new).reasons), _health(new)
+    overridden = {key for key, override in new.overrides if override.kind != "up"}
+    others = [key for key in keys if key not in was_good or key not in overridden]
+    states: dict[str, str] = {}
+    for key in others:
+        if key in overridden or key not in health:
+            states[key] = reasons[key]
+        else:
+            states[key] = "standby" if health[key] == "up" else health[key]
+    texts = [words_of(state).why.replace("it", key, 1) for key, state in states.items()]
+    detail = f"this would leave {subject}" + (f": {format_some(texts)}" if texts else "")
+    if "down" in states.values():
+        advice = "repair it first" if len(states) == 1 else "repair one first"
+    elif "undecided" in states.values():
+        advice = "wait for the first verdict"
+    elif "standby" in states.values():
+        advice = "end the maintenance first"
+    elif overridden.intersection(others):
+        advice = "undrain another endpoint first"
+    else:
+        advice = "keep one endpoint in DNS"
+    return WorseAnswer(detail, f"{advice}, or add {ALLOW_EMPTY_OPTION}")

@@ -53,7 +53,7 @@ def find_worse_answers(
     worse: list[WorseAnswer] = []
     for fqdn in sorted(_checked_publishers(after, entry, changed), key=plain):
         old, new = before.services.get(fqdn), after.services.get(fqdn)
-        if old is not None and new is not None:
+        if old is not None and new is not None and not old.is_down:
             # The evaluation has cost more, and is paid for. Services that follow must not exhaust the budget.
             try_charge(5 + len(new.endpoints))
             worse += dict.fromkeys(_iter_worse(old, new))
@@ -110,7 +110,7 @@ def _compare(
     old_health, new_health = _health(old), _health(new)
     was_good = [key for key in was if old_health.get(key, "down") != "down"]
     if not was_good:
-        return None  # any change may be the repair
+        return None  # as for a service that is down, any change may be the repair
     keys = [endpoint.key for endpoint in part.endpoints]
     if keys and dict(old.endpoints).keys().isdisjoint(keys) and not set(keys) & dict(new.overrides).keys():
         return None  # all endpoints are replaced: they are published unchecked, and the response says so

@@ -120,10 +120,8 @@ def change(world: World, numbers: random.Random) -> bool:
     """Change one RRset or the health of an endpoint, through any node; return whether the cluster accepted it."""
     node = numbers.choice(world.nodes.numbers)
     if numbers.random() < 0.3:
-        path = f"/v1/services/www.{ZONE}/endpoints/{ENDPOINT}/force"
-        done = world.nodes.api(
-            "PUT", node, path, json={"verdict": numbers.choice(["up", "down"]), "allow_empty": True}
-        )
+        path = f"/v1/services/www.{ZONE}/endpoints/{ENDPOINT}/force?allow_empty=true"
+        done = world.nodes.api("PUT", node, path, json={"verdict": numbers.choice(["up", "down"])})
         assert done.status_code == 200, done.text
         return True
     type_ = numbers.choice(sorted(RECORDS))

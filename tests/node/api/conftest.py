@@ -110,9 +110,12 @@ class FakeCluster:
         *,
         has_small_budget: bool = False,
         purpose: Purpose | None = None,
+        allow_empty: bool = False,
     ) -> Any:
         """Apply a command as the next entry and return its result."""
-        entry = Entry(command, self.now_ms, actor, reason, request_id, own_zones, has_small_budget, purpose)
+        entry = Entry(
+            command, self.now_ms, actor, reason, request_id, own_zones, has_small_budget, purpose, allow_empty
+        )
         self.entries.append(entry)
         applied = apply(self.state, self.state.index + 1, encode(entry), keyring=KEYRING)
         self.state = applied.state
@@ -132,6 +135,7 @@ class FakeCluster:
         own_zones: tuple[Name, ...] | None = None,
         has_small_budget: bool = False,
         purpose: Purpose | None = None,
+        allow_empty: bool = False,
     ) -> Outcome:
         """Apply at once, or fail as told."""
         if self.refusal is not None:
@@ -140,7 +144,14 @@ class FakeCluster:
             first, self.before = self.before, None
             first()
         result = self.do(
-            command, actor, reason, request_id, own_zones, has_small_budget=has_small_budget, purpose=purpose
+            command,
+            actor,
+            reason,
+            request_id,
+            own_zones,
+            has_small_budget=has_small_budget,
+            purpose=purpose,
+            allow_empty=allow_empty,
         )
         return Committed(self.state.index, result)
 

@@ -213,7 +213,7 @@ def long_files(limit: int) -> Iterator[tuple[str, bytes]]:
 def overrides(count: int) -> bytes:
     """Return patterns that are tried on each endpoint."""
     places = [f"s*{each % 1_000}.example.org/192.0.2.*" for each in range(min(count, 1_000))]
-    return json.dumps({"endpoints": places, "action": "drain", "allow_empty": True}).encode()
+    return json.dumps({"endpoints": places, "action": "drain"}).encode()
 
 
 def etcd_value(count: int) -> bytes:
@@ -268,8 +268,8 @@ def cases(wanted: Glob) -> Iterator[tuple[str, str, str, bytes | None]]:
                 ("short", ["s1*/*"]),
                 ("many short", [f"s1*/*{'*' * each}" for each in range(80)]),
             ):
-                body = json.dumps({"endpoints": places, "action": "drain", "allow_empty": True}).encode()
-                yield f"{key} ({name})", route.method, path, body
+                body = json.dumps({"endpoints": places, "action": "drain"}).encode()
+                yield f"{key} ({name})", route.method, f"{path}?allow_empty=true", body
         if key in ("POST /v1/plan", "POST /v1/apply"):
             yield f"{key} (nothing, prune)", route.method, path, encode(DesiredState(), prune=True)
         if key == "DELETE /v2/keys/{key...}":

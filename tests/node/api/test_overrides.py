@@ -66,14 +66,13 @@ def test_patterns(api: Api) -> None:
     """Patterns are read where they are carried out; what would empty a service changes no endpoint."""
     refused = api.call("POST", "/v1/overrides", json={"endpoints": ["www.example.org/*"], "action": "drain"})
     assert 409 == refused.status_code
-    assert "this would leave www.example.org. without any record: 3 of 3" in refused.json()["detail"]
+    assert "this would leave www.example.org without a healthy endpoint" in refused.json()["detail"]
     assert [ONE, TWO, SIX] == in_dns(api)
     body = {
         "endpoints": ["WWW.example.org./192.0.2.1?", f"*/{SIX.upper()}"],
         "action": "drain",
-        "allow_empty": True,
     }
-    said = api.call("POST", "/v1/overrides", json=body).json()
+    said = api.call("POST", "/v1/overrides?allow_empty=true", json=body).json()
     assert [(ONE, False), (TWO, False), (SIX, False)] == [
         (e["address"], e["published"]) for e in said["endpoints"]
     ]
@@ -83,7 +82,7 @@ def test_patterns(api: Api) -> None:
     assert [ONE, TWO, SIX] == in_dns(api)
 
 
-@pytest.mark.parametrize("field", [{"for_s": 60}, {"allow_empty": True}, {"automated": True}])
+@pytest.mark.parametrize("field", [{"for_s": 60}, {"automated": True}])
 def test_release_refuses_fields_without_effect(api: Api, field: dict[str, Any]) -> None:
     body = {"endpoints": [f"*/{ONE}"]}
     api.call("POST", "/v1/overrides", json=body | {"action": "drain"})
@@ -146,6 +145,7 @@ def test_planned_maintenance(api: Api) -> None:
 
 def test_failover(api: Api) -> None:
     """In one step: what else there is goes down, what is wanted is released."""
+    api.cluster.vote(TWO, True)
     api.put(f"{WWW}/endpoints/{TWO}/drain")
     said = api.put(f"{WWW}/failover", json={"to": TWO}).json()
     assert [TWO] == in_dns(api)
@@ -164,7 +164,7 @@ def test_failover_to_down_endpoint(api: Api) -> None:
     api.cluster.do(PutService(service(ONE, TWO, fail_open=FailOpen(0))))
     api.cluster.vote(TWO, False)
     assert 409 == api.put(f"{WWW}/failover", json={"to": TWO}).status_code
-    assert 200 == api.put(f"{WWW}/failover", json={"to": TWO, "allow_empty": True}).status_code
+    assert 200 == api.put(f"{WWW}/failover?allow_empty=true", json={"to": TWO}).status_code
     assert [] == in_dns(api)
 
 

@@ -27,10 +27,10 @@ def _api() -> Api:
         PutZone(from_text("other.test"), SETTINGS),
         PutService(service("192.0.2.20", fqdn=EMPTY)),
         ChangeZone(ZONE, (PutRRset(record("on")), PutRRset(off))),
-        SetOverrides((EndpointKey(EMPTY, "192.0.2.20"),), "drain", allow_empty=True),
+        SetOverrides((EndpointKey(EMPTY, "192.0.2.20"),), "drain"),
         TARGET.put(Target("pdns", "powerdns", url="https://pdns.test")),
     ):
-        cluster.do(command)
+        cluster.do(command, allow_empty=True)
     cluster.vote("192.0.2.11", False)
     cluster.vote("192.0.2.10", True)
     return Api(cluster)

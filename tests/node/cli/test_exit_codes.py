@@ -91,7 +91,6 @@ def test_2_wrong_usage(words: tuple[str, ...], message: str, qdns: Qdns) -> None
         ("zone check --zone example.org", "--zone names the zone of a file"),
         ("event audit --all --limit 20", "--all cannot be combined with --limit"),
         ("service failover www.example.org --auto --for 1h", "can only be used with --to"),
-        ("service failover www.example.org --auto --allow-empty", "can only be used with --to"),
         ("endpoint force www.example.org/192.0.2.1 auto --for 1h", "cannot be used with auto"),
     ],
 )

@@ -47,18 +47,12 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
 
 
 def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
-    detail = "this would leave www.example.com. without any record: 3 of 3 endpoints would be out of DNS"
-    serve(
-        {
-            "POST /v1/overrides": problem(
-                409, "conflict", detail, "take them out one at a time, or add --allow-empty"
-            )
-        }
-    )
+    detail = "this would leave www.example.com without a healthy endpoint: 192.0.2.8 is down"
+    serve({"POST /v1/overrides": problem(409, "conflict", detail, "repair it first, or add ?allow_empty=true")})
     result = qdns("endpoint", "drain", "www.example.com/*")
     assert 7 == result.code
-    assert "without any record" in result.err
-    assert "hint: take them out one at a time, or add --allow-empty" in result.err
+    assert "without a healthy endpoint" in result.err
+    assert "hint: repair it first, or add --allow-empty" in result.err
 
 
 @pytest.mark.parametrize(
@@ -71,10 +65,10 @@ def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
             {"endpoints": ["a/b", "c/d"], "action": "release"},
         ),
         (
-            ("endpoint", "force", "a/b", "down", "--allow-empty"),
+            ("endpoint", "force", "a/b", "down"),
             "POST",
             "/v1/overrides",
-            {"endpoints": ["a/b"], "action": "force-down", "allow_empty": True},
+            {"endpoints": ["a/b"], "action": "force-down"},
         ),
         (
             ("endpoint", "force", "a/b", "auto"),

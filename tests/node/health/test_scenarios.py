@@ -68,8 +68,8 @@ class Player(TimedState):
     def known(self) -> ServiceState:
         return self.state.services[WWW]
 
-    def do(self, command: Command) -> None:
-        result = self.try_(command).result
+    def do(self, command: Command, *, allow_empty: bool = False) -> None:
+        result = self.try_(command, allow_empty=allow_empty).result
         assert self._is_refused == isinstance(result, Refused), result
         if WWW in self.state.services:
             told = {each.address for each in self.explanations() if each.published}
@@ -132,7 +132,10 @@ class Player(TimedState):
         """``drain ab 30 automated``"""
         until_ms = self.now_ms + int(seconds) * 1000 if int(seconds) else 0
         automated = "automated" in words
-        self.do(SetOverrides(self._places(letters), "drain", until_ms, "allow-empty" in words, automated))
+        self.do(
+            SetOverrides(self._places(letters), "drain", until_ms, automated),
+            allow_empty="allow-empty" in words,
+        )
 
     def force(self, letters: str, word: str) -> None:
         assert word in ("up", "down")

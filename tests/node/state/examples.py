@@ -174,7 +174,7 @@ COMMANDS: tuple[Command, ...] = (
     StageImport("id", ZONE, 1, (PutRRset(_RRSET),), 7, _SETTINGS),
     CommitImport(ZONE, "id", 2, 8),
     ExpireImports((("id", 9),)),
-    SetOverrides((EndpointKey(WWW, "192.0.2.1"),), "drain", 5, allow_empty=True, automated=True),
+    SetOverrides((EndpointKey(WWW, "192.0.2.1"),), "drain", 5, automated=True, sites=("fra",)),
     ClearOverrides((EndpointKey(WWW, "192.0.2.1"),)),
     SetMaintenance(WWW, True, 5, 6),
     ApplySchedule(7),

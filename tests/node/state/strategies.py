@@ -60,17 +60,19 @@ class TimedState:
         self.now_ms = now_ms
         self.kinds: list[str] = []
 
-    def try_(self, command: Command) -> Applied:
+    def try_(self, command: Command, *, allow_empty: bool = False) -> Applied:
         """Apply a command."""
-        data = encode(Entry(with_epoch(self.state, command), self.now_ms, "alice", "work"))
+        data = encode(
+            Entry(with_epoch(self.state, command), self.now_ms, "alice", "work", allow_empty=allow_empty)
+        )
         applied = apply(self.state, self.state.index + 1, data)
         self.state = applied.state
         self.kinds += [event.kind for event in applied.changed.events]
         return applied
 
-    def do(self, command: Command) -> None:
+    def do(self, command: Command, *, allow_empty: bool = False) -> None:
         """Apply a command that must be accepted."""
-        result = self.try_(command).result
+        result = self.try_(command, allow_empty=allow_empty).result
         assert isinstance(result, Accepted), result
 
     def do_refused(self, command: Command) -> Refused:

@@ -63,10 +63,10 @@ def test_last_endpoint_cannot_be_drained() -> None:
     cluster.do(SetOverrides(endpoint_keys(TWO), "drain"))
     before = cluster.state.services
     refused = cluster.do_refused(SetOverrides(endpoint_keys(THREE), "down"))
-    assert "would leave www.example.org. without any record" in refused.detail
+    assert "would leave www.example.org without a healthy endpoint" in refused.detail
     assert "--allow-empty" in refused.hint
     assert before == cluster.state.services
-    cluster.do(SetOverrides(endpoint_keys(THREE), "drain", allow_empty=True))
+    cluster.do(SetOverrides(endpoint_keys(THREE), "drain"), allow_empty=True)
     assert () == cluster.published
 
 
@@ -190,11 +190,12 @@ def test_override_changes_published_index() -> None:
 def test_override_and_clear_in_one_command() -> None:
     """A failover never leaves the service without records."""
     cluster = ServiceCluster()
+    cluster.cast(TWO, True)
     cluster.do(SetOverrides(endpoint_keys(TWO), "drain"))
     cluster.do(SetOverrides(endpoint_keys(ONE, THREE), "down", cleared=endpoint_keys(TWO)))
     assert (TWO,) == cluster.published
     refused = cluster.do_refused(SetOverrides(endpoint_keys(TWO), "down", cleared=()))
-    assert "without any record" in refused.detail
+    assert "without a healthy endpoint" in refused.detail
 
 
 def test_former_fallback_addresses_are_retired() -> None:

@@ -156,7 +156,7 @@ class History:
     def override(self) -> Command:
         key = EndpointKey(self.random.choice(SERVICES), "192.0.2.1")
         until_ms = self.now_s * 1_000 + 5_000
-        return SetOverrides((key,), self.random.choice(("drain", "up", "down")), until_ms, allow_empty=True)
+        return SetOverrides((key,), self.random.choice(("drain", "up", "down")), until_ms)
 
     def service(self) -> Command:
         fqdn = self.random.choice(SERVICES)

@@ -138,6 +138,8 @@ def record_selection() -> Recorder:
             votes = (HealthVote(key.fqdn, key.address, chance.random() < up_share) for key in endpoints)
             log.do(ReportAddresses(node, tuple(reports)), CastVotes(node, tuple(votes)))
         log.try_each(*(SetOverrides((endpoint,), "drain") for endpoint in endpoints))
+        drain_all = SetOverrides(tuple(endpoints), "drain")
+        log.try_each(drain_all, Entry(drain_all, log.now_ms, allow_empty=True))
     return log
 
 

@@ -1,0 +1,194 @@
+"""No write makes an answer worse: refusals, new endpoints and drained sites."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.health.check import Check
+from node.health.fail_open import FailOpen
+from node.health.flap_damping import Failback
+from node.health.service import Endpoint, HostName, IpAddress, Service
+from node.state.apply.health_evaluation import current_selection
+from node.state.machine import apply_entry
+from node.state.model.command import (
+    BatchCommand,
+    Command,
+    DeleteEndpoint,
+    DeleteService,
+    Entry,
+    PutEndpoint,
+    PutService,
+    PutZone,
+    ZoneSettings,
+)
+from node.state.model.command_types import ApplySchedule, ClearOverrides, SetMaintenance, SetOverrides
+from node.state.state import Accepted, Refused
+from node.zone.name import from_text
+from tests.node.state.strategies import WWW, ZONE, endpoint_keys
+from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceCluster
+
+FOUR, FIVE, SIX = "192.0.2.4", "192.0.2.5", "2001:db8::6"
+
+
+def endpoints(*addresses: str, site: str = "") -> tuple[Endpoint, ...]:
+    return tuple(Endpoint(IpAddress(address), site=site) for address in addresses)
+
+
+def make_cluster(up: tuple[str, ...], down: tuple[str, ...] = (), **fields: object) -> ServiceCluster:
+    cluster = ServiceCluster(**{"endpoints": endpoints(*up, *down), "fail_open": FailOpen(50)} | fields)
+    for address in (*up, *down):
+        cluster.cast(address, address in up)
+    return cluster
+
+
+def redefined(cluster: ServiceCluster, **fields: object) -> PutService:
+    return PutService(replace(cluster.state.services[WWW].service, **fields))
+
+
+def drain(*addresses: str) -> SetOverrides:
+    return SetOverrides(endpoint_keys(*addresses), "drain")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        drain(ONE),
+        SetOverrides(endpoint_keys(ONE), "down"),
+        DeleteEndpoint(WWW, ONE),
+        PutService(Service(WWW, ZONE, Check("tcp", 80), endpoints(TWO))),
+        BatchCommand((drain(TWO), drain(ONE), ClearOverrides(endpoint_keys(TWO)))),
+    ],
+)
+def test_last_healthy_endpoint_stays(command: Command) -> None:
+    cluster = make_cluster((ONE,), (TWO,))
+    refused = cluster.do_refused(command)
+    assert f"this would leave www.example.org without a healthy endpoint: {TWO} is down" == refused.detail
+    assert "repair it first, or add --allow-empty" == refused.hint
+    assert (ONE,) == cluster.published
+    cluster.do(command, allow_empty=True)
+    assert (TWO,) == cluster.published
+
+
+def test_write_does_not_start_fail_open() -> None:
+    cluster = make_cluster((ONE, TWO), (THREE, FOUR))
+    assert f"publish {THREE}, {FOUR}, which are down" in cluster.do_refused(drain(ONE)).detail
+    cluster.do(drain(ONE, THREE))
+    assert f"publish {THREE}, {FOUR}" in cluster.do_refused(ClearOverrides(endpoint_keys(THREE))).detail
+
+
+def test_batch_counts_as_a_whole() -> None:
+    cluster = make_cluster((ONE, TWO))
+    cluster.do(drain(TWO))
+    cluster.do(BatchCommand((drain(ONE), ClearOverrides(endpoint_keys(TWO)))))
+    assert (TWO,) == cluster.published
+
+
+def test_undecided_endpoint_is_healthy_only_if_it_was_published() -> None:
+    cluster = ServiceCluster()
+    cluster.do(drain(ONE, TWO))
+    refused = cluster.do_refused(BatchCommand((drain(THREE), ClearOverrides(endpoint_keys(ONE)))))
+    assert refused.hint.startswith("wait for the first verdict")
+
+
+def test_fallback_is_healthy() -> None:
+    cluster = make_cluster((ONE,), (TWO,), fallback=(IpAddress(FIVE),), when_down="fallback")
+    cluster.do(drain(ONE))
+    assert (FIVE,) == cluster.published
+    cluster.do(drain(TWO))
+    cluster.do_refused(redefined(cluster, fallback=(), when_down="auto"))
+
+
+def test_each_separate_family_keeps_a_healthy_endpoint() -> None:
+    make_cluster((ONE, SIX)).do(drain(SIX))
+    refused = make_cluster((ONE, SIX), separate_families=True).do_refused(drain(SIX))
+    assert "this would leave www.example.org without a healthy IPv6 endpoint" == refused.detail
+
+
+def test_service_that_is_down_can_be_changed() -> None:
+    cluster = make_cluster((), (ONE, TWO))
+    cluster.do(drain(ONE))
+    cluster.do(ClearOverrides(endpoint_keys(ONE)))
+    cluster.do(drain(ONE, TWO))
+    assert () == cluster.published
+
+
+def test_timers_and_deletion_are_never_refused() -> None:
+    cluster = make_cluster((ONE,), (TWO, THREE), fail_open=FailOpen(0))
+    cluster.do(SetOverrides(endpoint_keys(TWO, THREE), "drain", cluster.now_ms + 1_000))
+    cluster.do(redefined(cluster, fail_open=FailOpen(50)))
+    cluster.do(ApplySchedule(cluster.now_ms + 1_000))
+    assert ADDRESSES == cluster.published
+    cluster.do(DeleteService(WWW))
+
+
+def test_maintenance_hides_no_loss() -> None:
+    """Its timer would empty the name later."""
+    cluster = make_cluster((ONE,), (TWO,))
+    cluster.do(SetMaintenance(WWW, True, 0, cluster.now_ms + 1_000))
+    cluster.do_refused(drain(ONE))
+    cluster.do(drain(ONE), allow_empty=True)
+    assert (ONE,) == cluster.published
+    cluster.do_refused(SetMaintenance(WWW, False))
+
+
+@pytest.mark.parametrize("is_limited", [False, True])
+def test_outer_service_counts_unless_it_is_in_a_foreign_zone(is_limited: bool) -> None:
+    cluster, other = make_cluster((ONE, SIX)), from_text("example.net")
+    for zone in (ZONE, other):
+        cluster.do(
+            PutZone(zone, ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com")))
+        )
+    inner = (Endpoint(HostName("www.example.org")),)
+    cluster.do(PutService(Service(from_text("v4.example.net"), other, Check("none", 0), inner, family="ipv4")))
+    entry = Entry(drain(ONE), cluster.now_ms, own_zones=(ZONE,) if is_limited else None)
+    result = apply_entry(cluster.state, cluster.state.index + 1, entry).result
+    assert isinstance(result, Accepted if is_limited else Refused)
+    assert is_limited or "v4.example.net without a healthy endpoint" in str(result)
+
+
+def test_new_endpoints_wait_for_their_first_up() -> None:
+    cluster = make_cluster((ONE,), failback=Failback("manual"))
+    cluster.do(redefined(cluster, endpoints=endpoints(*ADDRESSES)))
+    assert (ONE,) == cluster.published
+    cluster.cast(TWO, False)
+    cluster.cast(THREE, False)
+    assert (ONE,) == cluster.published
+    assert "new" == dict(current_selection(cluster.state.services[WWW]).reasons)[TWO]
+    cluster.cast(TWO, True)
+    assert (ONE, TWO) == cluster.published
+
+
+def test_new_endpoint_is_published_if_no_other_is_up() -> None:
+    cluster = make_cluster((ONE,))
+    cluster.do(PutEndpoint(WWW, *endpoints(TWO)))
+    assert "is undecided" in cluster.do_refused(drain(ONE)).detail
+    cluster.cast(ONE, False)
+    assert (TWO,) == cluster.published
+
+
+def test_forced_and_unchecked_endpoints_are_not_new() -> None:
+    cluster = make_cluster((ONE,))
+    cluster.do(redefined(cluster, endpoints=endpoints(*ADDRESSES)))
+    cluster.do(SetOverrides(endpoint_keys(TWO), "up"))
+    assert (ONE, TWO) == cluster.published
+    cluster.do(redefined(cluster, check=Check("none", 0)))
+    assert ADDRESSES == cluster.published
+
+
+def test_all_endpoints_can_be_replaced() -> None:
+    cluster = make_cluster((ONE,))
+    cluster.do(redefined(cluster, endpoints=endpoints(TWO, THREE)))
+    assert (TWO, THREE) == cluster.published
+
+
+@pytest.mark.parametrize("sites", [("fra",), ()])
+def test_endpoint_that_joins_a_drained_site_is_drained(sites: tuple[str, ...]) -> None:
+    """The replacement of a single drained server is not."""
+    cluster = make_cluster((ONE, TWO), endpoints=endpoints(ONE, site="fra") + endpoints(TWO, site="nyc"))
+    cluster.do(SetOverrides(endpoint_keys(ONE), "drain", cluster.now_ms + 1_000, sites=sites))
+    cluster.do(PutEndpoint(WWW, *endpoints(THREE, site="fra")))
+    cluster.do(PutEndpoint(WWW, *endpoints(FOUR, site="nyc")))
+    cluster.cast(THREE, True)
+    cluster.cast(FOUR, True)
+    assert ((TWO, FOUR) if sites else (TWO, THREE, FOUR)) == cluster.published
+    cluster.do(ApplySchedule(cluster.now_ms + 1_000))
+    assert (*ADDRESSES, FOUR) == cluster.published

@@ -150,8 +150,8 @@ def raise_invalid_lines(response: requests.Response) -> None:
 
 PAGE_ITEMS = 1000
 CONNECT_TIMEOUT_S = 2.0
-WAIT_ALL_S = 12.0
-"""Additional timeout for writes that wait for all nodes; the node answers after 10 s."""
+WAIT_ALL_S = 15.0
+"""Additional timeout for requests that wait for all servers; the node begins its last questions after 10 s."""
 BUSY_WAIT_S_MAX = 300
 """Maximum total seconds between the attempts of an upload while the node reads other files."""
 BUSY_PAUSE_S_MAX = 8.0
@@ -194,7 +194,7 @@ class Client:
         warnings: list[str] | None = None,
         writes: Writes | None = None,
     ) -> None:
-        """With ``unconfirmed``, writes wait for all nodes; it receives those that do not confirm in time.
+        """With ``unconfirmed``, writes wait for all servers; it receives those that do not confirm in time.
 
         ``warnings`` receives those of accepted writes. The URLs of ``login``, and no others, get its token and CA in
         place of ``token`` and ``ca``.

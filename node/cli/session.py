@@ -40,7 +40,7 @@ class Settings:
     no_color: bool = False
     verbose: bool = False
     wait: str | None = None
-    """With ``all``, a write returns when all nodes answer with the new data."""
+    """With ``all``, a write returns when all nodes, secondaries and push targets answer with the new data."""
     dry_run: bool = False
     yes: bool = False
     reason: str = ""
@@ -76,7 +76,7 @@ class Session:
     settings: Settings = field(default_factory=Settings)
     environ: Mapping[str, str] = field(default_factory=lambda: os.environ)
     unconfirmed: dict[str, str] = field(default_factory=dict)
-    """Nodes that have not confirmed a write, and why."""
+    """Servers that have not confirmed a write, and why."""
     warnings: list[str] = field(default_factory=list)
     """Warnings of the nodes about accepted writes."""
     undo_command: str = ""

@@ -34,7 +34,7 @@ _wait_option = setting_option(
     "--wait",
     type=click.Choice(["all"]),
     metavar="all",
-    help="Return when all running nodes answer with the new data.",
+    help="Return when all nodes, secondaries and push targets have it.",
 )
 
 

@@ -110,6 +110,7 @@ class NodeSettings:
             secret_id=self.keyring.secret_id,
             api_url=self.api_url,
             program=program_id(),
+            dns=self.config.node.dns,
         )
 
 

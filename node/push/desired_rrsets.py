@@ -61,10 +61,16 @@ def latest_change_index(state: State, target: Target) -> int:
     """Return the log index of the latest change that affects the target; at least the delivered one."""
     delivery = state.deliveries.get(target.name, Delivery())
     indexes = [delivery.applied_index, delivery.refresh_index, TARGET.index_of(state, target.name)]
-    indexes += [record.index for record in delivery.removed_records]
-    indexes += [publisher_change_index(publisher) for publisher in _publishers(state, target)]
-    indexes += [zone_change_index(zone) for zone in _whole_zones(state, target)]
-    return max(indexes)
+    return max(*indexes, *(index for _, index in change_indexes(state, target)))
+
+
+def change_indexes(state: State, target: Target) -> list[tuple[Name, int]]:
+    """Return zone and latest log index of each removed record, publisher and whole zone that the target gets."""
+    delivery = state.deliveries.get(target.name, Delivery())
+    indexes = [(record.zone, record.index) for record in delivery.removed_records]
+    indexes += [(publisher.zone, publisher_change_index(publisher)) for publisher in _publishers(state, target)]
+    indexes += [(zone.name, zone_change_index(zone)) for zone in _whole_zones(state, target)]
+    return indexes
 
 
 def publisher_change_index(publisher: Publisher) -> int:

@@ -1,4 +1,4 @@
-"""Facts that nodes exchange over Raft connections: version, command format, backup to restore, API URL.
+"""Facts that nodes exchange over Raft connections: version, command format, backup to restore, addresses.
 
 Unlike the status over HTTP they need no token, so the cluster's decisions may depend on them.
 """
@@ -30,6 +30,8 @@ class NodeTags:
     """URL of its API, from its own configuration. Nobody has checked it."""
     program: str = ""
     """See ``node.util.version.program_id``."""
+    dns: tuple[str, ...] = ()
+    """Its DNS addresses as ``ip:port``, as many as fit into a tag. Nobody has checked them."""
 
     def encode(self) -> dict[str, str]:
         """Return the tags for ``raft``."""
@@ -41,6 +43,7 @@ class NodeTags:
             "secret_id": self.secret_id,
             "api_url": self.api_url if len(self.api_url) <= _TAG_CHARACTERS_MAX else "",
             PROGRAM_TAG: self.program,
+            "dns": f"{' '.join(self.dns)} "[:_TAG_CHARACTERS_MAX].rpartition(" ")[0],
         }
 
 
@@ -58,6 +61,7 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
         tags.get("secret_id", ""),
         tags.get("api_url", ""),
         tags.get(PROGRAM_TAG, ""),
+        tuple(tags.get("dns", "").split()),
     )
 
 

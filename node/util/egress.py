@@ -102,6 +102,14 @@ def _destinations(host: str) -> tuple[Address, ...]:
     return (address,)
 
 
+def is_own_address(host: str) -> bool:
+    """Return whether a host is an IP address of this machine; False for a host name."""
+    try:
+        return _is_local(ip_address(host))
+    except ValueError:
+        return False
+
+
 def _is_local(address: Address) -> bool:
     """Return whether this machine has the address now. Nothing is sent.
 

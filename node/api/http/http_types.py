@@ -190,8 +190,10 @@ class Request:
     """The code of the second factor that came with it."""
     is_confirmed: bool = False
     """Whether the client has confirmed the request with the right password or token."""
+    commands: list[Command] = field(default_factory=list, repr=False)
+    """The commands that were accepted."""
     warnings: list[str] = field(default_factory=list)
-    """Warnings about the commands that were accepted; the response has them in ``Qdns-Warning``."""
+    """Warnings about these commands; the response has them in ``Qdns-Warning``."""
     missing_addresses: list[MissingAddresses] = field(default_factory=list)
     """The new host names of these commands whose first lookup failed or found nothing. They are warnings, too."""
     changed_index: int = 0

@@ -59,7 +59,7 @@ _READ_PARAMETERS = (
 _WAIT_ALL = Parameter(
     "wait",
     {"enum": ["all"]},
-    "answer when all running nodes answer DNS queries from the new data, or after 10 s (202)",
+    "answer when all nodes, secondaries and push targets have the new data, or after 10 s (202)",
 )
 DRY_RUN = Parameter(
     "dry_run", FLAG, "change nothing; the response has changed, changes, events and can_undo instead"

@@ -77,7 +77,7 @@ _UNCONFIRMED: Schema = {
         "unconfirmed": {
             "type": "object",
             "additionalProperties": {"type": "string"},
-            "description": "why a node has not confirmed, by its name",
+            "description": "why a node, secondary or push target has not confirmed, by its name",
         }
     },
 }
@@ -207,7 +207,7 @@ def _successes(route: Route) -> Schema:
         return {"201": _success(route)}
     done: Schema = {"200": _success(route)}
     if route.can_wait:
-        description = "done, but not all nodes answer from it yet"
+        description = "done, but not all servers answer from it yet"
         done["202"] = {"description": description, "content": {"application/json": {"schema": _UNCONFIRMED}}}
     if route.pattern.startswith("/v2/") and route.method in ("PUT", "POST"):
         done["201"] = _success(route)

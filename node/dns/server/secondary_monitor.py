@@ -10,6 +10,7 @@ import structlog
 from node.dns.server.notify import NotifySettings, configured_targets, other_targets
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress
+from node.dns.tsig import SharedKey
 from node.dns_client import BadResponse, build_query, read_response
 from node.responses.builders.secondaries import Serial, find_lag
 from node.responses.secondaries import SecondaryLag
@@ -96,13 +97,12 @@ class SecondaryMonitor:
             burst = [name for name in names if name not in serials][:_BURST]
             if not burst:
                 break
-            responses = await asyncio.gather(
-                *(requester.ask(target, build_query(name, SOA), key, ANSWER_S) for name in burst)
-            )
-            for name, response in zip(burst, responses, strict=True):
-                if response:
-                    serials[name] = _serial_in(response, name)
-            silences += not any(responses)
+            answers = await asyncio.gather(*(_ask_serial(requester, target, name, key) for name in burst))
+            answered = {
+                name: serial for name, serial in zip(burst, answers, strict=True) if serial != "unreachable"
+            }
+            serials |= answered
+            silences += not answered
         return serials
 
     async def run(self, is_leader: Callable[[], bool]) -> None:
@@ -134,8 +134,19 @@ class SecondaryMonitor:
         self._suspects = sorted(set(suspects.values()))
 
 
-def _serial_in(packet: bytes, zone: Name) -> Serial:
-    """Return the serial in an authoritative response."""
+async def _ask_serial(requester: Requester, target: ListenAddress, zone: Name, key: SharedKey | None) -> Serial:
+    response = await requester.ask(target, build_query(zone, SOA), key, ANSWER_S)
+    if not response:
+        return "unreachable"
+    serial = read_serial(response, zone)
+    if serial is not None:
+        return serial
+    # A secondary that rejects our key may still answer everybody else from an old copy.
+    return "missing" if key is None else await _ask_serial(requester, target, zone, None)
+
+
+def read_serial(packet: bytes, zone: Name) -> int | None:
+    """Return the serial in an authoritative response to a query for the SOA; None for any other packet."""
     response = read_response(packet, zone, SOA)
     if response is not None and response.is_authoritative:
         with contextlib.suppress(BadResponse):
@@ -143,4 +154,4 @@ def _serial_in(packet: bytes, zone: Name) -> Serial:
                 # The serial is the first of five 32-bit numbers after the two names.
                 if (record.name, record.type) == (zone, SOA) and len(record.rdata) >= 22:
                     return int.from_bytes(record.rdata[-20:-16], "big")
-    return "missing"
+    return None

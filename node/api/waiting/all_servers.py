@@ -1,0 +1,187 @@
+"""Waits until all nodes, secondaries and push targets have the changes of some zones.
+
+It first waits for the services and ALIAS records that have yet to follow a change. The State of that moment is the
+goal: later writes do not prolong the wait. Nodes must have its index, secondaries its serials, and push targets its
+records.
+
+A client that is limited to zones waits only for its own. It gets numbers in place of the names of secondaries and push
+targets, and the node queries no address that it would not send NOTIFY to.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from functools import partial
+
+from node.api.context import ApiContext
+from node.api.waiting.nodes import ask_nodes
+from node.api.waiting.progress import ServerProgress
+from node.api.waiting.zones import has_stale_publishers, with_following_zones
+from node.push.desired_rrsets import change_indexes
+from node.responses.confirmations import Confirmation, ConfirmedServers
+from node.responses.secondaries import SecondaryLag
+from node.state.apply.catalogs import catalog_of
+from node.state.state import Delivery, State, ZoneView, iter_publishers
+from node.state.texts.problems import describe_delivery, failure_text
+from node.zone.name import Name
+from node.zone.serial import is_newer
+
+WAIT_S = 10.0
+"""No round of questions begins after this many seconds."""
+_PAUSE_S_MIN, _PAUSE_S_MAX = 0.05, 0.5
+_ROUND_S = 2.0
+"""Seconds that the last round for secondaries may take; a silent one needs 1.5 s."""
+
+
+async def confirm(context: ApiContext, client: str, zones: Iterable[Name] | None) -> Confirmation:
+    """Wait until all servers have what this node has applied, in these zones and those that follow them.
+
+    None means all zones that the client may read. It returns after about ``WAIT_S`` at the latest, and earlier if no
+    unconfirmed server can catch up by itself.
+    """
+    ends_s, view = time.monotonic() + WAIT_S, context.state()
+    affected = await asyncio.to_thread(_find_zones, view.whole, zones)
+    own = affected & view.readable if isinstance(view, ZoneView) else affected
+    state = view.whole
+    while (is_stale := has_stale_publishers(state, view.index, affected)) and time.monotonic() < ends_s:
+        await asyncio.sleep(_PAUSE_S_MIN)
+        state = context.state().whole
+    push_goals = await asyncio.to_thread(_find_push_goals, state, own) if state.targets else {}
+    nodes, secondaries, targets = await asyncio.gather(
+        _repeat(partial(ask_nodes, context, state, own), ends_s),
+        _repeat(_SecondaryWait(context, client, state, own, ends_s + _ROUND_S).ask, ends_s),
+        _repeat(partial(_read_push_targets, context, push_goals, own), ends_s),
+    )
+    if is_stale:
+        for name in nodes.confirmed:
+            nodes.unconfirmed[name] = "some services and ALIAS records have yet to follow the change"
+        nodes.confirmed.clear()
+    if context.has_zone_view:
+        secondaries, targets = _without_names(secondaries), _without_names(targets)
+    return Confirmation(
+        state.index,
+        ConfirmedServers(sorted(nodes.confirmed), sorted(secondaries.confirmed), sorted(targets.confirmed)),
+        nodes.unconfirmed
+        | {f"secondary {name}": reason for name, reason in secondaries.unconfirmed.items()}
+        | {f"push target {name}": reason for name, reason in targets.unconfirmed.items()},
+    )
+
+
+def _find_zones(state: State, zones: Iterable[Name] | None) -> set[Name]:
+    if zones is None:
+        return {*state.zones, *(publisher.zone for _, publisher in iter_publishers(state))}
+    return with_following_zones(state, zones)
+
+
+async def _repeat(ask: Callable[[], Awaitable[ServerProgress]], ends_s: float) -> ServerProgress:
+    pause_s = _PAUSE_S_MIN
+    while (progress := await ask()).can_improve and time.monotonic() + pause_s < ends_s:
+        await asyncio.sleep(pause_s)
+        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+    return progress
+
+
+def _without_names(progress: ServerProgress) -> ServerProgress:
+    names = sorted({*progress.confirmed, *progress.unconfirmed})
+    numbers = {name: f"#{number}" for number, name in enumerate(names, 1)}
+    return ServerProgress(
+        {numbers[name] for name in progress.confirmed},
+        {numbers[name]: reason for name, reason in progress.unconfirmed.items()},
+    )
+
+
+# --- secondaries ----------------------------------------------------------------------------------
+
+
+class _SecondaryWait:
+    """Asks the secondaries for the serials of a State. A zone that all of them have is not asked for again."""
+
+    def __init__(
+        self, context: ApiContext, client: str, goal: State, zones: Collection[Name], ends_s: float
+    ) -> None:
+        self._context = context
+        self._client = client
+        self._goal = goal
+        self._ends_s = ends_s
+        self._pending = dict.fromkeys(sorted(filter(goal.zones.__contains__, zones)))
+        self._serving: set[str] = set()
+
+    async def ask(self) -> ServerProgress:
+        progress, unasked = ServerProgress(), list(self._pending)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._ends_s - time.monotonic()):
+                while unasked:
+                    lags_by_zone = await self._survey(unasked)
+                    del unasked[: len(lags_by_zone)]
+                    for zone, lags in lags_by_zone.items():
+                        self._note_zone(progress, zone, lags)
+        if unasked:
+            progress.unconfirmed["servers"] = f"there was no time to ask them for {len(unasked)} of the zones"
+        progress.confirmed = self._serving - progress.unconfirmed.keys()
+        return progress
+
+    async def _survey(self, zones: list[Name]) -> dict[Name, list[SecondaryLag]]:
+        context = self._context
+        if not context.has_zone_view or not any(map(context.dns.monitor.has_secondaries, zones)):
+            return await context.dns.monitor.survey(zones)
+        # Limited clients can name silent servers in their NS records. They must not occupy all surveys with them.
+        async with context.limited_surveys.acquire(self._client, wait_s=float("inf")):
+            return await context.dns.monitor.survey(zones)
+
+    def _note_zone(self, progress: ServerProgress, zone: Name, lags: list[SecondaryLag]) -> None:
+        catalog = catalog_of(self._goal, zone)
+        is_complete = True
+        for lag in lags:
+            # also_notify is for all zones, so its servers need not have this one. Then they serve nobody with it.
+            if lag.state == "missing" and (catalog is None or lag.secondary not in catalog.secondaries):
+                continue
+            self._serving.add(lag.secondary)
+            if reason := _describe_lag(lag, self._goal.zones[zone].serial):
+                progress.add_lagging(lag.secondary, reason)
+                is_complete = False
+        if is_complete:
+            del self._pending[zone]
+
+
+def _describe_lag(lag: SecondaryLag, goal_serial: int) -> str:
+    """Return why a secondary has not confirmed a serial; an empty text if it has."""
+    if lag.serial is None:
+        return "it does not answer" if lag.state == "unreachable" else f"it does not serve {lag.zone}"
+    # A secondary that is ahead of the cluster transfers nothing.
+    if lag.state == "ahead" or (lag.state == "behind" and is_newer(goal_serial, lag.serial)):
+        return f"it has serial {lag.serial} of {lag.zone}; the cluster has {lag.cluster_serial}"
+    return ""
+
+
+# --- push targets ---------------------------------------------------------------------------------
+
+
+def _find_push_goals(state: State, zones: Collection[Name]) -> dict[str, int]:
+    """Return the log index that each target must have for these zones, if it gets records of them."""
+    goals = {}
+    for name, row in state.targets.items():
+        if indexes := [index for zone, index in change_indexes(state, row.spec) if zone in zones]:
+            goals[name] = max(row.index, *indexes)
+    return goals
+
+
+async def _read_push_targets(
+    context: ApiContext, goals: dict[str, int], zones: Collection[Name]
+) -> ServerProgress:
+    state, progress = context.state().whole, ServerProgress()
+    for name in filter(state.targets.__contains__, goals):
+        delivery = state.deliveries.get(name, Delivery())
+        word, detail = describe_delivery(delivery, goals[name])
+        if word == "partial" and not delivery.forgotten and len(delivery.failures) == delivery.failed:
+            own_failures = [failure for failure in delivery.failures if failure.zone in zones]
+            word, detail = ("partial", failure_text(own_failures[0])) if own_failures else ("synced", "")
+        if word == "synced":
+            progress.confirmed.add(name)
+            continue
+        # The details may name other clients' zones. For "behind" they are those of the last success.
+        has_detail = detail and word != "behind" and not context.has_zone_view
+        reason = "it lacks some changes" if word == "partial" else f"it is {word}"
+        progress.unconfirmed[name] = f"{reason}: {detail}" if has_detail else reason
+        progress.can_improve |= not delivery.is_stopped and not delivery.forgotten
+    return progress

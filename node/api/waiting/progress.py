@@ -1,0 +1,19 @@
+"""What one round of questions has found out."""
+
+from dataclasses import dataclass, field
+
+
+@dataclass(slots=True)
+class ServerProgress:
+    """The servers of one kind, by name. One that does not answer for the zones is in neither collection."""
+
+    confirmed: set[str] = field(default_factory=set)
+    unconfirmed: dict[str, str] = field(default_factory=dict)
+    """The reason for each server."""
+    can_improve: bool = False
+    """Whether one of the unconfirmed servers may catch up without an operator."""
+
+    def add_lagging(self, name: str, reason: str) -> None:
+        """Add a server that may still catch up."""
+        self.unconfirmed.setdefault(name, reason)
+        self.can_improve = True

@@ -1,0 +1,69 @@
+"""Finds the zones that a wait is about."""
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from itertools import takewhile
+
+from node.api.http.http_types import Request
+from node.state.model.command import BatchCommand, Command
+from node.state.state import State, find_publisher, get_publisher, iter_events_after
+from node.zone.name import BadName, Name, from_text, iter_ancestors
+
+
+def written_zones(state: State, request: Request) -> set[Name]:
+    """Return the zones that an accepted write changed or named.
+
+    The named ones count because a write may change nothing: a drain finds that the check has just withdrawn the
+    endpoint, or a script repeats a write after exit code 13. The secondaries may still have the address then.
+    """
+    zones = {zone for command in request.commands for zone in _iter_named_zones(state, command)}
+    for key in request.values.keys() & {"zone", "fqdn"}:  # a handler that finds nothing to do makes no command
+        with contextlib.suppress(BadName):
+            zones.update(_iter_zone_of(state, from_text(request.values[key])))
+    if index := request.changed_index:
+        events = takewhile(lambda event: event.index == index, iter_events_after(state, index - 1))
+        zones.update(from_text(event.zone) for event in events if event.zone)
+    return zones
+
+
+def _iter_named_zones(state: State, command: Command) -> Iterator[Name]:
+    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+        yield from step.own_zones()
+        for fqdn in step.own_services():
+            yield from _iter_zone_of(state, fqdn)
+
+
+def _iter_zone_of(state: State, name: Name) -> Iterator[Name]:
+    """Yield the zone of a name, if it has one. That of a service may exist on a push target only."""
+    if publisher := find_publisher(state, name):
+        yield publisher.zone
+    elif zone := next(filter(state.zones.__contains__, iter_ancestors(name)), None):
+        yield zone
+
+
+def with_following_zones(state: State, zones: Iterable[Name]) -> set[Name]:
+    """Add the zones whose ALIAS records and services follow a name in these zones, also through other zones."""
+    reached = set(zones)
+    followers: dict[Name, set[Name]] = {}
+    for (name, kind), fqdns in state.watchers.items():
+        zone = next((above for above in iter_ancestors(name) if above in state.zones or above in reached), None)
+        if zone is not None and kind != "zone":
+            followers.setdefault(zone, set()).update(get_publisher(state, fqdn).zone for fqdn in fqdns)
+    unvisited = list(reached)
+    while unvisited:
+        added = followers.get(unvisited.pop(), set()) - reached
+        reached |= added
+        unvisited += added
+    return reached
+
+
+def has_stale_publishers(state: State, index: int, zones: set[Name]) -> bool:
+    """Return whether a service or ALIAS has yet to follow a change up to this index.
+
+    Each link of a chain may be queued by a later entry than the one before it. So in these zones, all count.
+    """
+    for fqdn, queued_index in state.stale_publishers.items():
+        publisher = find_publisher(state, fqdn)
+        if publisher is not None and (queued_index <= index or publisher.zone in zones):
+            return True
+    return False

@@ -1,0 +1,29 @@
+"""Asks a node whether all servers have the changes so far, for ``--wait`` and ``qdns wait``."""
+
+from collections.abc import Collection
+
+from node.cli.client import WAIT_ALL_S
+from node.cli.session import Session
+from node.responses.confirmations import Confirmation
+
+ZONES_CHARACTERS_MAX = 2_000
+"""A longer list may not fit into a URL. All zones are confirmed then."""
+
+
+def confirm_changes(session: Session, index: int, zones: Collection[str] = ()) -> Confirmation:
+    """Wait up to 10 s until all nodes, secondaries and push targets have the changes up to a log index.
+
+    It covers these zones and those that follow their names; without zones, all that the client may read. Servers that
+    have not confirmed are added to ``session.unconfirmed``, so the command names them and exits with 13.
+    Raises ``Failure``.
+    """
+    names = ",".join(sorted(zones))
+    client = session.new_client(timeout_s=session.timeout_s + WAIT_ALL_S)
+    confirmation = client.read(
+        Confirmation,
+        "/v1/confirmation",
+        min_index=index,
+        zones=names if 0 < len(names) <= ZONES_CHARACTERS_MAX else None,
+    )
+    session.unconfirmed.update(confirmation.unconfirmed)
+    return confirmation

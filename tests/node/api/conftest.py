@@ -12,6 +12,7 @@ from node.api.app import ApiApp
 from node.api.context import ApiContext
 from node.api.http.sockets import ApiSettings
 from node.api.http.watchers import Watchers
+from node.api.waiting import all_servers
 from node.cluster.cluster import Listener
 from node.cluster.peers import Peers
 from node.health.check import Check
@@ -268,6 +269,13 @@ SEED = Seed(
     (TARGET.put(Target("knot", "rfc2136", "127.0.0.1:5300", (ZONE,))),),
 )
 """Three nodes, one zone, one service, one push target."""
+
+
+@pytest.fixture(autouse=True)
+def _one_round_of_confirmations(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing pushes to the target of ``SEED``, so a request that waits for all servers would take its full time."""
+    monkeypatch.setattr(all_servers, "WAIT_S", 0.0)
+    monkeypatch.setattr(all_servers, "_ROUND_S", 30.0)
 
 
 @pytest.fixture(name="cluster")

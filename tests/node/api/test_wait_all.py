@@ -23,14 +23,19 @@ from node.dns.server import secondary_monitor
 from node.dns.server.notify import NotifySettings
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.monitoring.context import Token
-from node.state.apply.catalogs import CATALOG
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService, PutZone
-from node.state.model.command_types import ApplySchedule, ControlPush, HoldPush, RecordFailure, ReportPush, Target
+from node.state.model.command_types import (
+    ApplySchedule,
+    ControlPush,
+    HoldPush,
+    RecordFailure,
+    ReportPush,
+    Target,
+)
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted
 from node.util.egress import EgressPolicy
-from node.zone.catalog import Catalog
 from node.zone.name import from_text, plain
 from node.zone.rrset import A
 from raft.membership import RaftMember
@@ -111,13 +116,11 @@ def answers(monkeypatch: pytest.MonkeyPatch) -> Answers:
         return {name: rest.pop(0) if len(rest) > 1 else rest[0] for name, rest in by_node.items()}
 
     monkeypatch.setattr(Peers, "ask", ask)
-    monkeypatch.setattr(all_servers, "WAIT_S", 0.0)  # one round
-    monkeypatch.setattr(all_servers, "_ROUND_S", 30.0)
     return by_node
 
 
 @pytest.fixture
-def patience(monkeypatch: pytest.MonkeyPatch, answers: Answers) -> None:
+def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     """Wait so long that only a result ends the request in time."""
     monkeypatch.setattr(all_servers, "WAIT_S", 3_600.0)
 
@@ -185,6 +188,8 @@ def test_node_without_main_process(api: Api, answers: Answers, server: SerialSer
 
 
 def test_serial_says_nothing_about_weights(api: Api, answers: Answers, server: SerialServer) -> None:
+    api.cluster.do(PutService(service("192.0.2.10", "192.0.2.11", selection="weighted")))
+    server.transfer()
     cut_off(api.cluster, answers, server.address)
     status, body = write(api, "/v1/services/www.example.org/endpoints/192.0.2.10", {"weight": 5})
     assert server.serials["example.org"] == api.cluster.state.zones[ZONE].serial
@@ -241,7 +246,9 @@ def test_replica_without_addresses(api: Api, connected: bool) -> None:
 def test_secondary_that_is_behind(cluster: FakeCluster, server: SerialServer) -> None:
     api = with_secondary(cluster, server.address)
     serial = server.serials["example.org"]
-    expected = {f"secondary {server.address}": f"it has serial {serial} of example.org; the cluster has {serial + 1}"}
+    expected = {
+        f"secondary {server.address}": f"it has serial {serial} of example.org; the cluster has {serial + 1}"
+    }
     assert expected == write(api)[1]["unconfirmed"]
     status, body = write(api)  # a script tries again
     assert (202, False, expected) == (status, body["changed"], body["unconfirmed"])
@@ -261,7 +268,9 @@ def test_secondary_catches_up(cluster: FakeCluster, server: SerialServer) -> Non
 def test_silent_secondary(cluster: FakeCluster, server: SerialServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secondary_monitor, "ANSWER_S", 0.02)
     server.is_silent = True
-    assert ["it does not answer"] == [*write(with_secondary(cluster, server.address))[1]["unconfirmed"].values()]
+    assert ["it does not answer"] == [
+        *write(with_secondary(cluster, server.address))[1]["unconfirmed"].values()
+    ]
 
 
 def test_secondary_without_the_zone(cluster: FakeCluster, server: SerialServer) -> None:

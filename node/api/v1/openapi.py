@@ -77,7 +77,7 @@ _UNCONFIRMED: Schema = {
         "unconfirmed": {
             "type": "object",
             "additionalProperties": {"type": "string"},
-            "description": "why a node has not confirmed, by its name",
+            "description": "why a node, secondary or push target has not confirmed, by its name",
         }
     },
 }
@@ -140,6 +140,8 @@ def _spec_schemas(spec: type[Spec]) -> dict[str, Schema]:
 
 def _types(returns: Any) -> tuple[Any, ...]:
     """Return the types that a route answers with."""
+    if returns is dict:
+        return ()
     return get_args(returns) if get_origin(returns) in (list, UnionType) else (returns,)
 
 
@@ -207,7 +209,7 @@ def _successes(route: Route) -> Schema:
         return {"201": _success(route)}
     done: Schema = {"200": _success(route)}
     if route.can_wait:
-        description = "done, but not all nodes answer from it yet"
+        description = "done, but not all servers answer from it yet"
         done["202"] = {"description": description, "content": {"application/json": {"schema": _UNCONFIRMED}}}
     if route.pattern.startswith("/v2/") and route.method in ("PUT", "POST"):
         done["201"] = _success(route)
@@ -233,6 +235,8 @@ def _success(route: Route) -> Schema:
 
 
 def _response_schema(returns: Any) -> Schema:
+    if returns is dict:
+        return {"type": "object", "additionalProperties": True}
     references = [{"$ref": _REFERENCE.format(name=each.__name__)} for each in _types(returns)]
     if get_origin(returns) is not list:
         return references[0] if len(references) == 1 else {"anyOf": references}

@@ -40,8 +40,9 @@ class Settings:
     no_color: bool = False
     verbose: bool = False
     wait: str | None = None
-    """With ``all``, a write returns when all nodes answer with the new data."""
+    """With ``all``, a write returns when all nodes, secondaries and push targets answer with the new data."""
     dry_run: bool = False
+    allow_empty: bool = False
     yes: bool = False
     reason: str = ""
 
@@ -76,7 +77,7 @@ class Session:
     settings: Settings = field(default_factory=Settings)
     environ: Mapping[str, str] = field(default_factory=lambda: os.environ)
     unconfirmed: dict[str, str] = field(default_factory=dict)
-    """Nodes that have not confirmed a write, and why."""
+    """Servers that have not confirmed a write, and why."""
     warnings: list[str] = field(default_factory=list)
     """Warnings of the nodes about accepted writes."""
     undo_command: str = ""
@@ -87,7 +88,7 @@ class Session:
     @cached_property
     def writes(self) -> Writes:
         """Return the record of this command's writes."""
-        return Writes(self.settings.reason, self.settings.dry_run)
+        return Writes(self.settings.reason, self.settings.dry_run, self.settings.allow_empty)
 
     @cached_property
     def out(self) -> Printer:

@@ -156,6 +156,8 @@ def describe_families(service_state: ServiceState, published: Collection[str]) -
     """Say how IPv4 and IPv6 clients are treated differently while these endpoints are published."""
     service = service_state.service
     addresses = {endpoint.key: addresses_of(service_state, endpoint.key) for endpoint in service.endpoints}
+    for key in addresses.keys() & published:  # a host name may be published with only some of its addresses
+        addresses[key] = tuple(address for address in addresses[key] if address in published)
     return describe_uneven_families(service, published, addresses)
 
 

@@ -95,6 +95,8 @@ class FormHandling:
     """Checks the CSRF token, and fills ``Request.form``. Raises ``Problem``."""
     ask_for_confirmation: "Callable[[ApiContext, Request, Unconfirmed], Response]"
     """Returns a page that sends the form again, with a confirmation."""
+    ask_to_allow_empty: "Callable[[ApiContext, Request, Problem], Response]"
+    """Returns a page that sends the form again, with ``allow_empty``."""
     attach_warnings: "Callable[[ApiContext, Request, Response, list[str]], None]"
     """Makes the page after the form show warnings: a browser follows the redirect, and shows no header."""
 
@@ -190,8 +192,10 @@ class Request:
     """The code of the second factor that came with it."""
     is_confirmed: bool = False
     """Whether the client has confirmed the request with the right password or token."""
+    commands: list[Command] = field(default_factory=list, repr=False)
+    """The commands that were accepted."""
     warnings: list[str] = field(default_factory=list)
-    """Warnings about the commands that were accepted; the response has them in ``Qdns-Warning``."""
+    """Warnings about these commands; the response has them in ``Qdns-Warning``."""
     missing_addresses: list[MissingAddresses] = field(default_factory=list)
     """The new host names of these commands whose first lookup failed or found nothing. They are warnings, too."""
     changed_index: int = 0
@@ -223,6 +227,11 @@ class Request:
     def is_dry_run(self) -> bool:
         """Whether the client only asks what a write would change."""
         return self.is_write and self.query.get("dry_run") == "true"
+
+    @property
+    def allows_empty(self) -> bool:
+        """Whether the write may leave services without a healthy endpoint."""
+        return self.query.get("allow_empty") == "true" or "allow_empty" in self.form
 
     @property
     def reason(self) -> str:

@@ -12,6 +12,7 @@ from node.api.app import ApiApp
 from node.api.context import ApiContext
 from node.api.http.sockets import ApiSettings
 from node.api.http.watchers import Watchers
+from node.api.waiting import all_servers
 from node.cluster.cluster import Listener
 from node.cluster.peers import Peers
 from node.health.check import Check
@@ -110,9 +111,12 @@ class FakeCluster:
         *,
         has_small_budget: bool = False,
         purpose: Purpose | None = None,
+        allow_empty: bool = False,
     ) -> Any:
         """Apply a command as the next entry and return its result."""
-        entry = Entry(command, self.now_ms, actor, reason, request_id, own_zones, has_small_budget, purpose)
+        entry = Entry(
+            command, self.now_ms, actor, reason, request_id, own_zones, has_small_budget, purpose, allow_empty
+        )
         self.entries.append(entry)
         applied = apply(self.state, self.state.index + 1, encode(entry), keyring=KEYRING)
         self.state = applied.state
@@ -132,6 +136,7 @@ class FakeCluster:
         own_zones: tuple[Name, ...] | None = None,
         has_small_budget: bool = False,
         purpose: Purpose | None = None,
+        allow_empty: bool = False,
     ) -> Outcome:
         """Apply at once, or fail as told."""
         if self.refusal is not None:
@@ -140,7 +145,14 @@ class FakeCluster:
             first, self.before = self.before, None
             first()
         result = self.do(
-            command, actor, reason, request_id, own_zones, has_small_budget=has_small_budget, purpose=purpose
+            command,
+            actor,
+            reason,
+            request_id,
+            own_zones,
+            has_small_budget=has_small_budget,
+            purpose=purpose,
+            allow_empty=allow_empty,
         )
         return Committed(self.state.index, result)
 
@@ -268,6 +280,13 @@ SEED = Seed(
     (TARGET.put(Target("knot", "rfc2136", "127.0.0.1:5300", (ZONE,))),),
 )
 """Three nodes, one zone, one service, one push target."""
+
+
+@pytest.fixture(autouse=True)
+def _one_round_of_confirmations(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing pushes to the target of ``SEED``, so a request that waits for all servers would take its full time."""
+    monkeypatch.setattr(all_servers, "WAIT_S", 0.0)
+    monkeypatch.setattr(all_servers, "_ROUND_S", 30.0)
 
 
 @pytest.fixture(name="cluster")

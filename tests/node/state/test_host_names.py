@@ -200,16 +200,16 @@ def test_reports_of_former_members_do_not_count(aliased):
     assert "not a node" in aliased.refusal(ReportAddresses("ns1", ()))
 
 
-@pytest.mark.parametrize("addresses", [("nonsense",), ("2001:DB8::1",), (LB,), (ONE,) * 33])
+@pytest.mark.parametrize("addresses", [("nonsense",), ("2001:DB8::1",), (LB,), (ONE,) * 1025])
 def test_bad_addresses_are_refused(aliased, addresses):
     assert LB in aliased.refusal(ReportAddresses("ns1", (AddressReport(from_text(APEX), LB, addresses),)))
     assert LB in aliased.refusal(alias(WWW, LB, first_addresses=((LB, addresses),)))
 
 
-def test_a_family_has_at_most_16_addresses(aliased):
-    addresses = [f"192.0.2.{number}" for number in range(1, 21)]
+def test_a_family_has_at_most_512_addresses(aliased):
+    addresses = [f"10.0.{number // 256}.{number % 256}" for number in range(520)]
     aliased.agree(APEX, " ".join(["2001:db8::1", *reversed(addresses)]))
-    assert aliased.answer(APEX).split() == [*addresses[:16], "2001:db8::1"]
+    assert aliased.answer(APEX).split() == [*addresses[:512], "2001:db8::1"]
 
 
 def test_the_addresses_of_the_largest_service_fit_into_a_record_set(cluster):
@@ -221,7 +221,7 @@ def test_the_addresses_of_the_largest_service_fit_into_a_record_set(cluster):
         for number, host in enumerate(hosts, 1)
     )
     cluster.do(replace(unchecked(WWW, *hosts, *literals), first_addresses=first))
-    assert ENDPOINTS_MAX < len(cluster.answer(WWW).split()) <= RDATAS_MAX
+    assert ENDPOINTS_MAX == len(cluster.answer(WWW).split()) <= RDATAS_MAX
 
 
 def test_an_unresolved_name_keeps_its_addresses_for_an_hour(cluster):
@@ -272,19 +272,21 @@ def test_a_standby_takes_over_from_a_host_name_that_is_down_or_has_no_address(cl
     assert cluster.answer(WWW) == THREE
     cluster.agree(WWW, f"{ONE} {TWO}")
     assert cluster.answer(WWW) == f"{ONE} {TWO}"
-    cluster.vote(WWW, LB, up=False)
+    for address in (ONE, TWO):
+        cluster.vote(WWW, address, up=False)
     assert cluster.answer(WWW) == THREE
-    cluster.vote(WWW, LB, up=True)
+    for address in (ONE, TWO):
+        cluster.vote(WWW, address, up=True)
     cluster.agree(WWW, "")
     assert cluster.answer(WWW) == f"{ONE} {TWO}"
     cluster.wait(3600)
     assert cluster.answer(WWW) == THREE
 
 
-def test_max_answers_counts_endpoints(cluster):
+def test_max_answers_limits_each_family_of_a_host_name(cluster):
     cluster.do(pool(WWW, LB, THREE, max_answers=1))
-    cluster.agree(WWW, f"{ONE} {TWO}")
-    assert cluster.answer(WWW) == f"{ONE} {TWO}"
+    cluster.agree(WWW, f"{ONE} {TWO} 2001:db8::1")
+    assert cluster.answer(WWW) == f"{ONE} 2001:db8::1"
 
 
 def test_a_fallback_can_be_a_host_name(cluster):
@@ -502,7 +504,7 @@ def test_a_cname_leaves_a_pool_whose_endpoints_are_all_drained(cluster):
     cluster.do(unchecked(WWW, fra, nyc, answer="cname"))
     assert cluster.answer(WWW) == fra
     drained = (EndpointKey(from_text(fra), ONE),)
-    cluster.do(SetOverrides(drained, "drain", allow_empty=True))
+    cluster.do(SetOverrides(drained, "drain"), allow_empty=True)
     assert cluster.answer(WWW) == nyc
     cluster.do(ClearOverrides(drained))
     assert cluster.answer(WWW) == fra
@@ -537,7 +539,7 @@ def test_a_cname_service_has_no_other_records_also_while_it_publishes_nothing(cl
         (pool(WWW, CDN_A, ONE, answer="cname"), "is an IP address"),
         (pool(WWW, CDN_A, answer="cname", when_down="fallback", fallback=(ONE,)), "is an IP address"),
         (pool(WWW, CDN_A, CDN_B, answer="cname", max_answers=2), "publishes one name"),
-        (pool(WWW, LB, separate_families=True), "one verdict"),
+        (pool(WWW, LB, separate_families=True, answer="cname"), "remove separate_families"),
         (pool(WWW, LB, ONE, family="ipv6"), "excludes"),
         (pool(WWW, LB, family="ipv4", answer="cname"), "remove family"),
         (pool(WWW, "192.0.2.300"), "not an IPv4 or IPv6 address"),

@@ -3,10 +3,12 @@
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
-from node.health.selection import select
+from msgspec.structs import replace
+
 from node.state.apply.health_evaluation import format_some
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
+from node.state.endpoints import current_selection
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,
@@ -18,7 +20,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.service_explanation import describe_families
-from node.state.state import State, iter_events_after
+from node.state.state import EndpointState, State, iter_events_after
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import KEY_TYPES, RRset, type_to_text
@@ -64,8 +66,12 @@ def _iter_family_warnings(state: State, steps: Sequence[Command]) -> Iterator[st
     ):
         if stored := state.services.get(fqdn):
             # Verdicts are left out: the warning is about the definition, and an added endpoint is not up yet.
-            empty = [key for key, host in stored.hosts.items() if not host.addresses]
-            published = select(stored.service, {}, empty=empty).published
+            rows = tuple(
+                (key, EndpointState(host=row.host))
+                for key, row in stored.endpoints
+                if row.presence == "current"
+            )
+            published = current_selection(replace(stored, endpoints=rows, overrides=())).published
             yield from (f"{plain(fqdn)}: {text}" for text in describe_families(stored, published))
 
 

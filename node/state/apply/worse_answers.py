@@ -92,6 +92,8 @@ def _iter_worse(old: ServiceState, new: ServiceState) -> Iterator[WorseAnswer]:
     for before, after in answers:
         for part, family in zip(split_families(checked_service(new)), _family_names(new.service), strict=True):
             was, now = _answered(old, before, family), _answered(new, after, family)
+            if new.service.answer == "cname":  # a name whose addresses were published counts as published
+                was = list(before)
             if problem := _compare(old, new, part, family, was, now):
                 yield problem
 

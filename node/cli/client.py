@@ -206,10 +206,10 @@ class Client:
         self._environ = environ
         is_waiting = unconfirmed is not None
         self._timeout = (min(CONNECT_TIMEOUT_S, timeout_s), timeout_s + (WAIT_ALL_S if is_waiting else 0))
-        self._write_params = {"wait": "all"} if is_waiting else {}
         self._unconfirmed = unconfirmed
         self._warnings = [] if warnings is None else warnings
         self._writes = writes or Writes()
+        self._write_params = {"wait": self._writes.wait or "all"} if is_waiting else {}
         self._session = requests.Session()
         # No proxy and no ~/.netrc for our own nodes.
         self._session.trust_env = False
@@ -221,8 +221,13 @@ class Client:
         self._session.headers["Accept"] = "application/json"
 
     def _note_unconfirmed(self, response: requests.Response, **_options: object) -> None:
-        if self._unconfirmed is not None and response.status_code == requests.codes.accepted:
-            self._unconfirmed.update(response.json()["unconfirmed"])
+        if self._unconfirmed is None or not response.ok or response.request.method not in WRITE_METHODS:
+            return
+        body = response.json() if response.content.startswith(b"{") else {}
+        self._unconfirmed.update(body.get("unconfirmed", {}))
+        self._writes.has_written |= "confirmed" in body
+        if "cached" in body:
+            self._writes.cache_waits.append(body["cached"])
 
     def _note_warnings(self, response: requests.Response, **_options: object) -> None:
         if "Qdns-Warning" in response.headers:

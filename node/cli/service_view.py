@@ -24,7 +24,7 @@ from node.responses.node_status import NodeStatus
 from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged
 from node.responses.services import EndpointRow, HoldRow, MaintenanceRow, OverrideRow, ServiceKeys, ServiceRow
 from node.responses.status import ClusterStatus
-from node.util.text import format_duration, pluralize
+from node.util.text import format_duration, format_wait, pluralize
 
 T = TypeVar("T")
 
@@ -40,8 +40,8 @@ def show_overrides(out: Printer, word: str, reply: OverridesChanged) -> None:
     for position, (name, endpoint) in enumerate(zip(names, endpoints, strict=True)):
         dns_state = "in DNS" if endpoint.published else "out of DNS"
         line = f"Endpoint {name} {verb}: {dns_state}"
-        if position == 0 and endpoint.ttl is not None:
-            line += f"; clients notice within about {endpoint.ttl} s (TTL)"
+        if position == 0 and reply.cached_s:
+            line += f"; clients notice within about {format_wait(reply.cached_s)} (TTL)"
         out.line(line)
     until = _override_end(endpoints)
     if until:

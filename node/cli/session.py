@@ -40,7 +40,10 @@ class Settings:
     no_color: bool = False
     verbose: bool = False
     wait: str | None = None
-    """With ``all``, a write returns when all nodes, secondaries and push targets answer with the new data."""
+    """With ``all``, a write returns when all nodes, secondaries and push targets answer with the new data.
+
+    With ``expired``, it also waits until resolvers have forgotten the old data.
+    """
     dry_run: bool = False
     allow_empty: bool = False
     yes: bool = False
@@ -88,7 +91,9 @@ class Session:
     @cached_property
     def writes(self) -> Writes:
         """Return the record of this command's writes."""
-        return Writes(self.settings.reason, self.settings.dry_run, self.settings.allow_empty)
+        return Writes(
+            self.settings.reason, self.settings.dry_run, self.settings.allow_empty, self.settings.wait
+        )
 
     @cached_property
     def out(self) -> Printer:
@@ -144,7 +149,7 @@ class Session:
         else:
             ca = login.ca  # for the further nodes that this cluster names, as in qdns doctor
         timeout = self.timeout_s if timeout_s is None else timeout_s
-        unconfirmed = self.unconfirmed if settings.wait == "all" else None
+        unconfirmed = self.unconfirmed if settings.wait else None
         return Client(
             urls,
             token=token,

@@ -1,6 +1,7 @@
 """What a command and its API client share about writes; see ``node.cli.writes``."""
 
 from dataclasses import dataclass, field
+from typing import Any
 
 
 @dataclass
@@ -10,6 +11,14 @@ class Writes:
     reason: str = ""
     is_dry_run: bool = False
     allows_empty: bool = False
+    wait: str | None = None
+    """The value of ``--wait``."""
+    server: str = ""
+    """The address or host name that the command is about, for a wait without a write."""
+    has_written: bool = False
+    """Whether a node has waited for all servers after a write."""
+    cache_waits: list[Any] = field(default_factory=list)
+    """What the nodes said about caches; see ``node.responses.caches.CacheWait``."""
     undo_indexes: list[int] = field(default_factory=list)
     is_irreversible: bool = False
     """Whether ``qdns undo`` cannot reverse one of the writes."""

@@ -32,9 +32,9 @@ yes_option = setting_option("-y", "--yes", is_flag=True, help="Do not ask for co
 _reason_option = setting_option("--reason", metavar="TEXT", help="Reason, stored in the audit log.")
 _wait_option = setting_option(
     "--wait",
-    type=click.Choice(["all"]),
-    metavar="all",
-    help="Return when all nodes, secondaries and push targets have it.",
+    type=click.Choice(["all", "expired"]),
+    metavar="all|expired",
+    help="Return when all servers have it, or when caches have forgotten the old data.",
 )
 
 
@@ -52,7 +52,7 @@ def _as_write(function: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(function)
     def run(session: Session, /, **values: Any) -> Any:
         try:
-            return function(session, **values)
+            code = function(session, **values)
         except DryRunResult as result:
             return _report_dry_run(session, result.reply)
         except RefusedDryRun as refused:
@@ -61,6 +61,11 @@ def _as_write(function: Callable[..., Any]) -> Callable[..., Any]:
             raise
         finally:  # also after an error: a command can fail after its write, such as the transfer of a new zone
             _show_undo(session)
+        if session.settings.wait and not session.settings.dry_run and not code:
+            from node.cli.cache_wait import finish_write  # --help does not need msgspec
+
+            finish_write(session)
+        return code
 
     return run
 

@@ -1,7 +1,10 @@
 """The results of drains, forced verdicts and maintenance."""
 
+from typing import Annotated
+
 from msgspec import UNSET, Struct, UnsetType
 
+from node.responses.field_types import doc
 from node.responses.services import MaintenanceRow, OverrideRow
 from node.responses.writes import Written
 
@@ -20,6 +23,7 @@ class OverridesChanged(Written):
     """Result of draining, forcing or releasing endpoints."""
 
     endpoints: list[ChangedEndpoint]
+    cached_s: Annotated[int, doc("seconds until resolvers have forgotten the former answers")] = 0
 
 
 class MaintenanceChanged(Written):

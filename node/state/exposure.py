@@ -1,5 +1,6 @@
 """Where DNS still sends clients to a server, and until when resolvers may do so from their caches."""
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -39,31 +40,44 @@ def find_exposure(state: State, server: str) -> Exposure:
 
     A host name counts where records or services lead to it; its own records do not. Raises ``ValueError``.
     """
-    parsed = parse_endpoint(server)
-    _, wanted = record_of(parsed if isinstance(parsed, HostName) else str(parsed))
-    published = {
-        Publication(rrset.name, rrset.type, rrset.ttl)
-        for rrset in map(served_rrset, _iter_candidates(state, wanted))
-        if rrset.is_served and wanted in servers_in(rrset)
-    }
+    wanted = server_bytes(server)
+    former = [row for row in iter_former_records(state) if row.server == wanted or row.type == ANY]
+    former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
+    return Exposure(sorted(find_publications(state, {wanted}).get(wanted, ())), former)
+
+
+def server_bytes(text: str) -> bytes:
+    """Return an IP address or host name as ``FormerRecord.server`` has it. Raises ``ValueError``."""
+    parsed = parse_endpoint(text)
+    return record_of(parsed if isinstance(parsed, HostName) else str(parsed))[1]
+
+
+def find_publications(state: State, servers: Iterable[bytes]) -> dict[bytes, set[Publication]]:
+    """Return where each of these servers is published, if anywhere. This reads all records."""
+    wanted = frozenset(servers)
+    publications: dict[bytes, set[Publication]] = {}
+    if not wanted:
+        return publications
+    for rrset in map(served_rrset, _iter_candidates(state, wanted)):
+        for server in wanted.intersection(servers_in(rrset) if rrset.is_served else ()):
+            publications.setdefault(server, set()).add(Publication(rrset.name, rrset.type, rrset.ttl))
     for fqdn, publisher in until_cancelled(iter_publishers(state)):
-        for type_, outside in servers_outside_zone(state, publisher):
-            if outside == wanted:
-                published.add(Publication(fqdn, type_, publisher.ttl))
-    former = (row for row in iter_former_records(state) if row.server == wanted or row.type == ANY)
-    return Exposure(sorted(published), latest_first(former))
+        for type_, server in servers_outside_zone(state, publisher):
+            if server in wanted:
+                publications.setdefault(server, set()).add(Publication(fqdn, type_, publisher.ttl))
+    return publications
 
 
-def _iter_candidates(state: State, server: bytes) -> Iterator[RRset]:
-    """Yield the RRsets that may have a server. A zone may have a million, so this does not parse them."""
-    lower = server.lower()
+def _iter_candidates(state: State, servers: frozenset[bytes]) -> Iterator[RRset]:
+    """Yield the RRsets that may have one of the servers. A zone may have a million, so this does not parse them."""
+    pattern = re.compile(b"|".join(map(re.escape, sorted(servers))), re.IGNORECASE)
     for zone in state.zones.values():
         for node in until_cancelled(zone.nodes.values()):
             for rrset in node.plain:
                 if rrset.type in (A, AAAA):
-                    if server in rrset.rdatas:
+                    if not servers.isdisjoint(rrset.rdatas):
                         yield rrset
-                elif rrset.type in HOST_TYPES and lower in b"".join(rrset.rdatas).lower():
+                elif rrset.type in HOST_TYPES and any(map(pattern.search, rrset.rdatas)):
                     yield rrset
     for rows in state.class_rrsets.values():
         yield from (row.rrset for row in rows)
@@ -73,8 +87,3 @@ def iter_former_records(state: State) -> Iterator[FormerRecord]:
     """Yield the rows of all zones, in any order."""
     for former in until_cancelled(state.former_records.values()):
         yield from former.rows
-
-
-def latest_first(rows: Iterable[FormerRecord]) -> list[FormerRecord]:
-    """Sort rows by their end, the latest first."""
-    return sorted(rows, key=lambda row: (-row.until_ms, row.name, row.type, row.server))

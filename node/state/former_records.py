@@ -27,7 +27,7 @@ from node.state.state import (
 from node.util.times import is_in_future
 from node.zone.address_hints import SVCB_TYPES, iter_literal_hints
 from node.zone.budget import try_charge
-from node.zone.name import Name
+from node.zone.name import ROOT, Name
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import (
     AAAA,
@@ -76,7 +76,8 @@ def servers_in(rrset: RRset) -> Collection[bytes]:
         return rrset.rdatas
     if rrset.type not in HOST_TYPES:
         return ()
-    servers: list[bytes] = [name for rdata in rrset.rdatas for name in names_in(rrset.type, rdata)]
+    names = (name for rdata in rrset.rdatas for name in names_in(rrset.type, rdata))
+    servers: list[bytes] = [name for name in names if name != ROOT]
     if rrset.type in SVCB_TYPES:
         servers += [address for rdata in rrset.rdatas for _, address in iter_literal_hints(rdata)]
     return servers

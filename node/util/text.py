@@ -41,6 +41,11 @@ def format_duration(seconds: float, *, units: int = 2) -> str:
     return " ".join(parts) or "0s"
 
 
+def format_wait(seconds: int) -> str:
+    """Write a wait without rounding: ``58 s``, ``59m 58s``."""
+    return f"{seconds} s" if seconds < 120 else format_duration(seconds, units=4)
+
+
 DIVERGED_TEXT = "the data of this node differs from that of the majority"
 
 

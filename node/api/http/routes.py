@@ -56,10 +56,12 @@ _READ_PARAMETERS = (
         "how long to wait with index, at most 10 minutes",
     ),
 )
+WAIT_MODES = ("all", "expired")
 _WAIT_ALL = Parameter(
     "wait",
-    {"enum": ["all"]},
-    "answer when all nodes, secondaries and push targets have the new data, or after 10 s (202)",
+    {"enum": list(WAIT_MODES)},
+    "answer when all nodes, secondaries and push targets have the new data, or after 10 s (202); "
+    "with expired, cached.left_s has the seconds until resolvers have forgotten the old data",
 )
 DRY_RUN = Parameter(
     "dry_run", FLAG, "change nothing; the response has changed, changes, answers, events and can_undo instead"

@@ -7,7 +7,7 @@ from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
-from node.api.waiting.all_servers import confirm
+from node.api.waiting.caches import confirm
 from node.responses.confirmations import Confirmation
 from node.state.state import iter_publishers
 from node.zone.name import plain

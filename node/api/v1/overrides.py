@@ -16,6 +16,7 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import ALLOW_EMPTY, SHORT_BYTES_MAX, Route
 from node.api.v1.responses import write_response
 from node.api.v1.services import find_service, read_address
+from node.api.waiting.caches import seconds_until_noticed
 from node.health.service import Endpoint, Service, endpoint_key, find_endpoint
 from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
@@ -252,9 +253,9 @@ def post_overrides(context: ApiContext, request: Request) -> Proposal:
         raise Problem("invalid", detail, "leave them out")
     keys = find_endpoints(context.state(), body.endpoints)
     if body.action == "failback":
-        return _overrides_proposal(EndHolds(keys), keys)
+        return _overrides_proposal(context, EndHolds(keys), keys)
     if body.action == "release":
-        return _overrides_proposal(ClearOverrides(keys), keys)
+        return _overrides_proposal(context, ClearOverrides(keys), keys)
     sites = _named_sites(context.state(), keys, body.endpoints) if body.action == "drain" else ()
     return _set_overrides(context, keys, _KINDS[body.action], body, sites)
 
@@ -294,11 +295,11 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
         EndpointKey(service.fqdn, endpoint.key) for endpoint in service.endpoints if endpoint not in chosen
     )
     if not others:
-        return _overrides_proposal(ClearOverrides(chosen_keys), chosen_keys)
+        return _overrides_proposal(context, ClearOverrides(chosen_keys), chosen_keys)
     until_ms = body.until_ms(context.cluster.now_ms())
     # The chosen endpoints are not forced up: they lose their overrides, and their health checks still decide.
     command = SetOverrides(others, "down", until_ms, cleared=chosen_keys)
-    return _overrides_proposal(command, (*chosen_keys, *others))
+    return _overrides_proposal(context, command, (*chosen_keys, *others))
 
 
 @Route(
@@ -318,7 +319,7 @@ def delete_failover(context: ApiContext, request: Request) -> Reply:
         if override.kind != "drain"
     )
     if forced:
-        return _overrides_proposal(ClearOverrides(forced, ("up", "down")), forced)
+        return _overrides_proposal(context, ClearOverrides(forced, ("up", "down")), forced)
     index = context.state().index
     return json_response(OverridesChanged(index=index, serial=None, changed=False, endpoints=[]), index)
 
@@ -395,19 +396,22 @@ def _set_overrides(
     sites: tuple[str, ...] = (),
 ) -> Proposal:
     until_ms = body.until_ms(context.cluster.now_ms())
-    return _overrides_proposal(SetOverrides(tuple(keys), kind, until_ms, body.automated, sites=sites), keys)
+    return _overrides_proposal(
+        context, SetOverrides(tuple(keys), kind, until_ms, body.automated, sites=sites), keys
+    )
 
 
 def _clear_overrides(context: ApiContext, request: Request, *kinds: OverrideKind) -> Proposal:
     key = _read_endpoint(context, request)
-    return _overrides_proposal(ClearOverrides((key,), kinds), (key,))
+    return _overrides_proposal(context, ClearOverrides((key,), kinds), (key,))
 
 
-def _overrides_proposal(command: Command, keys: Sequence[EndpointKey]) -> Proposal:
+def _overrides_proposal(context: ApiContext, command: Command, keys: Sequence[EndpointKey]) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
         services = services_after_write(state, accepted.index, {key.fqdn for key in keys})
         endpoints = [_changed_endpoint(services.get(key.fqdn), key) for key in keys]
-        return write_response(state, accepted, OverridesChanged, endpoints=endpoints)
+        cached_s = seconds_until_noticed(context, accepted.index if accepted.changed else 0, command)
+        return write_response(state, accepted, OverridesChanged, endpoints=endpoints, cached_s=cached_s)
 
     return Proposal(command, answer)
 

@@ -1,1 +1,1 @@
-"""Waits until all nodes, secondaries and push targets have a change; ``all_servers`` is the entry point."""
+"""Waits until all servers have a change (``all_servers``), and until resolvers have forgotten the past (``caches``)."""

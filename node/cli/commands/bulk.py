@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from typing import TYPE_CHECKING
 
@@ -104,6 +105,10 @@ def _undo(session: Session, index: int) -> int:
 
 
 def _change(session: Session, body: Json) -> int:
+    from node.health.service import endpoint_key
+
+    with contextlib.suppress(ValueError):  # the data may be a text
+        session.writes.server = endpoint_key(body["data"])
     plan = _decode_plan(session.client.preview("POST", "/v1/records/plan", body))
     return _make_changes(session, plan, "/v1/records/apply", body)
 

@@ -21,7 +21,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import PutRRset, Target
 from node.state.snapshot import BadState, digest, dump, load
-from node.state.state import State
+from node.state.state import State, has_publisher
 from node.zone.name import from_text
 from node.zone.rrset import RRSIG, SOA, TXT, A, RRset
 from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, rrset, seeded
@@ -38,7 +38,7 @@ def comparable(state: State) -> dict[tuple[object, ...], object]:
     for name, zone in state.zones.items():
         result["zone", name] = True
         for each in zone.iter_rrsets():
-            if each.type != SOA and not (each.type in SERVICE_TYPES and each.name in state.services):
+            if each.type != SOA and not (each.type in SERVICE_TYPES and has_publisher(state, each.name)):
                 result["rrset", name, each.name, each.type] = each
     result |= {("service", fqdn): each.service for fqdn, each in state.services.items()}
     return result | {("target", name): each.spec for name, each in state.targets.items()}

@@ -1,0 +1,46 @@
+"""/v1/cached."""
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Compute, Parameter, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_count
+from node.api.http.routes import Route
+from node.api.waiting.caches import find_use
+from node.health.service import parse_endpoint
+from node.responses.caches import ServerUse
+
+
+@Route(
+    "GET",
+    "/v1/cached",
+    "read",
+    returns=ServerUse,
+    query=(
+        Parameter(
+            "server",
+            {"type": "string", "examples": ["192.0.2.7"]},
+            "an IP address or a host name; without it, all former records count",
+        ),
+        Parameter("after", {"type": "integer", "minimum": 0}, "leave out the changes up to this log index"),
+    ),
+    accepts_zone_scopes=True,
+)
+def get_cached(context: ApiContext, request: Request) -> Compute:
+    """Show where an address or host name is published, and how long resolvers may keep it.
+
+    It says nothing about servers that lack a change: ask ``/v1/confirmation`` first.
+    """
+    server, after_index = request.query.get("server", ""), read_count(request, "after", 0)
+    if "server" in request.query:
+        try:
+            parse_endpoint(server)
+        except ValueError as error:
+            raise Problem("invalid", str(error)[:300]) from None
+
+    def work() -> Response:
+        use = find_use(context, server, after_index)
+        return json_response(use, use.index)
+
+    return Compute(work)

@@ -1,0 +1,157 @@
+"""Computes how long resolvers may keep former answers. The client sleeps that long; the node does not."""
+
+import asyncio
+import time
+from collections.abc import Collection, Iterable, Sequence
+from math import ceil
+
+from node.api.context import ApiContext
+from node.api.waiting import all_servers
+from node.api.waiting.delays import Delay, find_outages
+from node.health.service import HostName, parse_endpoint
+from node.responses.caches import CacheWait, ServedRecord, ServerUse
+from node.responses.confirmations import Confirmation
+from node.responses.times import format_time
+from node.state.exposure import find_exposure, find_publications, iter_former_records, server_bytes
+from node.state.model.command import Command
+from node.state.state import FormerRecord, State, iter_publishers
+from node.state.write_caches import WriteScope, find_scope, find_write_records
+from node.zone.name import Name, from_text, iter_ancestors, plain
+from node.zone.rrset import AAAA, A, rdata_to_text, type_to_text
+
+RECORDS_MAX = 20
+"""Records in a response."""
+MARGIN_MS = 1_000
+"""Resolvers count whole seconds, and servers get a change a moment after the time of its entry."""
+LATE_S = 3.0
+"""A confirmation that takes longer has waited for a server that was behind."""
+ALL_ZONES_MAX = 200
+"""With more zones, secondaries cannot be asked for all of them in time."""
+_NAMES_SHOWN_MAX = 4
+
+
+async def confirm(context: ApiContext, client: str, zones: Collection[Name] | None) -> Confirmation:
+    """Call ``all_servers.confirm``, and remember for later waits whether a server was behind."""
+    state, asked_ms, started_s = context.state(), context.cluster.now_ms(), time.monotonic()
+    confirmation = await all_servers.confirm(context, client, zones)
+    known = {*state.zones, *state.former_records} if zones is None else zones
+    if confirmation.unconfirmed or time.monotonic() - started_s > LATE_S:
+        context.delays.note_unconfirmed(known)
+    if not confirmation.unconfirmed:
+        context.delays.note_confirmed(state.whole, known, asked_ms, context.cluster.now_ms())
+    return confirmation
+
+
+def _measure(
+    context: ApiContext,
+    rows: Iterable[FormerRecord],
+    *,
+    own_index: int = 0,
+    outages: Sequence[Delay] = (),
+    margin_ms: int = MARGIN_MS,
+) -> CacheWait:
+    """Return how long resolvers may keep these rows. Those from ``own_index`` on count with their whole TTL."""
+    now_ms, is_agreed = context.cluster.now_ms(), context.cluster.status().clock.is_agreed
+    ends_ms: dict[tuple[Name, int], tuple[int, int]] = {}
+    for row in rows:
+        # No row lasts longer than its TTL from now, whatever a clock said.
+        end_ms = now_ms + 1000 * row.ttl
+        if is_agreed and not 0 < own_index <= row.index:
+            delays = [delay for delay in (*outages, *context.delays.of_name(row.name)) if delay.covers(row)]
+            end_ms = min(end_ms, max([row.until_ms, *(delay.to_ms + 1000 * row.ttl for delay in delays)]))
+        key = row.name, row.type
+        ends_ms[key] = max((end_ms + margin_ms, row.ttl), ends_ms.get(key, (0, 0)))
+    until_ms = max((end_ms for end_ms, _ in ends_ms.values()), default=0)
+    cached = sorted((-end_ms, *key, ttl) for key, (end_ms, ttl) in ends_ms.items() if end_ms > now_ms)
+    records = [
+        ServedRecord(plain(name), type_to_text(type_), ttl) for _, name, type_, ttl in cached[:RECORDS_MAX]
+    ]
+    return CacheWait(max(0, ceil((until_ms - now_ms) / 1000)), format_time(until_ms), records)
+
+
+def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUse:
+    """Return where an address or host name is in use; with an empty one, what is cached at all. Run it in a thread.
+
+    Changes up to ``after_index`` are left out. Raises ``ValueError``.
+    """
+    state = context.state()
+    parsed = parse_endpoint(server) if server else ""
+    published, rows = find_exposure(state, server) if server else ([], list(iter_former_records(state)))
+    rows = [row for row in rows if row.index > after_index]
+    return ServerUse(
+        str(parsed),
+        state.index,
+        [ServedRecord(plain(row.name), type_to_text(row.type), row.ttl) for row in published[:RECORDS_MAX]],
+        len(published),
+        _measure(context, rows, outages=find_outages(state.whole)),
+        _own_addresses(state, from_text(parsed.text)) if isinstance(parsed, HostName) else [],
+        _zones_to_confirm(state, {row.name for row in (*published, *rows)}),
+    )
+
+
+def _own_addresses(state: State, host: Name) -> list[str]:
+    zone = next((state.zones[above] for above in iter_ancestors(host) if above in state.zones), None)
+    rrsets = () if zone is None else filter(None, (zone.get(host, A), zone.get(host, AAAA)))
+    return [rdata_to_text(rrset.type, rdata) for rrset in rrsets if rrset.is_served for rdata in rrset.rdatas]
+
+
+def _zones_to_confirm(state: State, names: set[Name]) -> list[str]:
+    if len(state.zones) <= ALL_ZONES_MAX:
+        return []
+    zones = {*state.zones, *(publisher.zone for _, publisher in iter_publishers(state))}
+    closest = (next(filter(zones.__contains__, iter_ancestors(name)), None) for name in names)
+    return sorted({plain(zone) for zone in closest if zone is not None})
+
+
+def seconds_until_noticed(context: ApiContext, index: int, command: Command) -> int:
+    """Return the seconds until resolvers have forgotten the answers from before a command; see ``find_scope``."""
+    state = context.state()
+    rows = find_write_records(state, find_scope(state, index, [command]), context.cluster.now_ms())
+    return _measure(context, rows, own_index=index, margin_ms=0).left_s
+
+
+def seconds_of_longer_ttl(context: ApiContext, fqdn: Name) -> int:
+    """Return for how many seconds resolvers may keep the name of a service with more than its present TTL."""
+    state = context.state()
+    stored = state.services.get(fqdn)
+    if stored is None or stored.zone not in state.former_records:
+        return 0
+    rows = state.former_records[stored.zone].rows
+    longer = [row for row in rows if row.name == fqdn and row.ttl > stored.service.ttl]
+    left_s = _measure(context, longer, margin_ms=0).left_s
+    return left_s if left_s > stored.service.ttl else 0
+
+
+async def measure_write(
+    context: ApiContext, index: int, commands: Sequence[Command]
+) -> tuple[CacheWait, dict[str, str], list[str]]:
+    """Return the wait for a write that all servers have just confirmed; see ``find_scope`` for ``index``.
+
+    Endpoints that it withdraws may be published all the same. The second value has the reason for each of their own
+    services that does so, and the third has warnings about other names.
+    """
+
+    def measure() -> tuple[CacheWait, dict[str, str], list[str]]:
+        state = context.state()
+        scope = find_scope(state, index, commands)
+        rows = find_write_records(state, scope, context.cluster.now_ms())
+        cached = _measure(context, rows, own_index=index, outages=find_outages(state.whole))
+        return cached, *_find_remaining(state, scope)
+
+    return await asyncio.to_thread(measure)
+
+
+def _find_remaining(state: State, scope: WriteScope) -> tuple[dict[str, str], list[str]]:
+    addresses = {server_bytes(key.address): key.address for key in scope.withdrawn}
+    withdrawn = {(key.fqdn, key.address) for key in scope.withdrawn}
+    unconfirmed, warnings = {}, []
+    for server, publications in sorted(find_publications(state, addresses).items()):
+        address, names = addresses[server], sorted({row.name for row in publications})
+        others = [plain(name) for name in names if (name, address) not in withdrawn]
+        for name in names:
+            if (name, address) in withdrawn:
+                unconfirmed[f"service {plain(name)}"] = f"it still publishes {address}"
+        if others:
+            more = f" and {len(others) - _NAMES_SHOWN_MAX} more" if len(others) > _NAMES_SHOWN_MAX else ""
+            warnings.append(f"{address} is still published at {', '.join(others[:_NAMES_SHOWN_MAX])}{more}")
+    return unconfirmed, warnings

@@ -1,0 +1,196 @@
+"""The answers from before a write that resolvers may still have.
+
+Former records cover what the write removed. What it added needs no stored row: the history of the zone says which
+RRset, wildcard or negative response resolvers got before.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from itertools import takewhile
+
+from node.state.exposure import server_bytes
+from node.state.former_records import CACHED_S_MAX
+from node.state.model.class_types import ChangeClassRRset
+from node.state.model.command import BatchCommand, ChangeZone, Command, CommitImport, DeleteEndpoint
+from node.state.model.command_types import DeleteRRset, EndpointKey, SetOverrides
+from node.state.state import (
+    FormerRecord,
+    State,
+    addresses_of,
+    entry_time_ms,
+    find_publisher,
+    iter_events_after,
+    zone_above,
+)
+from node.zone.name import Name, from_text, iter_ancestors, parent
+from node.zone.rrset import ALIAS, ANY, CNAME, DNAME, GENERATED_TYPES, NS, SOA, A, RRset, served_rrset
+from node.zone.zone import Delta, Zone, negative_ttl
+
+
+@dataclass(slots=True)
+class WriteScope:
+    """What a write is about. The names count also if it changed nothing, as when a script repeats it."""
+
+    index: int
+    """Its log index; 0 if it changed nothing."""
+    zones: set[Name] = field(default_factory=set)
+    imported_zones: set[Name] = field(default_factory=set)
+    types: dict[Name, set[int]] = field(default_factory=dict)
+    """The types at each name; ANY for all."""
+    withdrawn: list[EndpointKey] = field(default_factory=list)
+    """The endpoints that it drains, forces down or deletes."""
+
+    def add(self, name: Name, type_: int) -> None:
+        """Add an RRset. A CNAME replaces all other types, and an ALIAS writes several."""
+        self.types.setdefault(name, set()).add(ANY if type_ in (CNAME, ALIAS) else type_)
+
+    def has(self, name: Name, type_: int) -> bool:
+        """Return whether an RRset is one of the write, or stood in its place."""
+        types = self.types.get(name)
+        return types is not None and (type_ in types or ANY in types or type_ == CNAME)
+
+
+def find_scope(state: State, index: int, commands: Iterable[Command]) -> WriteScope:
+    """Return the scope of the accepted commands of a request; ``index`` is 0 if they changed nothing."""
+    scope = WriteScope(index)
+    for command in commands:
+        for step in command.steps if isinstance(command, BatchCommand) else (command,):
+            scope.zones.update(step.own_zones())
+            for fqdn in step.own_services():
+                scope.add(fqdn, ANY)
+            match step:
+                case ChangeZone() | ChangeClassRRset():
+                    for change in step.changes:
+                        named = change if isinstance(change, DeleteRRset) else change.rrset
+                        scope.add(named.name, named.type)
+                case CommitImport():
+                    scope.imported_zones.add(step.zone)
+                case SetOverrides() if step.kind != "up":
+                    scope.withdrawn += step.endpoints
+                case DeleteEndpoint():
+                    scope.withdrawn.append(EndpointKey(step.fqdn, step.address))
+    for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
+        if event.zone:
+            scope.zones.add(from_text(event.zone))
+        if "service" in event.data:
+            scope.add(from_text(event.data["service"]), ANY)
+    publishers = (find_publisher(state, name) for name in scope.types)
+    scope.zones.update(publisher.zone for publisher in publishers if publisher is not None)
+    return scope
+
+
+def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[FormerRecord]:
+    """Return the rows that a write waits for, in any order. Those of the write itself may have wrong times."""
+    rows = [*_iter_replaced_answers(state, scope, now_ms), *_iter_varying_answers(state, scope, now_ms)]
+    for row in rows:
+        scope.add(row.name, row.type)
+    servers = {server for key in scope.withdrawn for server in _iter_servers(state, key)}
+    for former in filter(None, map(state.former_records.get, scope.zones)):
+        for row in former.rows:
+            if row.index == scope.index:
+                servers.add(row.server)
+                scope.add(row.name, row.type)
+    servers.discard(b"")
+    # A drain may change no record, because the check has just withdrawn the endpoint. So rows match by server.
+    for apex, former in state.former_records.items():
+        if apex in scope.imported_zones:
+            rows += former.rows
+        elif apex in scope.zones:
+            rows += (
+                row
+                for row in former.rows
+                if row.type == ANY or row.server in servers or scope.has(row.name, row.type)
+            )
+        elif servers and former.until_ms > now_ms:
+            rows += (row for row in former.rows if row.server in servers or row.index == scope.index)
+    return rows
+
+
+def _iter_servers(state: State, key: EndpointKey) -> Iterator[bytes]:
+    stored = state.services.get(key.fqdn)
+    yield from map(server_bytes, {key.address, *(() if stored is None else addresses_of(stored, key.address))})
+
+
+def _make_row(name: Name, type_: int, ttl: int, index: int, at_ms: int) -> FormerRecord:
+    cached_s = min(ttl, CACHED_S_MAX)
+    return FormerRecord(name, type_, b"", cached_s, index, at_ms + 1000 * cached_s)
+
+
+def _iter_replaced_answers(state: State, scope: WriteScope, now_ms: int) -> Iterator[FormerRecord]:
+    """Yield rows for the answers that lacked what the write, or the last change of its names, added."""
+    for zone in filter(None, map(state.zones.get, scope.zones)):
+        if scope.index and not zone.history and zone.nodes[zone.name].index >= scope.index:
+            yield from _iter_new_zone_answers(state, zone, scope.index, now_ms)
+        indexes = {scope.index, *(node.index for node in map(zone.node, scope.types) if node is not None)}
+        for delta in zone.history:
+            is_own = delta.index == scope.index
+            is_import = not delta.added and not delta.removed
+            if delta.index not in indexes and not (is_import and zone.name in scope.imported_zones):
+                continue
+            at_ms = now_ms if is_own else entry_time_ms(state.whole, delta.index)
+            if is_import and (is_own or zone.name in scope.imported_zones):
+                yield _make_row(zone.name, ANY, zone.longest_ttl, delta.index, at_ms)
+            for added, (name, type_, ttl) in _iter_additions(zone, delta):
+                if is_own or scope.has(added.name, added.type):
+                    yield _make_row(name, type_, ttl, delta.index, at_ms)
+
+
+def _iter_new_zone_answers(state: State, zone: Zone, index: int, now_ms: int) -> Iterator[FormerRecord]:
+    for denying in filter(None, (zone, zone_above(state, zone.name))):
+        yield _make_row(denying.name, SOA, _negative_ttl(denying), index, now_ms)
+
+
+def _iter_additions(zone: Zone, delta: Delta) -> Iterator[tuple[RRset, tuple[Name, int, int]]]:
+    """Yield each RRset that got records, with name, type and TTL of an answer that resolvers got before."""
+    former = {(rrset.name, rrset.type): served_rrset(rrset) for rrset in delta.removed if rrset.is_served}
+    for rrset in delta.added:
+        if not rrset.is_served or rrset.type == SOA or rrset.type in GENERATED_TYPES:
+            continue
+        if old := former.get((rrset.name, rrset.type)):
+            if old.rdatas != served_rrset(rrset).rdatas:
+                yield rrset, (old.name, old.type, old.ttl)
+        elif rrset.type in (NS, DNAME):  # it hides all names below it
+            yield rrset, (zone.name, ANY, zone.longest_ttl)
+        elif (rrset.name, CNAME) not in former:
+            yield from ((rrset, answer) for answer in _iter_absent_answers(zone, rrset))
+
+
+def _iter_absent_answers(zone: Zone, rrset: RRset) -> Iterator[tuple[Name, int, int]]:
+    """Yield name, type and TTL of what may have answered while an RRset did not exist."""
+    yield zone.name, SOA, _negative_ttl(zone)
+    if rrset.name == zone.name:
+        return
+    for above in takewhile(lambda name: len(name) >= len(zone.name), iter_ancestors(parent(rrset.name))):
+        wildcard = zone.node(Name(b"\x01*" + above))
+        for other in () if wildcard is None else wildcard.plain:
+            if other.name != rrset.name and (CNAME in (rrset.type, other.type) or other.type == rrset.type):
+                yield other.name, other.type, other.ttl
+
+
+def _negative_ttl(zone: Zone) -> int:
+    soa = zone.get(zone.name, SOA)
+    return 0 if soa is None else negative_ttl(soa)
+
+
+def _iter_varying_answers(state: State, scope: WriteScope, now_ms: int) -> Iterator[FormerRecord]:
+    """Yield rows for answers that the write changed although no zone did: by class, site or weight."""
+    index = scope.index
+    if not index:
+        return
+    events = takewhile(lambda event: event.index == index, iter_events_after(state, index - 1))
+    has_other_clients = any(event.kind.startswith("class.") and not event.zone for event in events)
+    for fqdn in state.services if has_other_clients else filter(state.services.__contains__, scope.types):
+        stored = state.services[fqdn]
+        is_changed = index in (stored.index, stored.published_index)
+        if is_changed or (has_other_clients and stored.service.prefer == "nearest"):
+            yield _make_row(fqdn, CNAME if stored.service.answer == "cname" else A, stored.ttl, index, now_ms)
+    for name in state.class_rrsets if has_other_clients else scope.types:
+        for row in state.class_rrsets.get(name, ()):
+            zone, rrset = state.zones.get(row.zone), row.rrset
+            if zone is not None and (has_other_clients or row.index == index):
+                common = zone.get(name, rrset.type)
+                answers = (
+                    _iter_absent_answers(zone, rrset) if common is None else [(name, rrset.type, common.ttl)]
+                )
+                for answer in ((name, rrset.type, rrset.ttl), *answers):
+                    yield _make_row(*answer, index, now_ms)

@@ -6,6 +6,7 @@ from node.cli.client import CHECK_TIMEOUT_S
 from node.cli.confirmation import confirm_changes
 from node.cli.decoding import decode
 from node.cli.session import Session
+from node.cli.times import clock
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
 from node.responses.confirmations import Confirmation
 from node.util.text import format_wait, pluralize
@@ -46,6 +47,22 @@ def describe_wait(cached: CacheWait, what: str) -> str:
     records = list(dict.fromkeys(map(describe_record, cached.records)))
     names = ", ".join(records[:_RECORDS_SHOWN_MAX]) + (" and more" if len(records) > _RECORDS_SHOWN_MAX else "")
     return f"Resolvers may have {what} for {format_wait(cached.left_s)} more: {names}."
+
+
+def describe_withdrawn(session: Session, use: ServerUse) -> str:
+    """Say whether a server that is out of DNS is safe to switch off. This may ask all servers. Raises ``Failure``."""
+    if not use.cached.left_s:
+        confirm_changes(session, use.index, use.zones)
+        if session.unconfirmed:
+            names = ", ".join(sorted(session.unconfirmed))
+            session.unconfirmed.clear()  # the search has succeeded
+            return f"{use.server} is withdrawn, but this is not confirmed by {names}: qdns wait {use.server}"
+        use = session.client.read(ServerUse, "/v1/cached", server=use.server)
+    if use.published:
+        return f"{use.server} is in DNS again."
+    if use.cached.left_s:
+        return f"{use.server} is cached until {clock(use.cached.until_at)}: {describe_record(use.cached.records[0])}."
+    return f"{use.server} is out of DNS and caches: safe to switch off."
 
 
 def describe_servers(confirmation: Confirmation) -> str:

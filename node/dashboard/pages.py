@@ -10,6 +10,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.v1.events import explanation_row
 from node.api.v1.search import find_rows
+from node.api.waiting.caches import confirm_if_ended, find_withdrawn_use
 from node.dashboard.layout import page, render_page, settings_tabs
 from node.responses.records import SearchMatch
 from node.util.field_types import write_seconds
@@ -49,13 +50,16 @@ def _query_page(context: ApiContext, request: Request) -> Response:
 
 
 @page("/search", accepts_zone_scopes=True)
-def get_search(context: ApiContext, request: Request) -> Compute:
-    """Find zones, records and endpoints."""
-    return Compute(lambda: _search_page(context, request))
-
-
-def _search_page(context: ApiContext, request: Request) -> Response:
+async def get_search(context: ApiContext, request: Request) -> Compute:
+    """Find zones, records and endpoints. Before it calls a server safe to switch off, it asks all servers."""
     words = request.query.get("q", "").strip()
+    unconfirmed = await confirm_if_ended(context, request.identity.name, words)
+    return Compute(lambda: _search_page(context, request, words, unconfirmed))
+
+
+def _search_page(
+    context: ApiContext, request: Request, words: str, unconfirmed: dict[str, str] | None
+) -> Response:
     matches: list[SearchMatch] = []
     is_cut, error = False, ""
     try:
@@ -66,4 +70,5 @@ def _search_page(context: ApiContext, request: Request) -> Response:
     return render_page(
         "search.html.j2", context, request, part="search", command=f"qdns find {quote(words) or 'WORD'}",
         words=words, matches=matches, is_cut=is_cut, error=error, write_seconds=write_seconds,
+        withdrawn=find_withdrawn_use(context, words, has_matches=bool(matches)), unconfirmed=unconfirmed,
     )  # fmt: skip

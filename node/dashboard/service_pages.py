@@ -20,6 +20,7 @@ from node.api.record_index import natural_key
 from node.api.v1 import overrides
 from node.api.v1.service_tests import plan_trial, run_trial
 from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
+from node.api.waiting.caches import measure_endpoint
 from node.cluster.peers import PeerAnswer
 from node.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.dashboard.preview import call_api, propose_or_preview
@@ -249,6 +250,7 @@ def _endpoints(
                 "row": endpoint,
                 "summary": summarize_endpoint(endpoint, is_checked=row.checked),
                 "views": views,
+                "cached": None if endpoint.published else measure_endpoint(context, stored, endpoint.address),
                 "is_unconfirmed": follows_votes and agreeing < quorum(len(views)),
                 "latency_ms": median_low(latencies) if latencies else None,
                 "uptime": _uptime(context.prober.history.availability(stored.service.fqdn, endpoint.address)),

@@ -30,6 +30,7 @@ class ServerUse(Struct):
     index: Index
     published: Annotated[list[ServedRecord], doc("the first RRsets that have it")]
     published_count: int
+    is_remembered: Annotated[bool, doc("whether a former record is known to have had it")]
     cached: CacheWait
     own_addresses: Annotated[list[str], doc("the A and AAAA records of a host name, which do not count")]
     zones: Annotated[list[str], doc("the zones to ask /v1/confirmation for; empty for all")]

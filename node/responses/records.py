@@ -4,6 +4,7 @@ from typing import Annotated, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
+from node.responses.caches import ServerUse
 from node.responses.field_types import Index, doc
 from node.responses.writes import Written
 
@@ -60,3 +61,4 @@ class SearchResult(Struct):
 
     items: list[SearchMatch]
     more: Annotated[bool, doc("whether there are more: add a word or raise the limit")]
+    withdrawn: Annotated[ServerUse | None, doc("if the search is for a server that is out of DNS")] = None

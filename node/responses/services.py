@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from node.health.terms import HealthVerdict, HostStatus, Mode, OverrideKind
 from node.responses.field_types import Index, Timestamp, doc, reference
+from node.responses.writes import Written
 
 
 class VoteRow(Struct):
@@ -126,6 +127,14 @@ class ServiceRow(ServiceSummary):
     definition: Annotated[dict[str, Any], reference("ServiceSpec")]
     check_text: Annotated[str, doc("the health check in one line")]
     index: Index
+
+
+class ServiceWritten(Written):
+    """Result of creating or replacing a service."""
+
+    longer_ttl_s: Annotated[
+        int, doc("seconds for which resolvers may keep its name with a former, longer TTL")
+    ] = 0
 
 
 class FlapLimitKeys(Struct):

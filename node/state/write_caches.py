@@ -192,5 +192,5 @@ def _iter_varying_answers(state: State, scope: WriteScope, now_ms: int) -> Itera
                 answers = (
                     _iter_absent_answers(zone, rrset) if common is None else [(name, rrset.type, common.ttl)]
                 )
-                for answer in ((name, rrset.type, rrset.ttl), *answers):
-                    yield _make_row(*answer, index, now_ms)
+                for owner, type_, ttl in ((name, rrset.type, rrset.ttl), *answers):
+                    yield _make_row(owner, type_, ttl, index, now_ms)

@@ -19,6 +19,7 @@ from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.api.record_index import RecordList, cut_zone_name, natural_key
+from node.api.waiting.caches import find_withdrawn_use
 from node.health.selection import SERVICE_TYPES
 from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
@@ -299,7 +300,9 @@ def get_search(context: ApiContext, request: Request) -> Compute:
     """Find zones, records and endpoints of services by any part of them."""
 
     def work() -> Response:
-        items, is_cut = find_rows(context, request.query.get("q", ""), read_limit(request))
-        return json_response(SearchResult(items, is_cut), context.state().index)
+        words = request.query.get("q", "").strip()
+        items, is_cut = find_rows(context, words, read_limit(request))
+        withdrawn = find_withdrawn_use(context, words, has_matches=bool(items))
+        return json_response(SearchResult(items, is_cut, withdrawn), context.state().index)
 
     return Compute(work)

@@ -14,10 +14,10 @@ from node.responses.confirmations import Confirmation
 from node.responses.times import format_time
 from node.state.exposure import find_exposure, find_publications, iter_former_records, server_bytes
 from node.state.model.command import Command
-from node.state.state import FormerRecord, State, iter_publishers
+from node.state.state import FormerRecord, ServiceState, State, iter_publishers
 from node.state.write_caches import WriteScope, find_scope, find_write_records
 from node.zone.name import Name, from_text, iter_ancestors, plain
-from node.zone.rrset import AAAA, A, rdata_to_text, type_to_text
+from node.zone.rrset import AAAA, ANY, A, rdata_to_text, type_to_text
 
 RECORDS_MAX = 20
 """Records in a response."""
@@ -83,10 +83,52 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
         state.index,
         [ServedRecord(plain(row.name), type_to_text(row.type), row.ttl) for row in published[:RECORDS_MAX]],
         len(published),
+        any(row.type != ANY for row in rows),
         _measure(context, rows, outages=find_outages(state.whole)),
         _own_addresses(state, from_text(parsed.text)) if isinstance(parsed, HostName) else [],
-        _zones_to_confirm(state, {row.name for row in (*published, *rows)}),
+        _zones_to_confirm(state, {row.name for row in published} | {row.name for row in rows}),
     )
+
+
+def find_withdrawn_use(context: ApiContext, words: str, *, has_matches: bool) -> ServerUse | None:
+    """Return the use of the server that a search names, if it is out of DNS. Run it in a thread.
+
+    Most host names in a search are not servers, so they count only if former records led to them.
+    """
+    try:
+        is_host = isinstance(parse_endpoint(words), HostName)
+    except ValueError:
+        return None
+    former_servers = (row.server for row in iter_former_records(context.state()))
+    if (is_host or not has_matches) and server_bytes(words) not in former_servers:
+        return None
+    use = find_use(context, words)
+    return None if use.published else use
+
+
+async def confirm_if_ended(context: ApiContext, client: str, words: str) -> dict[str, str] | None:
+    """Confirm the changes of a server that a search names, once its former records have ended.
+
+    Returns ``Confirmation.unconfirmed``, or None if it asked nobody.
+    """
+    try:
+        parse_endpoint(words)
+    except ValueError:
+        return None
+    async with context.confirmations.acquire(client) as has_slot:
+        use = (
+            await asyncio.to_thread(find_withdrawn_use, context, words, has_matches=True) if has_slot else None
+        )
+        if use is None or use.cached.left_s:
+            return None
+        return (await confirm(context, client, set(map(from_text, use.zones)) or None)).unconfirmed
+
+
+def measure_endpoint(context: ApiContext, stored: ServiceState, key: str) -> CacheWait:
+    """Return how long resolvers may keep an endpoint under the names of its service's zone."""
+    former, server = context.state().former_records.get(stored.zone), server_bytes(key)
+    rows = () if former is None else former.rows
+    return _measure(context, (row for row in rows if row.server == server or row.type == ANY))
 
 
 def _own_addresses(state: State, host: Name) -> list[str]:

@@ -51,7 +51,7 @@ class SeenDelays:
                 self._delays[zone] = Delay(from_ms if earlier is None else earlier.from_ms, now_ms)
             self._confirmed_ms[zone] = asked_ms
         if len(self._confirmed_ms) > 2 * (len(state.zones) + len(state.former_records)):
-            for zone in self._confirmed_ms.keys() - state.zones.keys() - state.former_records.keys():
+            for zone in self._confirmed_ms.keys() - {*state.zones, *state.former_records}:
                 del self._confirmed_ms[zone]
                 self._delays.pop(zone, None)
 

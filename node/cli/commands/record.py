@@ -388,15 +388,21 @@ def find(session: Session, words: tuple[str, ...], limit: int) -> None:
 
     Finds zones, records and endpoints of services that have all WORDs in their name, data or comment. An address also finds
     the networks around it, and a network its addresses. A record type in capitals finds only this type.
+
+    For a server that is out of DNS, it says until when it is cached, and then that it is safe to switch off.
     """
+    from node.cli.cache_wait import describe_withdrawn
     from node.responses.records import SearchResult
 
     matches = session.client.read(SearchResult, "/v1/search", q=" ".join(words), limit=limit)
-    if not matches.items:
+    if not matches.items and matches.withdrawn is None:
         raise Failure(
             f"nothing found for {' '.join(words)}", ExitCode.NOT_FOUND, hint="use fewer or shorter words"
         )
-    session.out.rows(matches.items, FIND_COLUMNS, lambda row: row.name)
+    if matches.items or not session.out.is_for_people:
+        session.out.rows(matches.items, FIND_COLUMNS, lambda row: row.name)
+    if matches.withdrawn is not None and session.out.is_for_people:
+        session.remark(describe_withdrawn(session, matches.withdrawn))
     if matches.more:
         write_stderr(f"only the first {limit} matches are shown: add a word, such as a type or a zone")
 

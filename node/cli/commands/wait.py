@@ -62,8 +62,8 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     if use.cached.left_s:
         out.result(use, cache_wait.describe_wait(use.cached, "it"))
         return ExitCode.DIFFERENT
-    is_known = bool(slept_index or use.cached.until_at)
-    reason = "Caches have forgotten it" if is_known else "No record has had it lately"
+    is_known = bool(slept_index) or use.is_remembered
+    reason = "Caches have forgotten it" if is_known else "No cache can have it, and no former record is known"
     out.result(use, f"{reason}: it is safe to switch off.")
     return ExitCode.DONE
 

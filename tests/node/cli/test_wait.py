@@ -1,0 +1,286 @@
+"""``qdns wait``, ``--wait expired``, and what other commands say about caches."""
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+
+import pytest
+
+from node.cli import cache_wait
+from node.cluster.peers import PeerAnswer, Peers
+from node.state.apply.classes import CLASS
+from node.state.apply.push_targets import TARGET
+from node.state.model.class_types import ClientClass
+from node.state.model.command import ChangeZone, PutService
+from node.state.model.command_types import (
+    ClearOverrides,
+    ControlPush,
+    EndpointKey,
+    PutRRset,
+    ReportPush,
+    SetMaintenance,
+    SetOverrides,
+    Target,
+)
+from node.state.state import Accepted
+from node.zone.rrset import SOA
+from node.zone.zone import negative_ttl
+from raft.consensus.clocks import ClockStatus
+from tests.node.api.conftest import SEED, WWW, ZONE, FakeCluster, service
+from tests.node.cli.conftest import RunCommands
+from tests.node.state.conftest import rrset
+
+SERVER, ENDPOINT = "192.0.2.7", "192.0.2.10"
+DRAIN = f"endpoint drain www.example.org/{ENDPOINT}"
+WITHDRAW = SetOverrides((EndpointKey(WWW, ENDPOINT),), "down")
+
+
+@dataclass
+class Sleeper:
+    """Moves the cluster's time in place of sleeping."""
+
+    cluster: FakeCluster
+    sleeps: list[float] = field(default_factory=list)
+    meanwhile: list[Callable[[], object]] = field(default_factory=list)
+
+    def sleep(self, seconds: float) -> None:
+        self.sleeps.append(seconds)
+        self.cluster.now_ms += int(1000 * seconds)
+        while self.meanwhile:
+            self.meanwhile.pop(0)()
+
+
+@pytest.fixture(name="cluster")
+def _cluster() -> FakeCluster:
+    cluster = FakeCluster()
+    for command in (SEED, TARGET.delete("knot"), PutService(service(ENDPOINT, "192.0.2.11", ttl=30))):
+        assert isinstance(cluster.do(command), Accepted)
+    cluster.now_ms += 100_000
+    return cluster
+
+
+@pytest.fixture(autouse=True)
+def sleeper(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Sleeper:
+    sleeper = Sleeper(cluster)
+    monkeypatch.setattr(cache_wait, "time", sleeper)
+    monkeypatch.setattr("node.api.waiting.all_servers.WAIT_S", 0.0)
+    monkeypatch.setattr("node.api.waiting.caches.LATE_S", 3_600.0)
+    return sleeper
+
+
+@pytest.fixture(autouse=True)
+def answers(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[PeerAnswer]]:
+    """Let the other nodes answer so, one after the other; the last answer stays."""
+    by_node = {name: [PeerAnswer({"name": name})] for name in ("ns2", "ns3")}
+
+    async def ask(_self: Peers, _path: str, _replicas: object) -> dict[str, PeerAnswer]:
+        return {name: rest.pop(0) if len(rest) > 1 else rest[0] for name, rest in by_node.items()}
+
+    monkeypatch.setattr(Peers, "ask", ask)
+    return by_node
+
+
+def put(cluster: FakeCluster, name: str, data: str, ttl: int, type_: str = "A") -> None:
+    assert isinstance(cluster.do(ChangeZone(ZONE, (PutRRset(rrset(name, type_, data, ttl=ttl)),))), Accepted)
+
+
+def move_mail(cluster: FakeCluster, ago_s: int) -> None:
+    put(cluster, "mail", SERVER, 60)
+    put(cluster, "mail", "192.0.2.8", 60)
+    cluster.now_ms += 1000 * ago_s
+
+
+# --- qdns wait ------------------------------------------------------------------------------------
+
+
+def test_wait_sleeps_for_the_rest(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
+    move_mail(cluster, 3)
+    dry, result, again = run_commands(f"wait {SERVER} --dry-run", f"wait {SERVER}", f"wait {SERVER} --json")
+    lines = [
+        "192.0.2.7 is out of DNS on 3 nodes.",
+        "Resolvers may have it for 58 s more: mail.example.org (TTL 60).",
+        "Caches have forgotten it: it is safe to switch off.",
+    ]
+    assert (12, lines[:2]) == (dry.code, dry.out.splitlines())
+    assert (0, lines, [58]) == (result.code, result.out.splitlines(), sleeper.sleeps)
+    assert (0, 0) == (again.code, json.loads(again.out)["cached"]["left_s"])
+
+
+def test_published_server_exits_with_7(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    put(cluster, "@", "10 mail.example.net.", 60, "MX")
+    address, host, wrong = run_commands(f"wait {ENDPOINT}", "wait Mail.Example.NET.", "wait 192.0.2")
+    assert (7, 7, 2) == (address.code, host.code, wrong.code)
+    assert "www.example.org A (TTL 30)" in address.err
+    assert "example.org MX (TTL 60)" in host.err
+
+
+def test_own_addresses_of_a_host_name_get_a_warning(run_commands: RunCommands) -> None:
+    (result,) = run_commands("wait www.example.org")
+    assert (0, f"warning: www.example.org itself still has addresses: qdns wait {ENDPOINT}\n") == (
+        result.code,
+        result.err,
+    )
+
+
+def test_server_that_returns_during_the_wait(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    cluster.do(WITHDRAW)
+    release = ClearOverrides(WITHDRAW.endpoints)
+    sleeper.meanwhile += [lambda: cluster.do(release), lambda: cluster.do(WITHDRAW)]
+    assert (0, [31, 31]) == (run_commands(f"wait {ENDPOINT}")[0].code, sleeper.sleeps)
+    move_mail(cluster, 0)
+    sleeper.meanwhile.append(lambda: put(cluster, "other", SERVER, 5))
+    assert 7 == run_commands(f"wait {SERVER}")[0].code
+
+
+def test_ttl_starts_when_a_late_node_has_confirmed(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, answers: dict[str, list[PeerAnswer]]
+) -> None:
+    move_mail(cluster, 600)
+    answers["ns3"].insert(0, PeerAnswer(error="timed out"))
+    late, repaired = run_commands(f"wait {SERVER}", f"wait {SERVER}")
+    assert (13, True) == (late.code, "ns3: timed out" in late.err)
+    assert (0, [61]) == (repaired.code, sleeper.sleeps)
+
+
+def test_ttl_starts_when_a_paused_target_has_the_change(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    cluster.do(TARGET.put(Target("knot", "rfc2136", "127.0.0.1:5300", (ZONE,), records="all")))
+    cluster.do(ControlPush("knot", "pause"))
+    move_mail(cluster, 600)
+    assert 13 == run_commands(f"wait {SERVER}")[0].code
+    cluster.do(ControlPush("knot", "resume"))
+    cluster.do(ReportPush("knot", "ns1", cluster.state.index, ok=True))
+    cluster.now_ms += 20_000
+    (result,) = run_commands(f"wait {SERVER}")
+    assert (0, [41]) == (result.code, sleeper.sleeps)
+    assert "on 3 nodes and 1 push target" in result.out
+
+
+def test_whole_ttl_counts_without_an_agreed_time(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    move_mail(cluster, 600)
+    cluster.replica = replace(cluster.replica, clock=ClockStatus(is_agreed=False))
+    assert (0, [61]) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
+
+
+# --- --wait expired -------------------------------------------------------------------------------
+
+
+def test_drain_waits_for_a_former_longer_ttl(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    put(cluster, "unrelated", "192.0.2.1", 3600)
+    put(cluster, "unrelated", "192.0.2.2", 3600)
+    lowered, drained = run_commands("service set www.example.org --ttl 5s", f"{DRAIN} --wait expired")
+    assert "Caches forget the former TTL in 30 s" in lowered.out
+    assert "clients notice within about 30 s" in drained.out
+    assert (0, [31]) == (drained.code, sleeper.sleeps)
+
+
+def test_drain_after_the_check_has_withdrawn_the_endpoint(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    put(cluster, "old", ENDPOINT, 45)
+    put(cluster, "old", SERVER, 45)
+    cluster.do(WITHDRAW)
+    cluster.now_ms += 10_000
+    assert (0, [36]) == (run_commands(f"{DRAIN} --wait expired")[0].code, sleeper.sleeps)
+
+
+def test_drain_says_where_the_address_stays(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    put(cluster, "mail", ENDPOINT, 60)
+    cluster.do(SetMaintenance(WWW, True))
+    (result,) = run_commands(f"{DRAIN} --wait expired")
+    assert (13, []) == (result.code, sleeper.sleeps)
+    assert f"{ENDPOINT} is still published at mail.example.org" in result.err
+    assert f"service www.example.org: it still publishes {ENDPOINT}" in result.err
+
+
+@pytest.mark.parametrize(
+    ("line", "seconds"),
+    [
+        (f"record ttl 30s --value {SERVER} --yes", 900),
+        ("record add mail.example.org A 192.0.2.8", 900),
+        ("record remove mail.example.org A", 900),
+        ("record set mail.example.org A 192.0.2.8 --ttl 5", 900),
+        ("record add new.wild.example.org A 192.0.2.8", 7200),
+    ],
+)
+def test_write_waits_also_when_it_is_repeated(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, line: str, seconds: int
+) -> None:
+    put(cluster, "mail", SERVER, 900)
+    put(cluster, "*.wild", "192.0.2.9", 7200)
+    (result,) = run_commands(f"{line} --wait expired")
+    assert (0, [seconds + 1]) == (result.code, sleeper.sleeps)
+    assert result.out.endswith("Caches have forgotten the former answers.\n")
+    if "remove" not in line:
+        cluster.now_ms -= 100_000  # the first wait was interrupted
+        assert (0, [100]) == (run_commands(f"{line} --wait expired")[0].code, sleeper.sleeps[1:])
+
+
+def test_new_name_waits_for_the_negative_ttl(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    soa = cluster.state.zones[ZONE].get(ZONE, SOA)
+    assert soa is not None
+    (result,) = run_commands("record add new.example.org A 192.0.2.8 --ttl 1d --wait expired")
+    assert (0, [negative_ttl(soa) + 1]) == (result.code, sleeper.sleeps)
+    assert "negative responses of example.org" in result.out
+
+
+def test_record_of_a_class_waits_for_the_common_one(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    put(cluster, "mail", SERVER, 900)
+    cluster.now_ms += 10**7
+    cluster.do(CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
+    run_commands(
+        "record set mail.example.org A 10.0.0.25 --class office --ttl 5 --wait expired",
+        "class set office --network 10.1.0.0/16 --wait expired",
+    )
+    assert [901, 901] == sleeper.sleeps
+
+
+def test_write_without_effect_on_dns_does_not_sleep(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    move_mail(cluster, 0)
+    assert (0, []) == (run_commands("class create office --wait expired")[0].code, sleeper.sleeps)
+
+
+def test_unconfirmed_write_exits_with_13(
+    run_commands: RunCommands, sleeper: Sleeper, answers: dict[str, list[PeerAnswer]]
+) -> None:
+    answers["ns3"] = [PeerAnswer(error="timed out")]
+    results = run_commands(f"{DRAIN} --wait expired", f"record ttl 1s --value {SERVER} --wait all")
+    assert ([13, 13], []) == ([result.code for result in results], sleeper.sleeps)
+
+
+# --- other commands -------------------------------------------------------------------------------
+
+
+def test_replace_says_when_the_old_ttl_is_forgotten(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    put(cluster, "shop", SERVER, 3600)
+    (result,) = run_commands("service create shop.example.org --replace --check tcp://{}:80 --ttl 5s")
+    assert "Caches forget the former TTL in 1h." in result.out
+
+
+def test_find_says_cached_and_then_safe(
+    run_commands: RunCommands, cluster: FakeCluster, answers: dict[str, list[PeerAnswer]]
+) -> None:
+    move_mail(cluster, 3)
+    cached, published, name = run_commands(f"find {SERVER}", f"find {ENDPOINT}", "find mail.example.org")
+    assert (0, True) == (cached.code, cached.out.startswith("192.0.2.7 is cached until "))
+    assert not any(word in published.out + name.out for word in ("cached", "safe"))
+    cluster.now_ms += 58_000
+    assert "safe to switch off" in run_commands(f"find {SERVER}")[0].out
+    answers["ns3"] = [PeerAnswer(error="timed out")]
+    (doubtful,) = run_commands(f"find {SERVER}")
+    assert (0, True) == (doubtful.code, "not confirmed by ns3" in doubtful.out)

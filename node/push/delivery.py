@@ -110,10 +110,7 @@ class PushClient(Protocol):
         """Return the zone's SOA serial, or None if the server does not show it."""
 
     async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
-        """Return the present RRsets in canonical form, and a CNAME at the same name."""
-
-    async def confirm(self, zone: Name, present: Mapping[Key, RRset]) -> dict[Key, RRset]:
-        """Return the RRsets that exist at their names and were not synthesized from a wildcard."""
+        """Return the present RRsets in canonical form, and a CNAME at the same name; nothing from a wildcard."""
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         """Make the replacements. The error is a ``conflict`` if ``before`` has changed."""
@@ -156,9 +153,8 @@ async def deliver(
     zone, rrsets = zone_plan.zone, await _normalize(client, zone_plan)
     sender = _Sender(client, zone, options, check_current, {} if suspects is None else suspects)
     result = DeliveryResult()
-    synthesized: frozenset[Key] = frozenset()
     for attempt in range(1, READINGS_MAX + 1):
-        present = await _read(client, zone, rrsets, options, synthesized, result.failed)
+        present = await _read(client, zone, rrsets, options, result.failed)
         due = _replacements(zone, rrsets, present, options, result.failed)
         accepted, refused = await sender.send(due, present, is_last=attempt == READINGS_MAX)
         result.replaced += accepted
@@ -167,11 +163,8 @@ async def deliver(
         contended = {change.key: change for change, error in refused if error.kind == "conflict"}
         if not contended:
             return result
-        # A query also shows records that a wildcard produces. An update that expects them at the name conflicts every
-        # time, so the next attempt treats them as absent.
-        synthesized |= await _synthesized(client, zone, contended.values())
         names = {name for name, _ in contended}
-        rrsets = tuple(desired for desired in rrsets if desired.name in names or desired.type == NS)
+        rrsets = tuple(desired for desired in rrsets if desired.name in names or desired.type in (NS, DNAME))
     result.failed |= {
         change.key: _contended_error(change, error) for change, error in refused if error.kind == "conflict"
     }
@@ -188,7 +181,7 @@ async def differences(client: PushClient, zone_plan: ZonePlan, own: Own) -> tupl
     rrsets = await _normalize(client, zone_plan)
     options = DeliveryOptions(0, own)
     failed: dict[Key, PushError] = {}
-    present = await _read(client, zone_plan.zone, rrsets, options, frozenset(), failed)
+    present = await _read(client, zone_plan.zone, rrsets, options, failed)
     due = _replacements(zone_plan.zone, rrsets, present, options, failed)
     blocked = []
     for desired in rrsets:
@@ -311,7 +304,6 @@ async def _read(
     zone: Name,
     rrsets: tuple[DesiredRRset, ...],
     options: DeliveryOptions,
-    synthesized: frozenset[Key],
     failed: dict[Key, PushError],
 ) -> dict[Key, RRset]:
     """Return the present RRsets; add those that cannot be read to ``failed``."""
@@ -325,11 +317,7 @@ async def _read(
             present[key] = outcome
         elif key in wanted or outcome.code != "type":  # a type that the server lacks need not be removed
             failed[key] = outcome
-    # A CNAME that we did not ask for blocks our records, unless it only comes from a wildcard.
-    aliases = {key: rrset for key, rrset in present.items() if key[1] == CNAME and key not in keys}
-    real = await client.confirm(zone, aliases) if aliases else {}
-    hidden = synthesized | (aliases.keys() - real.keys())
-    return {key: rrset for key, rrset in present.items() if key not in hidden}
+    return present
 
 
 def _replacements(
@@ -342,14 +330,16 @@ def _replacements(
     """Return the necessary replacements; a CNAME is removed before other records are added (RFC 2136 section 3.4.2.2)."""
     due: dict[Key, PushReplacement] = {}
     aliases = {desired.name: desired for desired in rrsets if desired.type == CNAME}
-    own_delegations = {desired.name for desired in rrsets if desired.type == NS}
-    delegations = {name for name, type_ in present if type_ == NS and name != zone} - own_delegations
+    cuts = {key for key in present if key[1] in (NS, DNAME)} - {
+        (zone, NS),
+        *(desired.key for desired in rrsets),
+    }
     for desired in rrsets:
         if desired.key in failed:
             continue
-        above = next((ancestor for ancestor in iter_ancestors(desired.name) if ancestor in delegations), None)
-        if above is not None and desired.rdatas:
-            failed[desired.key] = _delegation_in_the_way(desired, above)
+        cut = next(filter(cuts.__contains__, _iter_possible_cuts(desired.name)), None) if cuts else None
+        if cut is not None and desired.rdatas:
+            failed[desired.key] = _cut_in_the_way(desired, *cut)
             continue
         alias = present.get((desired.name, CNAME))
         if alias is not None and desired.rdatas and desired.type != CNAME:
@@ -372,7 +362,18 @@ def _replacements(
     return tuple(due.values())
 
 
-def _delegation_in_the_way(desired: DesiredRRset, above: Name) -> PushError:
+def _iter_possible_cuts(name: Name) -> Iterator[Key]:
+    """Yield the keys of the RRsets that would hide a name: a delegation at or above it, or a DNAME above it."""
+    for above in iter_ancestors(name):
+        yield above, NS
+        if above != name:
+            yield above, DNAME
+
+
+def _cut_in_the_way(desired: DesiredRRset, above: Name, type_: int) -> PushError:
+    if type_ == DNAME:
+        text = f"the server has a DNAME at {to_text(above)}, which hides {to_text(desired.name)}"
+        return PushError("permanent", "dname", f"{text}; remove the DNAME there", scope="records")
     text = f"the server delegates {to_text(above)} to other name servers and does not answer {to_text(desired.name)}"
     return PushError("permanent", "delegated", f"{text}; remove the delegation there", scope="records")
 
@@ -382,12 +383,6 @@ def _alias_in_the_way(desired: DesiredRRset) -> PushError:
     return PushError(
         "permanent", "cname", f'{text}; remove it there or set ownership = "name"', scope="records"
     )
-
-
-async def _synthesized(client: PushClient, zone: Name, due: Iterable[PushReplacement]) -> frozenset[Key]:
-    """Return the keys whose RRsets were read, but come from a wildcard."""
-    read = {change.key: change.before for change in due if change.before is not None}
-    return frozenset(read.keys() - (await client.confirm(zone, read)).keys())
 
 
 async def _not_shown(
@@ -404,11 +399,6 @@ async def _not_shown(
         for change in accepted
         if change.key not in failed and not are_same_records(shown.get(change.key), change.after)
     ]
-    if any(change.after is None for change in wrong):  # a wildcard may answer for a deleted name
-        real = await client.confirm(
-            zone, {change.key: shown[change.key] for change in wrong if change.key in shown}
-        )
-        wrong = [change for change in wrong if change.after is not None or change.key in real]
     for change in wrong:
         what = f"{to_text(change.name)} {type_to_text(change.type)}"
         text = f"the server accepted {what} but does not show it"

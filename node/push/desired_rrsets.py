@@ -26,7 +26,7 @@ from node.state.state import (
 )
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import ALIAS, NS, RRset, served_rrset
+from node.zone.rrset import ALIAS, DNAME, NS, RRset, served_rrset
 from node.zone.zone import Zone
 
 Key = tuple[Name, int]
@@ -193,9 +193,9 @@ def _zone_rrsets(
 
 
 def _changed(zone: Zone, since: int, again: Collection[Name]) -> set[Key]:
-    """Return the keys that changed after ``since`` and those at ``again``, with the delegations above them.
+    """Return the keys that changed after ``since`` and those at ``again``, with the delegations and DNAMEs above them.
 
-    With a delegation among them, the client knows that queries do not show the parent's records.
+    Among the desired RRsets, these count as ours, so the records that they hide are delivered, too.
     """
     changed: set[Key] = set()
     for delta in zone.history:
@@ -206,6 +206,8 @@ def _changed(zone: Zone, since: int, again: Collection[Name]) -> set[Key]:
         changed.update((name, rrset.type) for rrset in (node.rrsets if node is not None else ()))
     for name in {*again, *(name for name, _ in changed)}:
         for above in iter_ancestors(name):
+            if zone.get(above, DNAME) is not None:
+                changed.add((above, DNAME))
             if above == zone.name:
                 break
             if zone.get(above, NS) is not None:

@@ -1,7 +1,13 @@
 """Reads and updates zones by DNS messages (RFC 2136).
 
-Queries for names at or below a delegation are answered with a referral, or from the child zone when the same
-server holds it.
+A query returns what resolvers get, which is not always what the zone has at that name:
+
+- A wildcard answers for a name that does not exist.
+- The server follows a CNAME, and its response code is about the end of the chain (RFC 6604).
+- A name below a DNAME gets a CNAME that the server makes up. One at or below a delegation gets a referral, or an answer
+  from the child zone when the same server holds it.
+
+``Rfc2136.read`` returns only what the zone has.
 """
 
 import asyncio
@@ -9,6 +15,7 @@ import ipaddress
 import socket
 import ssl
 from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
+from itertools import takewhile
 from typing import Any
 
 import dns.entropy
@@ -34,8 +41,8 @@ from node.push.delivery import PushReplacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.rfc2136_errors import REFUSALS, explain_failure, explain_rcode, explain_refusal
-from node.zone.name import Name, from_wire, is_within, iter_ancestors, to_text
-from node.zone.rrset import CNAME, NS, SOA, RRset, dnspython_name, lowercase_names, make_rrset
+from node.zone.name import Name, from_wire, is_within, iter_ancestors, parent, to_text, wildcard_of
+from node.zone.rrset import CNAME, DNAME, NS, SOA, RRset, dnspython_name, lowercase_names, make_rrset
 
 UDP_BYTES_MAX = 1232
 QUERIES_MAX = 16
@@ -50,13 +57,11 @@ DEADLINE_S = 20.0
 def _read_transfer(
     address: ServerAddress, key: dns.tsig.Key | None, zone: Name, keys: Collection[Key]
 ) -> dict[Key, RRset]:
-    """Transfer the zone; return the RRsets of the keys, CNAMEs at their names, and delegations above them."""
-    wanted = {*keys, *((name, CNAME) for name, _ in keys)}
-    for name, _ in keys:
-        for above in iter_ancestors(name):
-            if above == zone or (above, NS) in wanted:
-                break
-            wanted.add((above, NS))
+    """Transfer the zone; return the RRsets of the keys, CNAMEs at their names, and delegations and DNAMEs above them."""
+    wanted = {*keys, *((name, CNAME) for name, _ in keys), (zone, DNAME)}
+    for name in {name for name, _ in keys}:
+        for above in takewhile(zone.__ne__, iter_ancestors(name)):
+            wanted |= {(above, NS), (above, DNAME)}
     names = {dnspython_name(name): name for name, _ in wanted}
     rrsets: dict[Key, RRset] = {}
     messages = dns.query.xfr(
@@ -126,33 +131,33 @@ class Rfc2136:
             raise PushError("permanent", "unsigned", f"{text}; does it have the key and {to_text(zone)}?")
 
     async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
-        """Return the present RRsets, and CNAMEs and delegations that hide them."""
+        """Return the present RRsets, and the CNAMEs, DNAMEs and delegations that hide them."""
         if len(keys) > TRANSFER_KEYS_MIN or any(type_ == NS and name != zone for name, type_ in keys):
             transfer = await self._transfer(zone, keys)
             if transfer is not None:
                 return dict(transfer)
         rrsets: ServerRRsets = {}
+        answers: dict[Key, RRset] = {}
         below: dict[Key, dns.message.Message] = {}
 
         async def read_one(key: Key) -> None:
             try:
-                response = await self._query(zone, *key)
+                response = await self._query_name(zone, *key)
             except PushError as error:
                 if error.scope == "target":
                     raise
                 rrsets[key] = error
                 return
-            delegation = delegation_above(response, zone, key[0])
-            if delegation is not None:
-                rrsets.setdefault((delegation.name, NS), delegation)
-                below[key] = response
+            if response is None:
                 return
-            for type_ in {key[1], CNAME}:
-                rrset = find_rrset(response.answer, key[0], type_)
-                if rrset is not None:
-                    rrsets[(key[0], type_)] = rrset
+            if cut := _find_cut(response, zone, key[0]):
+                rrsets.setdefault((cut.name, cut.type), cut)
+                below[key] = response
+            elif answer := _find_answer(response, *key):
+                answers[key] = answer
 
         await _run_parallel(read_one(key) for key in keys)
+        rrsets |= await self._without_synthesized(zone, answers)
         if below:
             transfer = await self._transfer(zone, below)
             if transfer is None:
@@ -161,8 +166,53 @@ class Rfc2136:
                 rrsets |= transfer
         return rrsets
 
+    async def _query_name(self, zone: Name, name: Name, type_: int) -> dns.message.Message | None:
+        """Query a name whatever its CNAME leads to; None if the zone has neither this type nor a CNAME there.
+
+        With "* CNAME www" and no www, a query for www meets a loop, and BIND and PowerDNS answer SERVFAIL. The
+        prerequisites of an update follow neither wildcards nor CNAMEs. Raises ``PushError``.
+        """
+        try:
+            return await self._query(zone, name, type_)
+        except PushError as error:
+            if error.code != "server-failure":
+                raise
+            existing = await self._find_existing(zone, {(name, type_), (name, CNAME)})
+            if (name, type_) in existing:
+                raise
+        # Servers follow no chain for the type CNAME (RFC 1034 section 4.3.2).
+        return await self._query(zone, name, CNAME) if existing else None
+
+    async def _without_synthesized(self, zone: Name, answers: Mapping[Key, RRset]) -> dict[Key, RRset]:
+        """Return the answers to these queries that no wildcard has produced, by their own name and type.
+
+        If a.b.example.org does not exist, it gets the same answer as *.b.example.org, wherever the wildcard is
+        (RFC 4592 section 3.3.1). Only an answer that equals this one needs an update to tell.
+        """
+        siblings = {key: (wildcard_of(parent(key[0])), key[1]) for key in answers if key[0] != zone}
+        wildcards: ServerRRsets = {}
+
+        async def read_wildcard(key: Key) -> None:
+            try:
+                if wildcard := _find_answer(await self._query(zone, *key), *key):
+                    wildcards[key] = wildcard
+            except PushError as error:
+                if error.scope == "target":
+                    raise
+                wildcards[key] = error
+
+        await _run_parallel(read_wildcard(key) for key in set(siblings.values()))
+        doubtful = set()
+        for key, sibling in siblings.items():
+            answer, wildcard = answers[key], wildcards.get(sibling)
+            if isinstance(wildcard, PushError) or (wildcard is not None and wildcard.rdatas == answer.rdatas):
+                doubtful.add((answer.name, answer.type))
+        synthesized = doubtful - await self._find_existing(zone, doubtful)
+        rrsets = {(answer.name, answer.type): answer for answer in answers.values()}
+        return {key: rrset for key, rrset in rrsets.items() if key not in synthesized}
+
     async def _transfer(self, zone: Name, keys: Collection[Key]) -> dict[Key, RRset] | None:
-        """Return the RRsets, CNAMEs at their names and delegations above, or None if the server refuses zone transfers."""
+        """Return the RRsets and what hides them, or None if the server refuses zone transfers."""
         if zone in self._untransferred:
             return None
         address = await self._address()
@@ -179,25 +229,24 @@ class Rfc2136:
             rrset = find_rrset([*response.authority, *response.additional], name, type_)
             if rrset is not None:
                 rrsets[(name, type_)] = rrset
-        unseen = {key: make_rrset(*key, 0, ()) for key in below if key not in rrsets}
-        for name, type_ in await self.confirm(zone, unseen):
-            text = f"{self._server} does not show {to_text(name)}, which is below a delegation"
+        for name, type_ in await self._find_existing(zone, below.keys() - rrsets.keys()):
+            text = f"{self._server} does not show {to_text(name)}, which is below a delegation or DNAME"
             text = f"{text}; let the key transfer {to_text(zone)}"
             rrsets[(name, type_)] = PushError("permanent", "below-delegation", text, scope="records")
         return rrsets
 
-    async def confirm(self, zone: Name, present: Mapping[Key, RRset]) -> dict[Key, RRset]:
-        """Return the RRsets that exist at their names, by updates with only a prerequisite (RFC 2136 section 3.2)."""
-        real: dict[Key, RRset] = {}
+    async def _find_existing(self, zone: Name, keys: Collection[Key]) -> set[Key]:
+        """Return the keys that the zone has RRsets for, by updates with only a prerequisite (RFC 2136 section 3.2)."""
+        existing: set[Key] = set()
 
         async def ask(key: Key) -> None:
             message = dns.update.UpdateMessage(dnspython_name(zone))
             message.present(dnspython_name(key[0]), dns.rdatatype.RdataType.make(key[1]))
             if await self._send_update(zone, message) == dns.rcode.NOERROR:
-                real[key] = present[key]
+                existing.add(key)
 
-        await _run_parallel(ask(key) for key in present)
-        return real
+        await _run_parallel(ask(key) for key in keys)
+        return existing
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         """Send one update with the old RRsets as prerequisites (RFC 2136)."""
@@ -257,9 +306,10 @@ class Rfc2136:
         query.flags = dns.flags.Flag(0)
         response = await self._exchange(zone, query)
         rcode = response.rcode()
-        if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
+        # A DNAME that makes the name too long gives YXDOMAIN (RFC 6672 section 2.2).
+        if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN) and not _dname_above(response, zone, name):
             raise explain_rcode(rcode, self._server, zone, "the query")
-        if not response.flags & dns.flags.AA and delegation_above(response, zone, name) is None:
+        if not response.flags & dns.flags.AA and _find_cut(response, zone, name) is None:
             text = f"{self._server} does not answer {to_text(name)} with authority"
             raise PushError("permanent", "lame", f"{text}; does it serve {to_text(zone)}?", scope="zone")
         return response
@@ -390,7 +440,25 @@ def _replace_apex_ns(message: dns.update.UpdateMessage, replacement: PushReplace
         message.delete(name, library_rdataset(make_rrset(replacement.name, NS, 0, list(deleted))))
 
 
-def delegation_above(response: dns.message.Message, zone: Name, name: Name) -> RRset | None:
+def _find_answer(response: dns.message.Message, name: Name, type_: int) -> RRset | None:
+    """Return the RRset that a response has for the name itself: of this type, or a CNAME."""
+    return find_rrset(response.answer, name, type_) or find_rrset(response.answer, name, CNAME)
+
+
+def _find_cut(response: dns.message.Message, zone: Name, name: Name) -> RRset | None:
+    """Return the delegation or DNAME that hides the zone's own records at a name, or None."""
+    return _delegation_above(response, zone, name) or _dname_above(response, zone, name)
+
+
+def _dname_above(response: dns.message.Message, zone: Name, name: Name) -> RRset | None:
+    for rrset in response.answer:
+        owner = from_wire(rrset.name.to_wire() or b"")
+        if rrset.rdtype == DNAME and owner != name and is_within(owner, zone) and is_within(name, owner):
+            return from_library_rrset(owner, rrset)
+    return None
+
+
+def _delegation_above(response: dns.message.Message, zone: Name, name: Name) -> RRset | None:
     """Return the NS records of the delegation at or above the name that the response shows, or None.
 
     The authority section of a referral, and of an answer from a child zone on the same server, has the

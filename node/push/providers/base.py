@@ -1,7 +1,7 @@
 """Base classes for clients of DNS services."""
 
 import ipaddress
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import quote
@@ -63,10 +63,6 @@ class Provider(HttpApi):
     async def minimum_ttl(self, zone: Name) -> int:  # noqa: ARG002
         """Return the lowest TTL that the service accepts, in seconds."""
         return self.ttl_min
-
-    async def confirm(self, zone: Name, present: Mapping[Key, RRset]) -> dict[Key, RRset]:  # noqa: ARG002
-        """Return all: APIs list only records that exist."""
-        return dict(present)
 
     async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         asked: Iterable[Key | None] = keys if len(keys) <= FEW_KEYS else (None,)

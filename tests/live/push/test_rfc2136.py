@@ -116,6 +116,42 @@ def test_wildcard_answer_is_not_taken_for_a_record(server: NameServer) -> None:
     push(client(server), desired(name="b.wild", known=("192.0.2.200",)))
     push(client(server), desired("192.0.2.1", name="c.alias"))
     assert ["192.0.2.1"] == server.ask("c.alias.example.org")
+    # The same address and TTL as the wildcard's must still become a record of its own.
+    same = desired("192.0.2.200", name="d.e.wild", ttl=server.ttl("d.e.wild.example.org"))
+    assert 1 == len(push(client(server), same))
+    assert () == push(client(server), same)
+    # The CNAME that we once had at a name is gone, although a wildcard shows another one.
+    former = rrset("d.alias", "CNAME", "former.test.")
+    removed = DesiredRRset(former.name, CNAME, 0, (), former.rdatas)
+    assert 1 == len(push(client(server), desired("192.0.2.1", name="d.alias"), removed))
+
+
+def test_name_returns_below_a_wildcard_that_points_at_it(server: NameServer) -> None:
+    """While www is empty, a query for it meets a CNAME loop."""
+    push(client(server), desired("192.0.2.1"))
+    put(server, rrset("*", "CNAME", "www.example.org."))
+    assert 1 == len(push(client(server), desired(known=("192.0.2.1",))))
+    assert () == push(client(server), desired(known=("192.0.2.1",)))
+    assert 1 == len(push(client(server), desired("192.0.2.2")))
+    assert ["192.0.2.2"] == server.ask("www.example.org")
+    # The loop may also be one of real records.
+    put(server, rrset("loop", "CNAME", "loop.example.org."))
+    push(client(server), desired("192.0.2.3", name="loop"), own="name")
+    assert ["192.0.2.3"] == server.ask("loop.example.org")
+
+
+@pytest.mark.parametrize("transfers", [True, False])
+@pytest.mark.parametrize("kind", [Named, Knot])
+def test_name_below_a_dname(kind: type[NameServer], transfers: bool, tmp_path: Path) -> None:
+    with running(kind, tmp_path, transfers=transfers) as server:
+        dname = rrset("old", "DNAME", "wild.example.org.")
+        put(server, dname)
+        rrsets = (desired("192.0.2.1", name="a"), desired("192.0.2.1", name="www.old"))
+        delivered = asyncio.run(deliver(client(server), ZonePlan(ZONE, rrsets), DeliveryOptions(1), no_guard))
+        assert {(rrsets[1].name, A): "dname"} == {key: error.code for key, error in delivered.failed.items()}
+        removed = DesiredRRset(dname.name, dname.type, 0, (), dname.rdatas)
+        assert 2 == len(push(client(server), removed, *rrsets))
+        assert ["192.0.2.1"] == server.ask("a.example.org") == server.ask("www.old.example.org")
 
 
 def test_wildcard_answers_are_detected_in_one_message(

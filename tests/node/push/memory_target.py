@@ -2,7 +2,7 @@
 
 import asyncio
 import selectors
-from collections.abc import Collection, Coroutine, Mapping, Sequence
+from collections.abc import Collection, Coroutine, Sequence
 from typing import Any, TypeVar
 
 from node.health.check import Check
@@ -178,9 +178,6 @@ class MemoryClient:
         await self._delay()
         self.server.reads += len(keys)
         return {key: self.server.rrsets[key] for key in keys if key in self.server.rrsets}
-
-    async def confirm(self, zone: Name, present: Mapping[Key, RRset]) -> dict[Key, RRset]:
-        return dict(present)
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         await self._delay()

@@ -64,15 +64,19 @@ def _split(place: str) -> tuple[str, str]:
     return fqdn, address
 
 
-def _find(service: ServiceRow, word: str) -> Json | None:
-    """Return the settings of the endpoint with this address or name. Raises ``Failure`` if several have the name."""
+def _key_of(word: str) -> str:
+    """Return an address or host name as the API writes it; any other word as it is."""
     from node.health.service import endpoint_key
 
     try:
-        address = endpoint_key(word.strip("[]"))
+        return endpoint_key(word.strip("[]"))
     except ValueError:
-        address = word
-    endpoints = service.definition["endpoints"]
+        return word
+
+
+def _find(service: ServiceRow, word: str) -> Json | None:
+    """Return the settings of the endpoint with this address or name. Raises ``Failure`` if several have the name."""
+    address, endpoints = _key_of(word), service.definition["endpoints"]
     matches = [row for row in endpoints if row["address"] == address]
     matches = matches or [row for row in endpoints if row.get("name") == word]
     if len(matches) > 1:
@@ -116,6 +120,8 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
 
     ENDPOINT is an IP address or a host name. While another endpoint is up, it is published only after its first verdict
     up. In active-standby mode, an endpoint without --priority is the last standby.
+
+    With --wait, the command returns when the endpoint is up and in DNS, or up as a standby. Otherwise it exits with 13.
     """
     fqdn, address = _split(place)
     # Without the service, the API explains the error.
@@ -125,6 +131,10 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
         raise Failure(f"{fqdn} already has the endpoint {address}", ExitCode.CONFLICT, hint=hint)
     reply = session.client.write("PUT", _path(fqdn, address), given_keys(options) or None)
     report(session.out, "added", f"endpoint {fqdn}/{address}", reply)
+    if session.settings.wait:
+        from node.cli.endpoint_wait import wait_for_endpoint
+
+        wait_for_endpoint(session, fqdn, _key_of(address), reply["index"])
 
 
 @endpoint.command(

@@ -1,0 +1,98 @@
+"""``qdns endpoint create --wait all`` returns when the endpoint is up and in DNS."""
+
+from collections.abc import Callable
+from types import SimpleNamespace
+
+import pytest
+
+from node.api.waiting import all_servers
+from node.cli import endpoint_wait
+from node.cluster.peers import PeerAnswer, Peers
+from node.state.apply.push_targets import TARGET
+from node.state.model.command_types import Target
+from tests.node.api.conftest import FakeCluster
+from tests.node.cli.conftest import RunCommands
+
+CREATE = "endpoint create www.example.org/192.0.2.9 --wait all"
+OnPause = Callable[[Callable[[], object]], None]
+
+
+@pytest.fixture(name="on_pause", autouse=True)
+def _on_pause(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> OnPause:
+    """Let each pause of the command take 5 s of a made-up clock, and call the registered functions in it."""
+
+    async def ask(*_arguments: object, **_options: object) -> dict[str, PeerAnswer]:
+        return {name: PeerAnswer({"name": name}) for name in ("ns2", "ns3")}
+
+    def sleep(_seconds: float) -> None:
+        pauses.append(5.0)
+        for action in actions:
+            action()
+
+    pauses: list[float] = []
+    actions: list[Callable[[], object]] = []
+    monkeypatch.setattr(Peers, "ask", ask)
+    monkeypatch.setattr(all_servers, "WAIT_S", 0.0)
+    monkeypatch.setattr(endpoint_wait, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=sleep))
+    cluster.do(TARGET.delete("knot"))
+    cluster.vote("192.0.2.10", True)
+    return actions.append
+
+
+def test_endpoint_comes_up(run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause) -> None:
+    on_pause(lambda: cluster.vote("192.0.2.9", True))
+    (result,) = run_commands(CREATE)
+    assert (0, True) == (result.code, "192.0.2.9 is up and in DNS" in result.out)
+
+
+def test_push_target_lacks_it(run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause) -> None:
+    on_pause(lambda: cluster.do(TARGET.put(Target("late", "rfc2136", "127.0.0.1:5300"))))
+    on_pause(lambda: cluster.vote("192.0.2.9", True))
+    (result,) = run_commands(CREATE)
+    assert (13, True, False) == (result.code, "push target late" in result.err, "in DNS" in result.out)
+
+
+@pytest.mark.parametrize("is_fail_open", [False, True])
+def test_endpoint_stays_down(
+    run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause, is_fail_open: bool
+) -> None:
+    for address in ("192.0.2.10", "192.0.2.11", "2001:db8::12") if is_fail_open else ():
+        cluster.vote(address, False)
+    on_pause(lambda: cluster.vote("192.0.2.9", False, evidence="HTTP 503"))
+    (result,) = run_commands(CREATE + " --allow-empty" * is_fail_open)
+    assert (13, True) == (result.code, "it is down (HTTP 503)" in result.err)
+    assert "undo: " in result.out
+
+
+def test_standby(run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause) -> None:
+    on_pause(lambda: cluster.vote("192.0.2.9", True))
+    changed, result = run_commands("service set www.example.org --mode active-standby", CREATE)
+    assert (0, 0, True) == (changed.code, result.code, "is up and a standby" in result.out)
+
+
+@pytest.mark.parametrize(
+    ("before", "reason"),
+    [
+        ("endpoint drain www.example.org/site:fra", "it is drained"),
+        ("service maintenance www.example.org on", "the service is in maintenance"),
+    ],
+)
+def test_only_an_operator_can_help(
+    run_commands: RunCommands, on_pause: OnPause, before: str, reason: str
+) -> None:
+    pauses: list[None] = []
+    on_pause(lambda: pauses.append(None))
+    *_, result = run_commands(
+        "endpoint set www.example.org/192.0.2.11 --site fra", before, f"{CREATE} --site fra"
+    )
+    assert (13, True, []) == (result.code, reason in result.err, pauses)
+
+
+def test_host_name_without_a_check(run_commands: RunCommands) -> None:
+    *_, found, missing = run_commands(
+        "service create static.example.org 192.0.2.1 --check none",
+        "record add web.example.org A 192.0.2.2",
+        "endpoint create static.example.org/Web.example.org. --wait all",
+        "endpoint create static.example.org/none.example.org --wait all",
+    )
+    assert (0, 13, True) == (found.code, missing.code, "it has no address" in missing.err)

@@ -18,10 +18,19 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.service_explanation import describe_families
-from node.state.state import State, iter_events_after
+from node.state.state import State, find_publisher, iter_events_after
+from node.state.wildcard_fallthrough import (
+    HasSecondaries,
+    describe_fallthrough,
+    is_served_elsewhere,
+    iter_fallthroughs,
+    publishers_in,
+)
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import KEY_TYPES, RRset, type_to_text
+from node.zone.rrset import AAAA, ALIAS, CNAME, KEY_TYPES, A, RRset, type_to_text
+
+_WILDCARD_LABEL = b"\x01*"
 
 
 def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
@@ -55,6 +64,37 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         yield f"{format_some(list(dict.fromkeys(unchecked)))}: endpoints are published unchecked until their first verdict"
     if drained:
         yield f"{format_some(drained)}: drained, because the site is drained"
+
+
+def iter_wildcard_warnings(state: State, command: Command, has_secondaries: HasSecondaries) -> Iterator[str]:
+    """Yield a warning for each service or ALIAS that a wildcard can replace on other servers after an applied command."""
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    written = {zone_and_name for step in steps for zone_and_name in _iter_publishers_and_wildcards(state, step)}
+    if not written:
+        return
+    fqdns = {name for _, name in written}
+    for zone in {zone for zone, name in written if name.startswith(_WILDCARD_LABEL)}:
+        fqdns.update(publisher.definition.fqdn for publisher in publishers_in(state, zone))
+    publishers = filter(None, (find_publisher(state, fqdn) for fqdn in sorted(fqdns)))
+    for publisher, wildcard in iter_fallthroughs(state, publishers):
+        zone, fqdn = publisher.zone, publisher.definition.fqdn
+        is_affected = (zone, fqdn) in written or (zone, wildcard) in written
+        if is_affected and is_served_elsewhere(state, zone, wildcard, has_secondaries):
+            yield f"{plain(fqdn)}: {describe_fallthrough(publisher, wildcard)}"
+
+
+def _iter_publishers_and_wildcards(state: State, step: Command) -> Iterator[tuple[Name, Name]]:
+    """Yield zone and name of the services, ALIAS records and wildcards that a step of a command writes."""
+    if isinstance(step, ChangeZone):
+        for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
+            if rrset.type == ALIAS or (
+                rrset.name.startswith(_WILDCARD_LABEL) and rrset.type in (A, AAAA, CNAME)
+            ):
+                yield step.zone, rrset.name
+        return
+    for fqdn in [step.service.fqdn] if isinstance(step, PutService) else step.own_services():
+        if publisher := find_publisher(state, fqdn):
+            yield publisher.zone, fqdn
 
 
 def _iter_family_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:

@@ -10,9 +10,16 @@ from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
-from node.state.state import EndpointState, ServiceState, State, entry_time_ms
+from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers
+from node.state.wildcard_fallthrough import (
+    HasSecondaries,
+    describe_fallthrough,
+    is_served_elsewhere,
+    iter_fallthroughs,
+)
 from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
+from node.zone.name import plain
 from node.zone.zone import sort_names
 
 UNDECIDED_INTERVALS = 5
@@ -94,6 +101,17 @@ def find_service_problems(
         text = f"{fqdn}: no majority yet for {', '.join(undecided)}; until then, no health check withdraws them"
         since_at = format_time(defined_ms)
         yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
+
+
+def find_wildcard_problems(state: State, has_secondaries: HasSecondaries) -> Iterator[StatusProblem]:
+    """Report the services and ALIAS records without an address for which other servers answer from a wildcard."""
+    empty = [publisher for _, publisher in iter_publishers(state) if not publisher.published]
+    empty.sort(key=lambda publisher: publisher.definition.fqdn)
+    for publisher, wildcard in iter_fallthroughs(state, until_cancelled(empty)):
+        if is_served_elsewhere(state, publisher.zone, wildcard, has_secondaries):
+            fqdn = plain(publisher.definition.fqdn)
+            text = f"{fqdn}: {describe_fallthrough(publisher, wildcard)}"
+            yield problem_row("wildcard_answers", "warning", text, "qdns explain", fqdn)
 
 
 def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[StatusProblem]:

@@ -42,6 +42,7 @@ from node.state.model.command import Purpose
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
 from node.state.state import Accepted, Refused, State, is_served
+from node.state.wildcard_fallthrough import describe_fallthrough, iter_fallthroughs, publishers_in
 from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
 from node.zone.dnssec.signatures import Finding
 from node.zone.files.zone_file import iter_lines
@@ -135,6 +136,11 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
     if zone.name in state.signing:
         findings += iter_signing_findings(zone.iter_rrsets(), zone.name)
     findings += islice(_iter_empty_aliases(state, zone), FINDINGS_SHOWN_MAX)
+    fallthroughs = iter_fallthroughs(state, publishers_in(state, zone.name))
+    for publisher, wildcard in islice(fallthroughs, FINDINGS_SHOWN_MAX):
+        findings.append(
+            Finding("warning", publisher.definition.fqdn, 0, describe_fallthrough(publisher, wildcard))
+        )
     return [
         FindingRow(
             level=finding.level,

@@ -1,0 +1,85 @@
+"""Finds services and ALIAS records for which other servers answer from a wildcard while they have no address.
+
+The nodes answer NODATA for such a name. Zone transfers and pushes carry only records, so elsewhere a name without any
+does not exist. That gives NXDOMAIN, which sends nobody anywhere, unless a wildcard answers instead (RFC 4592).
+"""
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+
+from node.health.selection import managed_types, select
+from node.health.terms import HealthVerdict
+from node.state.state import AliasState, Publisher, State, has_publisher, iter_publishers
+from node.zone.name import Name, iter_ancestors, parent, plain, wildcard_of
+from node.zone.name_tree import NO_NODE
+from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, A
+from node.zone.zone import Zone
+
+HasSecondaries = Callable[[Name], bool]
+
+
+def find_wildcard(state: State, publisher: Publisher) -> Name | None:
+    """Return the wildcard whose addresses other servers would give if this publisher had none, or None."""
+    zone, fqdn = state.zones.get(publisher.zone), publisher.definition.fqdn
+    if zone is None or fqdn == zone.name:
+        return None
+    node = zone.node(fqdn) or NO_NODE
+    own_types = managed_types(publisher.definition)
+    if node.visible_children or _has_records(zone, fqdn, own_types):
+        return None
+    # Empty non-terminals vanish with the name: without a.b.example.org, *.example.org may answer for it.
+    vanishing = node.is_visible
+    for encloser in iter_ancestors(parent(fqdn)):
+        above = zone.node(encloser) or NO_NODE
+        if encloser == zone.name or above.visible_children > vanishing or _has_records(zone, encloser):
+            break
+        vanishing = above.is_visible
+    wildcard = wildcard_of(encloser)
+    rrsets = (zone.get(wildcard, type_) for type_ in (A, AAAA, CNAME))
+    return wildcard if wildcard != fqdn and any(rrset and rrset.is_served for rrset in rrsets) else None
+
+
+def _has_records(zone: Zone, name: Name, ignored_types: Collection[int] = ()) -> bool:
+    rrsets = (zone.node(name) or NO_NODE).plain
+    return any(rrset.is_served and rrset.type not in (*ignored_types, *GENERATED_TYPES) for rrset in rrsets)
+
+
+def can_be_empty(publisher: Publisher) -> bool:
+    """Return whether a publisher has no address, or can lose all of them without a write."""
+    if isinstance(publisher, AliasState) or not publisher.published:
+        return True
+    service = publisher.service
+    unresolved = list(publisher.hosts) if service.answer == "addresses" else []
+    all_down: dict[str, HealthVerdict] = {endpoint.key: "down" for endpoint in service.endpoints}
+    return not select(service, all_down, last=publisher.published, empty=unresolved).published
+
+
+def is_served_elsewhere(state: State, zone: Name, wildcard: Name, has_secondaries: HasSecondaries) -> bool:
+    """Return whether a secondary or push target is known to get a wildcard of a zone."""
+    whole = state.whole
+    is_published = has_publisher(whole, wildcard)  # every target gets the records of services
+    targets = (row.spec for row in whole.targets.values())
+    is_pushed = any(target.covers(zone) and (target.records == "all" or is_published) for target in targets)
+    return is_pushed or has_secondaries(zone)
+
+
+def describe_fallthrough(publisher: Publisher, wildcard: Name) -> str:
+    """Return the warning, to follow the name of the publisher."""
+    # No other record can be at the name of a CNAME.
+    remedy = (
+        "give the service a fallback" if publisher.definition.answer == "cname" else "add a TXT record to it"
+    )
+    return f"while it has no address, secondaries and push targets answer from {plain(wildcard)}; {remedy}"
+
+
+def iter_fallthroughs(state: State, publishers: Iterable[Publisher]) -> Iterator[tuple[Publisher, Name]]:
+    """Yield those of the publishers that a wildcard can replace, each with that wildcard."""
+    for publisher in publishers:
+        wildcard = find_wildcard(state, publisher)
+        if wildcard is not None and can_be_empty(publisher):
+            yield publisher, wildcard
+
+
+def publishers_in(state: State, zone: Name) -> list[Publisher]:
+    """Return the services and ALIAS records of a zone, in the order of their names' bytes. It visits all publishers."""
+    by_name = {fqdn: publisher for fqdn, publisher in iter_publishers(state) if publisher.zone == zone}
+    return [by_name[fqdn] for fqdn in sorted(by_name)]

@@ -64,7 +64,8 @@ def end_holds(draft: Draft, command: EndHolds) -> Result:
         return refusal
     for fqdn, addresses in _by_service(command.endpoints, None).items():
         states = dict(draft.state.services[fqdn].endpoints)
-        held = [address for address in addresses if states[address].hold is not None]
+        named = {*addresses}  # a host name stands for its addresses
+        held = [key for key, state in states.items() if state.hold is not None and named & {key, state.host}]
         _end_holds(draft, fqdn, held, "operator")
     return draft.accepted()
 

@@ -12,12 +12,13 @@ from immutables import Map
 from msgspec.structs import replace
 
 from node.state.draft import Draft
+from node.state.endpoints import count_endpoints
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command import BatchCommand
 from node.state.model.command_types import SignZone
-from node.state.model.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota
+from node.state.model.quota_types import DEFAULTS, LIMIT_MAX, Quota
+from node.state.quota_limits import zone_limits
 from node.state.state import Refused, State
-from node.state.terms import QuotaKind
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, plain
 from node.zone.zone import Zone
@@ -68,6 +69,8 @@ def _apply(draft: Draft, edit: Edit[Quota]) -> None:
     if edit.after is not None and not edit.after.limits:
         edit = Edit(QUOTA, edit.key, edit.before, None)
     store(draft, edit)
+    # A higher quota may have room for addresses of host names that were left out.
+    draft.stale_publishers.update(fqdn for fqdn, stored in draft.state.services.items() if stored.omitted)
 
 
 QUOTA: Kind[Quota] = Kind(
@@ -87,21 +90,6 @@ QUOTA: Kind[Quota] = Kind(
     write_scope="cluster:admin",
     in_batch=(),
 )
-
-
-def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
-    """Return all limits of a zone or client: its own, else those for all, else the defaults."""
-    limits = dict(DEFAULTS[kind])
-    for key in ((kind, ALL), (kind, name)):
-        quota = state.whole.quotas.get(key)
-        if quota is not None:
-            limits.update(quota.spec.limits)
-    return limits
-
-
-def zone_limits(state: State, zone: Name) -> Mapping[str, int]:
-    """Return all limits of a zone."""
-    return limits_of(state, "zone", plain(zone)) if state.whole.quotas else DEFAULTS["zone"]
 
 
 # --- usage ----------------------------------------------------------------------------------------
@@ -140,7 +128,7 @@ def with_usage(state: State) -> State:
 
 
 def update_usage(draft: Draft) -> None:
-    """Add what the entry changed to ``usage``. Call it once, after the command."""
+    """Add what the entry changed to ``usage``. A later call in the same entry replaces the result."""
     before, after = draft.base, draft.state
     if before.restored != after.restored:
         draft.state = with_usage(after)
@@ -163,7 +151,7 @@ def update_usage(draft: Draft) -> None:
             usage = usage.set((zone, limit), total) if total else usage.delete((zone, limit))
         if amount > 0:
             draft.grown_zones.add(zone)
-    if usage is not before.usage:
+    if usage is not after.usage:
         draft.update(usage=usage)
 
 
@@ -177,7 +165,7 @@ def _iter_amounts(
     """Yield what these services, leases, records of classes and secondary zones use, if they exist."""
     for service_state in filter(None, map(state.services.get, fqdns)):
         yield service_state.service.zone, "services", 1
-        yield service_state.service.zone, "endpoints", len(service_state.endpoints)
+        yield service_state.service.zone, "endpoints", count_endpoints(service_state)
     for key in leases:
         if key in state.leases:
             yield key.zone, "leases", 1

@@ -14,8 +14,9 @@ from node.health.hosts import LEVELS_MAX
 from node.health.selection import split_families
 from node.health.service import Service
 from node.health.terms import ALLOW_EMPTY_OPTION, HealthVerdict
-from node.state.apply.health_evaluation import current_selection, format_some
+from node.state.apply.health_evaluation import format_some
 from node.state.draft import Draft
+from node.state.endpoints import checked_service, current_selection, effective_overrides, has_address_rows
 from node.state.model.command import Entry
 from node.state.state import Refused, ServiceState, State, find_publisher
 from node.zone.budget import try_charge
@@ -89,8 +90,10 @@ def _iter_worse(old: ServiceState, new: ServiceState) -> Iterator[WorseAnswer]:
         # The records are frozen now. But a maintenance can end by its timer, and that is never refused.
         answers.append((current_selection(old).published, current_selection(new).published))
     for before, after in answers:
-        for part, family in zip(split_families(new.service), _family_names(new.service), strict=True):
-            was, now = (_of_family(keys, family) for keys in (before, after))
+        for part, family in zip(split_families(checked_service(new)), _family_names(new.service), strict=True):
+            was, now = _answered(old, before, family), _answered(new, after, family)
+            if new.service.answer == "cname":  # a name whose addresses were published counts as published
+                was = list(before)
             if problem := _compare(old, new, part, family, was, now):
                 yield problem
 
@@ -99,7 +102,10 @@ def _family_names(service: Service) -> tuple[str, ...]:
     return ("IPv4", "IPv6") if service.separate_families else ("",)
 
 
-def _of_family(keys: Collection[str], family: str) -> list[str]:
+def _answered(service_state: ServiceState, published: Collection[str], family: str) -> list[str]:
+    """Return what is published in a family, without the host names whose addresses are listed themselves."""
+    hosts = service_state.hosts if has_address_rows(service_state) else {}
+    keys = (key for key in published if key not in hosts or not hosts[key].addresses)
     return [key for key in keys if not family or (":" in key) == (family == "IPv6")]
 
 
@@ -112,7 +118,7 @@ def _compare(
     if not was_good:
         return None  # as for a service that is down, any change may be the repair
     keys = [endpoint.key for endpoint in part.endpoints]
-    if keys and dict(old.endpoints).keys().isdisjoint(keys) and not set(keys) & dict(new.overrides).keys():
+    if keys and dict(old.endpoints).keys().isdisjoint(keys) and not set(keys) & effective_overrides(new).keys():
         return None  # all endpoints are replaced: they are published unchecked, and the response says so
     if was == now and (old.hosts is new.hosts or all(_has_addresses(new, key) for key in now)):
         return None  # such as the end of "force up" for the only endpoint, which fail-open keeps
@@ -133,9 +139,17 @@ def _compare(
 
 def _health(service_state: ServiceState) -> dict[str, HealthVerdict]:
     """Return the verdicts of the endpoints and fallbacks that have addresses. Fallbacks and "force up" are up."""
-    health: dict[str, HealthVerdict] = dict.fromkeys(service_state.service.fallback_keys, "up")
-    health |= {key: state.verdict for key, state in service_state.endpoints}
-    health |= {key: "up" for key, override in service_state.overrides if override.kind == "up"}
+    health: dict[str, HealthVerdict] = dict.fromkeys(checked_service(service_state).fallback_keys, "up")
+    states = dict(service_state.endpoints)
+    for key, state in service_state.endpoints:
+        # The standby of an inner service cannot be checked here before that service publishes it.
+        is_inner = (
+            bool(state.host and service_state.hosts[state.host].publisher) and not states[state.host].is_new
+        )
+        health[key] = "up" if is_inner and state.verdict == "undecided" else state.verdict
+    health |= {
+        key: "up" for key, override in effective_overrides(service_state).items() if override.kind == "up"
+    }
     return {key: verdict for key, verdict in health.items() if _has_addresses(service_state, key)}
 
 
@@ -149,7 +163,7 @@ def _has_addresses(service_state: ServiceState, key: str) -> bool:
 def _without_healthy(new: ServiceState, subject: str, keys: list[str], was_good: list[str]) -> WorseAnswer:
     """Say why none of the endpoints ``keys`` takes over from those that were good."""
     reasons, health = dict(current_selection(new).reasons), _health(new)
-    overridden = {key for key, override in new.overrides if override.kind != "up"}
+    overridden = {key for key, override in effective_overrides(new).items() if override.kind != "up"}
     others = [key for key in keys if key not in was_good or key not in overridden]
     states: dict[str, str] = {}
     for key in others:

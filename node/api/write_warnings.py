@@ -17,6 +17,7 @@ from node.state.model.command import (
     PutEndpoint,
     PutService,
     StageImport,
+    named_services,
 )
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.service_explanation import describe_families
@@ -40,7 +41,7 @@ def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
 
 def iter_service_warnings(state: State, command: Command, index: int) -> Iterator[str]:
     """Yield the warnings about the services of a command that was applied at this log index."""
-    services = set(map(to_text, command.own_services()))
+    services = set(map(to_text, named_services(command)))
     if not services:
         return
     unchecked, drained = [], []

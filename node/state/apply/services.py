@@ -13,6 +13,7 @@ from node.health.service import (
     Override,
     Service,
     find_endpoint,
+    host_names,
     redefined_endpoints,
     service_problem,
 )
@@ -45,6 +46,7 @@ from node.state.state import (
     find_publisher,
     is_read_only,
     iter_publishers,
+    published_addresses,
     record_values,
 )
 from node.util import stable_msgpack
@@ -123,10 +125,11 @@ def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[s
     """Return the states of a definition's endpoints, and those of all addresses that its host names had so far."""
     former = dict(old.endpoints) if old else {}
     states = {key: state for key, state in former.items() if state.host}
+    replaced = _replaced_family(service, old) if old else ()
     for endpoint in service.endpoints:
         state = former.get(endpoint.key)
         if state is None or state.presence == "gone":
-            state = EndpointState(is_new=old is not None)
+            state = EndpointState(is_new=old is not None and endpoint.key not in replaced)
         elif state.host:  # an address of a host name becomes an endpoint of its own
             state = msgspec.structs.replace(state, host="", presence="current")
         states[endpoint.key] = state
@@ -136,6 +139,19 @@ def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[s
     return tuple(
         (key, health_evaluation.redefine_endpoint(state, service, old)) for key, state in states.items()
     )
+
+
+def _replaced_family(service: Service, old: ServiceState) -> set[str]:
+    """Return the addresses that replace all of one family, while the other family stays.
+
+    They are not new: the name would have no A record until their first verdict, because an IPv6 endpoint is up.
+    """
+    keys = {endpoint.key for endpoint in service.endpoints}
+    kept = [key for key, state in old.endpoints if key not in old.hosts and (state.host or key) in keys]
+    kept_families = {":" in key for key in kept}
+    lost_families = {":" in address for address in published_addresses(old)} - kept_families
+    addresses = keys.difference(host_names(service))
+    return {address for address in addresses if kept and (":" in address) in lost_families}
 
 
 @applies(SetServiceDefaults)

@@ -17,7 +17,7 @@ from node.health.terms import ALLOW_EMPTY_OPTION, HealthVerdict
 from node.state.apply.health_evaluation import format_some
 from node.state.draft import Draft
 from node.state.endpoints import checked_service, current_selection, effective_overrides, has_address_rows
-from node.state.model.command import Entry
+from node.state.model.command import Entry, named_services
 from node.state.state import Refused, ServiceState, State, find_publisher
 from node.zone.budget import try_charge
 from node.zone.name import Name, plain
@@ -66,7 +66,7 @@ def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -
 
     A client must not learn of a service in a zone of somebody else, nor be stopped by it.
     """
-    checked = {fqdn for fqdn in entry.command.own_services() if fqdn in changed and fqdn in state.services}
+    checked = {fqdn for fqdn in named_services(entry.command) if fqdn in changed and fqdn in state.services}
     if not checked:
         return checked
     zones = {state.services[fqdn].zone for fqdn in checked}.union(entry.own_zones or ())
@@ -126,9 +126,8 @@ def _compare(
     if not any(
         new_health.get(key) == "up" or (new_health.get(key) == "undecided" and key in was) for key in now
     ):
-        return _without_healthy(
-            new, f"{name} without a healthy {family} endpoint".replace("  ", " "), keys, was_good
-        )
+        noun = f"{family} endpoint" if family else "endpoint"
+        return _without_healthy(new, f"{name} without a healthy {noun}", keys, was_good)
     down = [key for key in now if new_health.get(key) == "down" and key not in was]
     if down:
         verb, pronoun = ("is", "it") if len(down) == 1 else ("are", "them")

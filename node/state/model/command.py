@@ -458,13 +458,15 @@ class BatchCommand(BaseCommand, frozen=True, tag="batch"):
 
     steps: tuple["Step", ...]
 
-    def own_services(self) -> Iterable[Name]:
-        """Return the services of the steps."""
-        return [fqdn for step in self.steps for fqdn in step.own_services()]
-
     def from_limited_client(self) -> Self:
         """Return the batch with each step marked."""
         return msgspec.structs.replace(self, steps=tuple(step.from_limited_client() for step in self.steps))
+
+
+def named_services(command: BaseCommand) -> set[Name]:
+    """Return the services that a command, or any step of a batch, is for."""
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    return {fqdn for step in steps for fqdn in step.own_services()}
 
 
 if TYPE_CHECKING:

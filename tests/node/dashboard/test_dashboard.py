@@ -47,6 +47,7 @@ def test_pages_are_complete_and_small(api: Api, path: str) -> None:
 
 def test_override_forms(api: Api) -> None:
     """Drain, force, fail over and back: with reason and end, and what was committed is told on the page."""
+    api.cluster.vote("192.0.2.10", True)
     sent = send(api, SERVICE, action="drain", endpoint="192.0.2.10", reason="CHG-1", **{"for": "1h"})
     assert 303 == sent.status_code
     page = api.get(sent.headers["location"])

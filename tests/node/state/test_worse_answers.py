@@ -6,11 +6,13 @@ from msgspec.structs import replace
 from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
+from node.health.hosts import pack_address
 from node.health.service import Endpoint, HostName, IpAddress, Service
 from node.state.endpoints import current_selection
 from node.state.machine import apply_entry
 from node.state.model.command import (
     BatchCommand,
+    ChangeZone,
     Command,
     DeleteEndpoint,
     DeleteService,
@@ -20,12 +22,14 @@ from node.state.model.command import (
     PutZone,
     ZoneSettings,
 )
-from node.state.model.command_types import ApplySchedule, ClearOverrides, SetMaintenance, SetOverrides
+from node.state.model.command_types import ApplySchedule, ClearOverrides, PutRRset, SetMaintenance, SetOverrides
 from node.state.state import Accepted, Refused
 from node.zone.name import from_text
+from node.zone.rrset import A, make_rrset
 from tests.node.state.strategies import WWW, ZONE, endpoint_keys
 from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceCluster
 
+SETTINGS = ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com"))
 FOUR, FIVE, SIX = "192.0.2.4", "192.0.2.5", "2001:db8::6"
 
 
@@ -135,7 +139,7 @@ def test_outer_service_counts_unless_it_is_in_a_foreign_zone(is_limited: bool) -
     cluster, other = make_cluster((ONE, SIX)), from_text("example.net")
     for zone in (ZONE, other):
         cluster.do(
-            PutZone(zone, ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com")))
+            PutZone(zone, SETTINGS)
         )
     inner = (Endpoint(HostName("www.example.org")),)
     cluster.do(PutService(Service(from_text("v4.example.net"), other, Check("none", 0), inner, family="ipv4")))
@@ -178,6 +182,30 @@ def test_all_endpoints_can_be_replaced() -> None:
     cluster = make_cluster((ONE,))
     cluster.do(redefined(cluster, endpoints=endpoints(TWO, THREE)))
     assert (TWO, THREE) == cluster.published
+
+
+def test_replaced_family_keeps_records() -> None:
+    cluster = make_cluster((ONE, SIX))
+    cluster.do(redefined(cluster, endpoints=endpoints(TWO, SIX)))
+    assert (TWO, SIX) == cluster.published
+
+
+def test_addresses_of_a_host_name_count_singly() -> None:
+    """A server may always sign off by removing its record."""
+    cluster, pool = ServiceCluster(), from_text("pool.example.org")
+    cluster.do(PutZone(ZONE, SETTINGS))
+
+    def register(*addresses: str) -> None:
+        cluster.do(ChangeZone(ZONE, (PutRRset(make_rrset(pool, A, 5, list(map(pack_address, addresses)))),)))
+
+    register(FOUR, FIVE)
+    cluster.do(redefined(cluster, endpoints=(Endpoint(HostName("pool.example.org")),)))
+    cluster.cast(FOUR, True)
+    cluster.cast(FIVE, False)
+    for key in (FOUR, "pool.example.org"):
+        assert "without a healthy endpoint" in cluster.do_refused(drain(key)).detail
+    register(FIVE)
+    assert cluster.state.services[WWW].is_down
 
 
 @pytest.mark.parametrize("sites", [("fra",), ()])

@@ -138,9 +138,7 @@ def test_maintenance_hides_no_loss() -> None:
 def test_outer_service_counts_unless_it_is_in_a_foreign_zone(is_limited: bool) -> None:
     cluster, other = make_cluster((ONE, SIX)), from_text("example.net")
     for zone in (ZONE, other):
-        cluster.do(
-            PutZone(zone, SETTINGS)
-        )
+        cluster.do(PutZone(zone, SETTINGS))
     inner = (Endpoint(HostName("www.example.org")),)
     cluster.do(PutService(Service(from_text("v4.example.net"), other, Check("none", 0), inner, family="ipv4")))
     entry = Entry(drain(ONE), cluster.now_ms, own_zones=(ZONE,) if is_limited else None)

@@ -82,18 +82,29 @@ class HostCluster:
         self.kinds: list[str] = []
         self.do(Seed(tuple(map(Member, NODES)), (PutZone(ORG, SETTINGS), PutZone(COM, SETTINGS))))
 
-    def try_(self, command: Command, tenant: tuple[Name, ...] | None = None) -> Applied:
+    def try_(
+        self, command: Command, tenant: tuple[Name, ...] | None = None, *, allow_empty: bool = False
+    ) -> Applied:
         """Apply a command of an administrator, or of a client that is limited to the zones ``tenant``."""
         if tenant is not None:
             command = command.from_limited_client()
-        entry = Entry(command, self.now_ms, "alice", own_zones=tenant, has_small_budget=tenant is not None)
+        entry = Entry(
+            command,
+            self.now_ms,
+            "alice",
+            own_zones=tenant,
+            has_small_budget=tenant is not None,
+            allow_empty=allow_empty,
+        )
         applied = apply(self.state, self.state.index + 1, encode(entry), keyring=KEYRING)
         self.state = applied.state
         self.kinds += [event.kind for event in applied.changed.events]
         return applied
 
-    def do(self, command: Command, tenant: tuple[Name, ...] | None = None) -> Applied:
-        applied = self.try_(command, tenant)
+    def do(
+        self, command: Command, tenant: tuple[Name, ...] | None = None, *, allow_empty: bool = False
+    ) -> Applied:
+        applied = self.try_(command, tenant, allow_empty=allow_empty)
         assert isinstance(applied.result, Accepted), applied.result
         return applied
 

@@ -5,6 +5,7 @@ import itertools
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Any
 
 import dns.exception
 import dns.message
@@ -18,7 +19,7 @@ import pytest
 from tests.live.cluster.secondaries import KINDS, Secondary
 from tests.support.dns.zone_transfers import KEYRING, ZONE, serial, transfer
 from tests.support.netns import Lab, why_not
-from tests.support.nodes import DNS_PORT, Nodes, three_nodes
+from tests.support.nodes import DNS_PORT, Nodes, ask, three_nodes
 from tests.support.servers import TSIG_NAME, TSIG_SECRET
 from tests.support.wait import wait_until
 
@@ -125,6 +126,27 @@ def test_new_leader_notifies_secondaries(cluster: ClusterWithSecondaries) -> Non
     wait_until(lambda: is_in_sync(cluster, *others), "one serial", every_s=0.1)
     nodes.start(leader)
     nodes.wait_ready(leader)
+
+
+def test_wait_for_all_servers(cluster: ClusterWithSecondaries) -> None:
+    nodes = cluster.nodes
+    leader, follower = nodes.leader(), nodes.followers()[0]
+
+    def write(address: str) -> dict[str, Any]:
+        path = "/v1/zones/example.org/rrsets/waited.example.org/A?wait=all"
+        return dict(nodes.api("PUT", leader, path, json={"rdatas": [address]}, timeout_s=60).json())
+
+    wait_until(
+        lambda: write("192.0.2.1").keys() & {"confirmed", "unconfirmed"} == {"confirmed"}, "all confirm", 60
+    )
+    for secondary in cluster.secondaries:
+        assert {"192.0.2.1"} == ask(secondary.address, secondary.port, "waited.example.org"), secondary.program
+    assert 3 == len(write("192.0.2.1")["confirmed"]["secondaries"])
+    nodes.kill(follower)  # its UDP workers go on
+    assert "still answers DNS queries with serial" in write("192.0.2.2")["unconfirmed"][f"ns{follower}"]
+    assert {"192.0.2.1"} == nodes.answer(follower, "waited.example.org")
+    nodes.start(follower)
+    nodes.wait_ready(follower)
 
 
 @pytest.mark.parametrize("program", ["nsupdate", "knsupdate"])

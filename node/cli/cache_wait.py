@@ -88,10 +88,11 @@ def finish_write(session: Session) -> None:
     """Do what ``--wait`` has left to do after a command. Raises ``Failure``."""
     writes = session.writes
     waits = [decode(CacheWait, sent) for sent in writes.cache_waits]
-    if not writes.has_written:
-        # The command found nothing to do, perhaps because it is repeated after an interrupted wait.
-        use, _ = read_confirmed_use(session, read_use(session, writes.server))
-        waits = [use.cached] if session.settings.wait == "expired" else []
+    # A command may have found nothing to do because it is repeated after an interrupted wait.
+    if not writes.has_written and writes.wait == "all":
+        confirm_changes(session, 0)
+    elif not writes.has_written:
+        waits = [read_confirmed_use(session, read_use(session, writes.server))[0].cached]
     longest = max(waits, key=lambda cached: cached.left_s, default=None)
     if longest is None or session.unconfirmed:
         return

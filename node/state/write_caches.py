@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import takewhile
 
+from node.health.selection import record_of
 from node.state.exposure import server_bytes
 from node.state.former_records import CACHED_S_MAX
 from node.state.model.class_types import ChangeClassRRset
@@ -184,6 +185,14 @@ def _iter_varying_answers(state: State, scope: WriteScope, now_ms: int) -> Itera
         is_changed = index in (stored.index, stored.published_index)
         if is_changed or (has_other_clients and stored.service.prefer == "nearest"):
             yield _make_row(fqdn, CNAME if stored.service.answer == "cname" else A, stored.ttl, index, now_ms)
+        zone = state.zones.get(stored.zone)
+        if zone is not None and stored.index == index:
+            # A new endpoint is published later, and may be the first of its family.
+            new_keys = [
+                key for key, endpoint in stored.endpoints if endpoint.is_new and key not in stored.hosts
+            ]
+            if any(zone.get(fqdn, record_of(key)[0]) is None for key in new_keys):
+                yield _make_row(zone.name, SOA, _negative_ttl(zone), index, now_ms)
     for name in state.class_rrsets if has_other_clients else scope.types:
         for row in state.class_rrsets.get(name, ()):
             zone, rrset = state.zones.get(row.zone), row.rrset

@@ -243,7 +243,7 @@ def test_record_of_a_class_waits_for_the_common_one(
     cluster.do(CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
     run_commands(
         "record set mail.example.org A 10.0.0.25 --class office --ttl 5 --wait expired",
-        "class set office --network 10.1.0.0/16 --wait expired",
+        "class set office 10.1.0.0/16 --wait expired",
     )
     assert [901, 901] == sleeper.sleeps
 

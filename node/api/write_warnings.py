@@ -17,6 +17,7 @@ from node.state.model.command import (
     StageImport,
 )
 from node.state.model.command_types import AddRdatas, PutRRset
+from node.state.preference import describe_idle_preference
 from node.state.service_explanation import describe_families
 from node.state.state import State, iter_events_after
 from node.zone.address_hints import SVCB_TYPES
@@ -27,7 +28,7 @@ from node.zone.rrset import KEY_TYPES, RRset, type_to_text
 def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
     """Yield the warnings about the RRsets and services of an applied command."""
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
-    yield from _iter_family_warnings(state, steps)
+    yield from _iter_service_warnings(state, steps)
     for step in steps:
         if not isinstance(step, ChangeZone | StageImport):
             continue
@@ -57,7 +58,7 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         yield f"{format_some(drained)}: drained, because the site is drained"
 
 
-def _iter_family_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
+def _iter_service_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
     definitions = (step for step in steps if isinstance(step, PutService | PutEndpoint | DeleteEndpoint))
     for fqdn in dict.fromkeys(
         step.service.fqdn if isinstance(step, PutService) else step.fqdn for step in definitions
@@ -67,6 +68,8 @@ def _iter_family_warnings(state: State, steps: Sequence[Command]) -> Iterator[st
             empty = [key for key, host in stored.hosts.items() if not host.addresses]
             published = select(stored.service, {}, empty=empty).published
             yield from (f"{plain(fqdn)}: {text}" for text in describe_families(stored, published))
+            if text := describe_idle_preference(state, stored.service):
+                yield f"{plain(fqdn)}: {text}"
 
 
 def _iter_rrset_warnings(state: State, zone: Name, rrset: RRset) -> Iterator[str]:

@@ -174,6 +174,8 @@ def _head(service: ServiceRow, definition: ServiceKeys) -> tuple[str, ...]:
 
 
 def _ttl(service: ServiceRow, definition: ServiceKeys) -> str:
+    if service.ttl_now not in (service.ttl, definition.ttl_min or service.ttl):
+        return f"ttl {service.ttl_now} (of a host name; at most {service.ttl})"
     if not definition.ttl_min:
         return f"ttl {service.ttl}"
     return f"ttl {service.ttl_now} ({definition.ttl_min} to {service.ttl})"

@@ -25,7 +25,8 @@ from node.health.combinations import PROBE_KEYS
 from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, find_endpoint
 from node.responses.builders.services import full_row
 from node.responses.probes import ServiceTestRow
-from node.state.state import ServiceState, State
+from node.state.preference import describe_missing_sites
+from node.state.state import ServiceState, State, current_ttl
 from node.util.fields import form_fields, keys_of, to_data
 from node.zone.name import Name, plain
 from node.zone.rrset import CNAME, RRset
@@ -101,8 +102,10 @@ def _new_service_page(context: ApiContext, request: Request, test: ServiceTestRo
     return render_page(
         "service_new.html.j2", context, request, part="services", command="qdns service create NAME ADDRESS --check CHECK",
         origin=origin and plain(read_name(origin)), addresses=addresses, records_seen=_digest(records),
-        former_ttl=max((rrset.ttl for rrset in records), default=0), endpoint_keys=keys_of(Endpoint), test=test,
+        former_ttl=max((current_ttl(context.state(), rrset) for rrset in records), default=0),
+        endpoint_keys=keys_of(Endpoint), test=test,
         row_count=min(max(count, len(addresses), _ROWS_MIN), ENDPOINTS_MAX), is_adding_row=sent.get("action") == "more",
+        nearest_warning=describe_missing_sites(context.state(), "nearest"),
         has_zones=bool(context.state().zones), **_form_values(context, Check("http", 80)),
     )  # fmt: skip
 

@@ -35,6 +35,7 @@ from node.responses.field_types import Row
 from node.responses.probes import ServiceTestRow
 from node.responses.services import ServiceSummary
 from node.state.changes.older_events import iter_kept_events
+from node.state.preference import describe_idle_preference
 from node.state.state import Event, ServiceState, published_addresses
 from node.util.fields import Field, options, to_data
 from node.util.text import format_duration, split_list
@@ -166,6 +167,7 @@ def render_service_page(
     return render_page(
         template, context, request, part="services", command=f"qdns service show {quote(fqdn)}",
         fqdn=fqdn, tab=tab, base=service_path(fqdn), stored=stored,
+        idle_preference=describe_idle_preference(context.state(), stored.service),
         may_change=request.identity.may_change(stored.service), **values,
     )  # fmt: skip
 

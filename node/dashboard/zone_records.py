@@ -41,7 +41,7 @@ from node.dashboard.zones import render_zone_page, zone_path
 from node.responses.field_types import Row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone
-from node.state.state import State, is_read_only, why_read_only
+from node.state.state import State, current_ttl, is_read_only, why_read_only
 from node.state.zone_defaults import default_ttl
 from node.util.field_types import write_seconds
 from node.util.text import pluralize
@@ -111,6 +111,7 @@ def _row(state: State, zone: Zone, record: IndexedRecord, scopes: tuple[str, ...
     rrset, is_service = record.rrset, record.rdata is None
     may_edit = not is_service and allows(scopes, Need("records:write", zone.name, rrset.name, rrset.type))
     is_checkable = may_edit and rrset.type in (A, AAAA) and not record.is_disabled
+    ttl_now = current_ttl(state, rrset)
     return {
         "key": "" if is_service else record_key(record),
         "id": _row_id(record),
@@ -118,7 +119,8 @@ def _row(state: State, zone: Zone, record: IndexedRecord, scopes: tuple[str, ...
         "fqdn": plain(rrset.name),
         "type": type_to_text(rrset.type),
         "data": record_text(record),
-        "ttl": write_seconds(rrset.ttl) if rrset.rdatas else "",
+        "ttl": write_seconds(ttl_now) if rrset.rdatas else "",
+        "ttl_limit": write_seconds(rrset.ttl) if ttl_now != rrset.ttl else "",
         "comment": rrset.comment,
         "is_disabled": record.is_disabled,
         "is_service": is_service,

@@ -89,11 +89,6 @@ def find_idle_settings(service: Service, voters: int) -> Iterator[Conflict]:
     yield from _vote_conflicts(service, voters)
     yield from _standby_conflicts(service)
     yield from fail_open_conflicts(service)
-    if service.prefer == "none" or not service.endpoints:
-        return
-    if not any(endpoint.site for endpoint in service.endpoints):
-        message = f"prefer {service.prefer} has no effect: no endpoint has a site"
-        yield Conflict("prefer", f"{message}; set one with qdns endpoint set --site")
 
 
 def fail_open_conflicts(service: Service) -> Iterator[Conflict]:

@@ -3,13 +3,14 @@
 from collections.abc import Iterator
 
 from node.health.combinations import find_idle_settings
-from node.health.service import Endpoint
+from node.health.service import Endpoint, Service
 from node.health.verdict import evaluate_votes
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
+from node.state.preference import describe_idle_preference
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
@@ -38,9 +39,15 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
             endpoint.verdict != "up" or endpoint.hold is not None or endpoint.withdrawn_votes
             for _, endpoint in stored.endpoints
         )
-        or any(find_idle_settings(stored.service, len(state.members)))
+        or any(_iter_idle_settings(state, stored.service))
     ]
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
+
+
+def _iter_idle_settings(state: State, service: Service) -> Iterator[str]:
+    yield from (conflict.message for conflict in find_idle_settings(service, len(state.members)))
+    if text := describe_idle_preference(state, service):
+        yield text
 
 
 def find_service_problems(
@@ -52,10 +59,8 @@ def find_service_problems(
         yield _maintenance_note(row, maintenance)
     for endpoint_row in row.endpoints:
         yield from _endpoint_notes(fqdn, endpoint_row, is_manual=stored.service.failback.kind == "manual")
-    for conflict in find_idle_settings(stored.service, len(state.members)):
-        yield problem_row(
-            "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
-        )
+    for text in _iter_idle_settings(state, stored.service):
+        yield problem_row("setting_without_effect", "warning", f"{fqdn}: {text}", "qdns service edit", fqdn)
     if maintenance is not None and maintenance.active:
         return  # endpoints are expected to fail during maintenance
     judged = [endpoint for endpoint in row.endpoints if endpoint.override is None]

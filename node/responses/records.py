@@ -30,6 +30,9 @@ class RRsetRow(Struct):
     lease_s: int | None = None
     lease_left_s: float | None = None
     record_leases: list[RecordLease] = []
+    ttl_now: Annotated[
+        int | UnsetType, doc("the TTL in answers, if an ALIAS or automatic hints follow a lower one")
+    ] = UNSET
     addresses: Annotated[list[str] | UnsetType, doc("for an ALIAS: the addresses in answers now")] = UNSET
     disabled_rdatas: Annotated[list[str] | UnsetType, doc("further records, which are not served")] = UNSET
 

@@ -25,6 +25,7 @@ from node.state.explanation_types import EndpointExplanation, Explanation, Line
 from node.state.host_explanation import describe_host, describe_report, is_outvoted
 from node.state.model.command import Member
 from node.state.model.command_types import RecordFailure
+from node.state.preference import describe_idle_preference
 from node.state.state import (
     Delivery,
     EndpointState,
@@ -36,6 +37,7 @@ from node.state.state import (
     addresses_of,
     get_publisher,
     iter_events_after,
+    published_hosts,
 )
 from node.state.texts.problems import ISOLATED
 from node.util.text import pluralize
@@ -395,15 +397,23 @@ def delivery_lines(state: State, publisher: Publisher) -> Iterator[Line]:
         else:
             yield Line(0, f"push target {name} does not have it yet")
     if isinstance(publisher, ServiceState):
-        yield from _answer_lines(publisher)
-    definition = publisher.definition
-    yield Line(
-        0, f"resolvers may cache an old answer for {plain(definition.fqdn)} for up to {definition.ttl} s (TTL)"
-    )
+        yield from _answer_lines(state, publisher)
+    yield Line(0, _cache_text(publisher))
 
 
-def _answer_lines(service_state: ServiceState) -> Iterator[Line]:
-    if service_state.service.prefer != "none":
+def _cache_text(publisher: Publisher) -> str:
+    fqdn, ttl = plain(publisher.definition.fqdn), publisher.ttl
+    if ttl == publisher.own_ttl or not publisher.published:
+        return f"resolvers may cache an old answer for {fqdn} for up to {publisher.definition.ttl} s (TTL)"
+    limiting = [name for name, host in published_hosts(publisher).items() if host.ttl == ttl]
+    source = f"the TTL of {', '.join(limiting)}, which is below its own {publisher.own_ttl} s"
+    return f"resolvers may cache this answer for {fqdn} for up to {ttl} s: {source}"
+
+
+def _answer_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
+    if idle_text := describe_idle_preference(state, service_state.service):
+        yield Line(0, idle_text)
+    elif service_state.service.prefer != "none":
         preferred = PREFERENCE_TEXTS[service_state.service.prefer]
         yield Line(0, f"answers come from {preferred}, or else from all published ones")
     if service_state.service.selection != "all":
@@ -413,7 +423,8 @@ def _answer_lines(service_state: ServiceState) -> Iterator[Line]:
 
 
 def _ttl_text(service_state: ServiceState) -> str:
-    if service_state.ttl == service_state.service.ttl:
-        return f"the TTL is {service_state.ttl} s: no endpoint is undecided, down or changing"
-    text = f"the TTL is {service_state.ttl} s while an endpoint is undecided, down or changing"
+    subject = "the TTL" if service_state.ttl == service_state.own_ttl else "its own TTL"
+    if service_state.own_ttl == service_state.service.ttl:
+        return f"{subject} is {service_state.own_ttl} s: no endpoint is undecided, down or changing"
+    text = f"{subject} is {service_state.own_ttl} s while an endpoint is undecided, down or changing"
     return f"{text}, {service_state.service.ttl} s otherwise"

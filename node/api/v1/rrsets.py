@@ -23,7 +23,7 @@ from node.responses.records import RecordLease, RRsetRow, RRsetWritten
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
-from node.state.state import State
+from node.state.state import State, current_ttl
 from node.state.zone_defaults import default_ttl
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
@@ -91,10 +91,12 @@ def lease_left_s(context: ApiContext, state: State, key: LeaseKey) -> tuple[int,
 
 def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
     """Show an RRset without its leases."""
+    ttl_now = current_ttl(state, rrset)
     return RRsetRow(
         name=to_text(rrset.name),
         type=type_to_text(rrset.type),
         ttl=rrset.ttl,
+        ttl_now=UNSET if ttl_now == rrset.ttl else ttl_now,
         rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas],
         comment=rrset.comment,
         disabled=rrset.disabled,

@@ -24,7 +24,7 @@ from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
-from node.state.state import ServiceState, State, addresses_of, has_publisher
+from node.state.state import ServiceState, State, addresses_of, current_ttl, has_publisher
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX
@@ -214,7 +214,9 @@ def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
         yield from _record_rows(context, state, zone, query)
     for class_rrset in sorted(iter_class_rrsets(state), key=lambda stored: sort_key(stored.rrset.name)):
         if query.type in (None, class_rrset.rrset.type):
-            yield from _rrset_rows(class_rrset.zone, class_rrset.rrset, query, f"for {class_rrset.class_name}")
+            yield from _rrset_rows(
+                state, class_rrset.zone, class_rrset.rrset, query, f"for {class_rrset.class_name}"
+            )
 
 
 def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
@@ -257,15 +259,19 @@ def _record_rows(context: ApiContext, state: State, zone: Zone, query: SearchQue
                 rrset.type in SERVICE_TYPES and has_publisher(state, name)
             ):
                 continue  # endpoints of services are found on their own
-            yield from _rrset_rows(zone.name, rrset, query, "disabled" if rrset.disabled else "")
+            yield from _rrset_rows(state, zone.name, rrset, query, "disabled" if rrset.disabled else "")
 
 
-def _rrset_rows(zone: Name, rrset: RRset, query: SearchQuery, remark: str) -> Iterator[SearchMatch]:
+def _rrset_rows(
+    state: State, zone: Name, rrset: RRset, query: SearchQuery, remark: str
+) -> Iterator[SearchMatch]:
     note = ", ".join(filter(None, (remark, rrset.comment)))
     for rdata in until_cancelled(rrset.rdatas):
         data = rdata_to_text(rrset.type, rdata)
         if query.matches(f"{to_text(rrset.name)} {data} {note}") and query.has_address(rrset, rdata):
-            yield _row("record", zone, rrset.name, type_to_text(rrset.type), data, note, rrset.ttl)
+            yield _row(
+                "record", zone, rrset.name, type_to_text(rrset.type), data, note, current_ttl(state, rrset)
+            )
 
 
 def _row(

@@ -83,6 +83,8 @@ def _iter_notes(rrset: RRsetRow, rdata: str) -> Iterator[str]:
         yield f"service {rrset.managed_by}"
     if isinstance(rrset.addresses, list):
         yield f"now {' '.join(rrset.addresses) or 'without addresses'}"
+    if isinstance(rrset.ttl_now, int):
+        yield f"served with TTL {rrset.ttl_now}"
     if rrset.disabled:
         yield "disabled"
     if rrset.disabled_rdatas:

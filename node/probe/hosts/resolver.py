@@ -7,7 +7,7 @@ import asyncio
 import os
 import time
 from collections.abc import Sequence
-from ipaddress import ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import NamedTuple
 
 from node.dns_client import (
@@ -37,6 +37,7 @@ _LOCALHOST = from_text("localhost")
 _LOOPBACK = {A: "127.0.0.1", AAAA: "::1"}
 _ADDRESS_BYTES = {A: 4, AAAA: 16}
 _IPV4_MAPPED = bytes(10) + b"\xff\xff"
+_BROADCAST = IPv4Address("255.255.255.255")
 _NO_TTL = 2**31
 
 
@@ -159,8 +160,22 @@ def _is_referral(response: ReceivedResponse, authority: list[ResponseRecord]) ->
 
 
 def _read_addresses(records: list[ResponseRecord]) -> tuple[str, ...]:
-    """Return the sorted addresses, without IPv4 addresses in IPv6 form. Raises ``BadResponse``."""
+    """Return the sorted addresses, without IPv4 addresses in IPv6 form and those that no server can have.
+
+    Raises ``BadResponse``, or ``_NoResult`` if there are only the latter: a filtering resolver answers 0.0.0.0 and ::
+    for a name on its lists, which says nothing about the name's addresses.
+    """
     if any(len(record.rdata) != _ADDRESS_BYTES[record.type] for record in records):
         raise BadResponse("an address of the response has the wrong length")
     rdatas = sorted({record.rdata for record in records if not record.rdata.startswith(_IPV4_MAPPED)})
-    return tuple(str(ip_address(rdata)) for rdata in rdatas)
+    addresses = list(map(ip_address, rdatas))
+    usable = tuple(str(address) for address in addresses if _is_usable(address))
+    if addresses and not usable:
+        raise _NoResult(f"the answer {addresses[0]} is not the address of a server")
+    return usable
+
+
+def _is_usable(address: IPv4Address | IPv6Address) -> bool:
+    return not (
+        address.is_unspecified or address.is_multicast or address.is_link_local or address == _BROADCAST
+    )

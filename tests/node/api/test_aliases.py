@@ -166,3 +166,22 @@ def test_its_addresses_do_not_count_as_rrsets(api: Api) -> None:
     count = len(api.get(RRSETS).json()["items"])
     assert count == api.get("/v1/zones/example.org").json()["rrsets"]
     assert [count] == [zone["rrsets"] for zone in api.get("/v1/status").json()["zones"]]
+
+
+def test_views_have_the_served_ttl_beside_the_stored_one(cluster: FakeCluster) -> None:
+    resolver = StubResolver()
+    resolver.put("cdn.example.net", "198.51.100.2", ttl_s=10)
+    api = Api(cluster, prober__lookups=HostLookups("", State, resolver, EgressPolicy(), time.monotonic, list))
+    for type_, text in (("ALIAS", "cdn.example.net."), ("HTTPS", "1 . ipv4hint=auto")):
+        path = f"{RRSETS}/shop.example.org/{type_}"
+        api.put(path, json={"rdatas": [text], "ttl": 600})
+        row = api.get(path).json()
+        assert (600, 10) == (row["ttl"], row["ttl_now"])
+        assert f"600 IN {type_} " in api.get("/v1/zones/example.org/file").text
+        (rrset_row,) = (row for row in api.get(POWERDNS).json()["rrsets"] if row["type"] == type_)
+        assert 600 == rrset_row["ttl"]
+        assert api.call("PATCH", POWERDNS, json={"rrsets": [rrset_row | {"changetype": "REPLACE"}]}).is_success
+        row = api.get(path).json()
+        assert (600, 10) == (row["ttl"], row["ttl_now"])
+    assert "up to 10 s: the TTL of cdn.example.net" in api.get("/v1/explain?name=shop.example.org").text
+    assert "max. 10m" in api.get("/zones/example.org").text

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.zone.name import from_text
-from tests.node.api.conftest import Api
+from tests.node.api.conftest import Api, FakeCluster
 from tests.node.config.helpers import MINIMAL, accepted, errors_of, warnings_of
 
 PATH = "/v1/services/api.example.org"
@@ -154,14 +154,32 @@ def test_refused_changes(api: Api, method: str, path: str, body: dict[str, Any],
     assert (422, True) == (response.status_code, message in response.text)
 
 
-def test_status_names_settings_without_effect(api: Api) -> None:
+def test_nearest_without_a_class_is_reported_everywhere(api: Api) -> None:
+    def places(text: str) -> list[bool]:
+        written = api.put(PATH, json=BASE | second(site="fra") | {"prefer": "nearest"})
+        paths = ("/v1/status", "/v1/explain?name=api.example.org", "/services/api.example.org")
+        return [text in str(written.headers), *(text in api.get(path).text for path in paths)]
+
+    assert all(places("prefer nearest has no effect: no client class has a site"))
+    assert "no client class has a site" in api.get("/new-service").text
+    api.put("/v1/classes/eu", json={"networks": ["198.51.100.0/24"], "sites": ["ams"]})
+    assert all(places("no client class has the site of an endpoint"))
+    assert "has no effect" not in api.get("/new-service").text
+    api.put("/v1/classes/eu", json={"networks": ["198.51.100.0/24"], "sites": ["ams", "fra"]})
+    assert not any(places("has no effect"))
+
+
+def test_status_names_settings_without_effect(api: Api, cluster: FakeCluster) -> None:
     def warnings() -> list[str]:
         problems = api.get("/v1/status").json()["problems"]
         return [problem["text"] for problem in problems if problem["code"] == "setting_without_effect"]
 
     api.put(PATH, json=BASE | {"prefer": "site"})
     assert ["no endpoint has a site" in text for text in warnings()] == [True]
-    api.put(f"{PATH}/endpoints/{A}", json={"site": "fra"})
+    api.put(f"{PATH}/endpoints/{A}", json={"site": "moon"})
+    assert ["no node has" in text for text in warnings()] == [True]
+    member = replace(cluster.state.members[0], site="moon")
+    cluster.state = replace(cluster.state, members=(member, *cluster.state.members[1:]))
     assert [] == warnings()
     api.put(PATH, json=BASE | STANDBY | {"endpoints": [A, B, {"address": C, "priority": 2}]})
     api.call("DELETE", f"{PATH}/endpoints/{C}")

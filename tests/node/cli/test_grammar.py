@@ -1,7 +1,7 @@
 """The rules that all commands follow."""
 
 import inspect
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 import click
@@ -9,6 +9,7 @@ import pytest
 
 from node.cli.main import COMMANDS, SECTIONS, VERBS, cli
 from node.cli.options import CommonOption
+from node.cli.spec_options import SpecCommand
 
 KINDS = "zone record service endpoint class catalog push notify user token tsig node".split()  # noqa: SIM905
 ONLY_AT_CREATION = {
@@ -115,6 +116,20 @@ def test_option_has_one_meaning() -> None:
             if name.startswith("--") and name not in SAME_MEANING:
                 forms[name]["N" if isinstance(option.type, click.types.IntParamType) else form] = path
     assert {} == {name: paths for name, paths in forms.items() if len(paths) > 1}
+
+
+def test_no_option_hides_another() -> None:
+    """Options are generated from keys. If the key "timeout" made ``--timeout``, it would take that of all commands."""
+    common = {
+        name for param in TREE["service list"].params if isinstance(param, CommonOption) for name in param.opts
+    }
+    assert "--timeout" in common
+    for path, command in TREE.items():
+        params = command.get_params(click.Context(command))
+        names = Counter(name for param in params for name in (*param.opts, *param.secondary_opts))
+        assert [] == [name for name, count in names.items() if count > 1], path
+        if isinstance(command, SpecCommand):
+            assert set() == common & options_of(command).keys(), path
 
 
 def test_durations_are_written_alike() -> None:

@@ -123,7 +123,7 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
         ("service", "create", "www.example.net", "--check", "icmp://{}", "--replace"),
         "PUT",
         "/v1/services/www.example.net?replace_records=true",
-        {"healthcheck": "icmp://{}", "endpoints": [], "ttl": 300},
+        {"healthcheck": "icmp://{}", "endpoints": []},
     ),
     (
         ("service", "create", "old.example.com", "--check", "icmp://{}", "--replace"),

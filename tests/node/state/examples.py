@@ -275,7 +275,7 @@ HISTORY: tuple[Command, ...] = (
     *_CLASSES,
     SetServiceDefaults(ServiceDefaults(fall=5)),
     put_alias(ZONE, ZONE, "lb.cloud.example", first_addresses=(("lb.cloud.example", ("192.0.2.8",)),)),
-    ReportAddresses("ns2", (AddressReport(ZONE, "lb.cloud.example", ("192.0.2.9",)),)),
+    ReportAddresses("ns2", (AddressReport(ZONE, "lb.cloud.example", ("192.0.2.9",), ttl=30),)),
     put_alias(from_text("shop", ZONE), ZONE, "lb.example.org"),
     ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8")),)),
     *(put(kind, EXAMPLES[name].spec) for name, kind in KINDS.items()),

@@ -132,7 +132,12 @@ def record_selection() -> Recorder:
         for up_share, node in itertools.product((0.9, 0.1, 0.6), _NODES):
             log.now_ms += 5_000
             reports = (
-                AddressReport(name, host, tuple(sorted(chance.sample(_ADDRESSES, chance.choice((1, 2, 3))))))
+                AddressReport(
+                    name,
+                    host,
+                    tuple(sorted(chance.sample(_ADDRESSES, chance.choice((1, 2, 3))))),
+                    ttl=chance.choice((None, 0, 10, 60, 86_400)),
+                )
                 for name, host in itertools.product(names, (*_HOSTS, "z.cloud.example"))
             )
             votes = (HealthVote(key.fqdn, key.address, chance.random() < up_share) for key in endpoints)

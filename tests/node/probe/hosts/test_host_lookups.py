@@ -470,3 +470,15 @@ def test_host_name_is_the_default_host_of_a_check():
     parts = (Check("https", 443), Check("tls", 443, host="www.example.test"), Check("tcp", 22))
     check = with_host(Check("composite", 0, parts=tuple(map(Part, parts))), LB)
     assert [LB, "www.example.test", ""] == [part.check.host for part in check.parts]
+
+
+def test_only_a_real_change_of_the_ttl_is_reported():
+    world, resolver = World(replace(alias(), ttl=600), nodes=ONE), resolving("192.0.2.1", ttl_s=60)
+    run_for(5, world, resolver)
+    for counted_down_s in (17, 3, 59):
+        resolver.put(LB, "192.0.2.1", ttl_s=counted_down_s)
+        run_for(3, world, resolver)  # a restart
+    assert (1, 60) == (len(report_commands(world)), world.state.services[WWW].ttl)
+    resolver.put(LB, "192.0.2.1", ttl_s=20)
+    run_for(70, world, resolver)
+    assert (2, 20) == (len(report_commands(world)), world.state.services[WWW].ttl)

@@ -161,3 +161,13 @@ def test_resolvers_of_the_system(tmp_path):
     assert [] == read_system_resolvers(str(path))
     path.write_text("# comment\nsearch corp.test\nnameserver 192.0.2.53\nnameserver 2001:db8::53\n")
     assert [("192.0.2.53", 53), ("2001:db8::53", 53)] == read_system_resolvers(str(path))
+
+
+@pytest.mark.parametrize(
+    "address", ["0.0.0.0", "224.0.0.1", "169.254.0.1", "255.255.255.255", "::", "ff02::1", "fe80::1"]
+)
+def test_address_that_no_server_has_is_a_failed_lookup(address):
+    type_, word, usable = (AAAA, "AAAA", "2001:db8::1") if ":" in address else (A, "A", "192.0.2.1")
+    line = f"lb.example.net. 60 {word} "
+    assert f"{address} is not the address of a server" in answered(line + address, type_=type_).error
+    assert AddressAnswer((usable,), 60) == answered(line + address, line + usable, type_=type_)

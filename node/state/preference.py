@@ -1,0 +1,42 @@
+"""Say when the key ``prefer`` of a service has no effect.
+
+That is never refused: endpoints, classes and nodes get their sites one at a time.
+"""
+
+from functools import lru_cache
+
+from immutables import Map
+
+from node.health.service import Service
+from node.state.model.class_types import ClassState
+from node.state.state import State
+
+
+def describe_idle_preference(state: State, service: Service) -> str | None:
+    """Return why no answer of the service can prefer a site, and what to do; None if one can, or need not."""
+    if service.prefer == "none":
+        return None
+    sites = {endpoint.site for endpoint in service.endpoints if endpoint.site}
+    if service.endpoints and not sites:
+        return f"prefer {service.prefer} has no effect: no endpoint has a site; set one with qdns endpoint set --site"
+    return describe_missing_sites(state, service.prefer, frozenset(sites))
+
+
+def describe_missing_sites(state: State, prefer: str, sites: frozenset[str] = frozenset()) -> str | None:
+    """Return that no class, or no node, has one of the endpoints' ``sites``; without them, any site. Else None."""
+    if prefer == "nearest":
+        known = _class_sites(state.whole.classes)
+        owner, remedy = "client class", "qdns class create NAME --network NETWORK --sites SITE,SITE"
+    else:
+        members = (*state.members, *(learner.member for learner in state.learners))
+        known = frozenset(member.site for member in members if member.site)
+        owner, remedy = "node", "qdns node set NODE --site SITE"
+    if known & sites if sites else known:
+        return None
+    wanted = "the site of an endpoint" if known else "a site"
+    return f"prefer {prefer} has no effect: no {owner} has {wanted}; use {remedy}"
+
+
+@lru_cache(maxsize=2)  # the status asks for thousands of services
+def _class_sites(classes: "Map[str, ClassState]") -> frozenset[str]:
+    return frozenset(site for row in classes.values() for site in row.spec.sites)

@@ -1,0 +1,75 @@
+"""The TTL of a foreign name, from resolvers that count it down."""
+
+import random
+from collections.abc import Callable
+from itertools import groupby
+
+import pytest
+
+from node.probe.hosts.host_lookups import INTERVAL_S_MAX, INTERVAL_S_MIN
+from node.probe.hosts.ttl_estimate import TtlEstimate
+
+Resolver = Callable[[float], int]
+"""Returns the TTL that it answers at a time."""
+
+
+def reported(resolver: Resolver, lookups: int, former: int | None = None) -> list[int]:
+    """Return the TTLs that a node reports one after the other; it looks the name up as ``HostLookups`` does."""
+    estimate, now_s, ttls = TtlEstimate(), 0.0, []
+    for _ in range(lookups):
+        ttl_s = resolver(now_s)
+        estimate.update(ttl_s, now_s)
+        former = estimate.ttl(former)
+        ttls.append(former)
+        now_s += min(max(ttl_s + 1, INTERVAL_S_MIN), INTERVAL_S_MAX)
+    return [ttl for ttl, _ in groupby(ttls)]
+
+
+def busy_cache(ttl_s: int, age_s: float = 0, period_s: int | None = None) -> Resolver:
+    """Other clients make it fetch the record again as soon as it has expired."""
+    return lambda now_s: max(0, int(ttl_s - (now_s + age_s) % (period_s or ttl_s)))
+
+
+@pytest.mark.parametrize(
+    ("ttl_s", "expected"), [(0, 5), (8, 5), (10, 10), (50, 45), (59, 60), (500, 300), (86_400, 3600)]
+)
+def test_rounding_and_limits(ttl_s: int, expected: int) -> None:
+    assert [expected] == reported(lambda _: ttl_s, 100)
+
+
+@pytest.mark.parametrize("ttl_s", [15, 30, 60, 300, 3600, 86_400])
+@pytest.mark.parametrize("extra_s", [0, 1])
+def test_countdown_changes_nothing_also_after_a_restart(ttl_s: int, extra_s: int) -> None:
+    known = min(ttl_s, 3600)
+    for share in (0, 0.2, 0.5):
+        assert [known] == reported(busy_cache(ttl_s, share * ttl_s, ttl_s + extra_s), 1_000, known)
+
+
+def test_ttl_as_short_as_the_interval() -> None:
+    assert [10] == reported(busy_cache(10, 5, period_s=11), 1_000, 10)
+    # Each lookup meets the cache at the same age, which looks like a lower TTL. That is safe, and stable, too.
+    assert [10, 5] == reported(busy_cache(10, 5), 1_000, 10)
+
+
+def test_first_answer_is_counted_down() -> None:
+    assert [15, 60] == reported(busy_cache(60, 43), 100)
+
+
+@pytest.mark.parametrize("ttl_s", [20, 60, 300])
+def test_resolver_with_many_caches(ttl_s: int) -> None:
+    chance = random.Random(1)
+    ttls = reported(lambda _: chance.randint(0, ttl_s), 5_000)
+    assert (sorted(ttls), ttl_s) == (ttls, ttls[-1])
+
+
+def test_changes_of_the_ttl() -> None:
+    assert [300, 30] == reported(lambda now_s: 300 if now_s < 500 else 30, 5)
+    assert [300] == reported(lambda now_s: 300 if now_s < 500 else 30, 4)
+    assert [30, 300] == reported(lambda now_s: 30 if now_s < 10 else 300, 2)
+    chance = random.Random(1)
+    assert [300, 30] == reported(lambda now_s: chance.randint(0, 300 if now_s < 5_000 else 30), 200, 300)
+
+
+def test_resolver_that_alternates() -> None:
+    answers = iter([300, 5] * 100)
+    assert [300] == reported(lambda _: next(answers), 200)

@@ -7,7 +7,7 @@ from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
 from node.health.service import Endpoint, HostName, IpAddress, Service
-from node.state.apply.health_evaluation import current_selection
+from node.state.endpoints import current_selection
 from node.state.machine import apply_entry
 from node.state.model.command import (
     BatchCommand,

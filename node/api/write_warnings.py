@@ -5,6 +5,7 @@ from itertools import takewhile
 
 from msgspec.structs import replace
 
+from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.state.apply.health_evaluation import format_some
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
@@ -18,7 +19,7 @@ from node.state.model.command import (
     PutService,
     StageImport,
 )
-from node.state.model.command_types import AddRdatas, PutRRset
+from node.state.model.command_types import AddRdatas, ClearOverrides, EndpointKey, PutRRset, SetOverrides
 from node.state.service_explanation import describe_families
 from node.state.state import EndpointState, State, iter_events_after
 from node.zone.address_hints import SVCB_TYPES
@@ -27,10 +28,8 @@ from node.zone.rrset import KEY_TYPES, RRset, type_to_text
 
 
 def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
-    """Yield the warnings about the RRsets and services of an applied command."""
-    steps = command.steps if isinstance(command, BatchCommand) else (command,)
-    yield from _iter_family_warnings(state, steps)
-    for step in steps:
+    """Yield the warnings about the RRsets of an applied command."""
+    for step in command.steps if isinstance(command, BatchCommand) else (command,):
         if not isinstance(step, ChangeZone | StageImport):
             continue
         for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
@@ -43,6 +42,11 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
     services = set(map(to_text, command.own_services()))
     if not services:
         return
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    yield from _iter_family_warnings(state, steps)
+    for step in steps:
+        if isinstance(step, SetOverrides | ClearOverrides):
+            yield from _iter_override_warnings(state, step)
     unchecked, drained = [], []
     for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
         service = event.data.get("service", "")
@@ -57,6 +61,20 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         yield f"{format_some(list(dict.fromkeys(unchecked)))}: endpoints are published unchecked until their first verdict"
     if drained:
         yield f"{format_some(drained)}: drained, because the site is drained"
+
+
+def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides) -> Iterator[str]:
+    """Warn of addresses for which the command has no effect, because the override of their host name applies."""
+    if isinstance(command, SetOverrides) and command.kind != "up":
+        return
+    named = set(command.endpoints)
+    for stored in filter(None, map(state.services.get, dict.fromkeys(key.fqdn for key in command.endpoints))):
+        fqdn, overrides = stored.service.fqdn, dict(stored.overrides)
+        for address, health in stored.endpoints:
+            override = overrides.get(health.host)
+            is_wanted = isinstance(command, SetOverrides) and override is not None and override.kind == "up"
+            if override is not None and not is_wanted and EndpointKey(fqdn, address) in named:
+                yield f"{plain(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, as its host name {health.host} is"
 
 
 def _iter_family_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:

@@ -11,6 +11,7 @@ from node.cli.output import Column, Json, Printer, age_column, field_column
 from node.cli.times import age_s, clock
 from node.health.endpoint_texts import (
     PREFERENCE_TEXTS,
+    PRESENCE_TEXTS,
     SELECTION_TEXTS,
     VERDICT_KEPT,
     describe_author,
@@ -113,7 +114,7 @@ def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[Even
     out.table(service.endpoints, _endpoint_columns(nodes, is_kept))
     if any(is_kept(endpoint) and not endpoint.override for endpoint in service.endpoints):
         out.line(f"kept = {VERDICT_KEPT}")
-    for line in (*override_lines(service), *withdrawn_votes(service)):
+    for line in (*override_lines(service), *_presence_lines(service), *withdrawn_votes(service)):
         out.line(line)
     if service.hosts:
         out.line()
@@ -193,7 +194,7 @@ def _endpoint_columns(
     """Return the columns of endpoints, with one for each node's vote."""
     wide_columns: Sequence[Column[EndpointRow]] = _wide_columns(lambda row: row)
     return (
-        Column("ENDPOINT", lambda row: f"{row.address} {row.name}".strip()),
+        Column("ENDPOINT", lambda row: f"  {row.address}" if row.host else f"{row.address} {row.name}".strip()),
         Column("IN DNS", lambda row: "yes" if row.published else "no"),
         Column("VERDICT", lambda row: verdict(row, is_kept)),
         *(_vote_column(node) for node in nodes),
@@ -231,10 +232,15 @@ def override_lines(service: ServiceRow) -> list[str]:
         lines.append(f"maintenance: {what}{_until(maintenance)}{_author_and_reason(maintenance)}")
     for endpoint in service.endpoints:
         override = endpoint.override
-        if override:
+        if override and not endpoint.inherits_override:
             words = f"{_override_or_verdict(endpoint)}{_until(override)}{_author_and_reason(override)}"
             lines.append(f"{endpoint.address}: {words}; verdict by votes: {endpoint.verdict}")
     return lines
+
+
+def _presence_lines(service: ServiceRow) -> list[str]:
+    former = (row for row in service.endpoints if row.presence != "current")
+    return [f"{row.address}: {PRESENCE_TEXTS.get(row.presence, row.presence)}" for row in former]
 
 
 def withdrawn_votes(service: ServiceRow) -> list[str]:
@@ -268,13 +274,17 @@ def _is_kept(
     }
     votes = {vote.node: vote.up for vote in endpoint.votes}
     is_push = service.check_text.startswith("push")
-    return bool(sites) and is_verdict_kept(rule, votes, sites, endpoint.verdict, is_push=is_push)
+    return (
+        bool(sites)
+        and endpoint.voted_on
+        and is_verdict_kept(rule, votes, sites, endpoint.verdict, is_push=is_push)
+    )
 
 
 def _vote_column(node: NodeStatus) -> Column[EndpointRow]:
     name = node.name
     title = f"{name} {node.site}" if node.site else name
-    return Column(title, lambda row: _vote(row, name))
+    return Column(title, lambda row: _vote(row, name) if row.voted_on else "")
 
 
 def _vote(endpoint: EndpointRow, node: str) -> str:
@@ -303,8 +313,9 @@ class ListedEndpoint:
         return {"service": self.service, **as_sent(self.endpoint)}
 
 
-def listed_columns() -> tuple[Column[ListedEndpoint], ...]:
+def listed_columns(rows: Sequence[ListedEndpoint]) -> tuple[Column[ListedEndpoint], ...]:
     """Return the columns of endpoints across services."""
+    has_hosts = any(row.endpoint.host for row in rows)
     wide_columns: Sequence[Column[ListedEndpoint]] = _wide_columns(lambda row: row.endpoint)
     return (
         Column("SERVICE", lambda row: row.service),
@@ -315,6 +326,7 @@ def listed_columns() -> tuple[Column[ListedEndpoint], ...]:
         age_column("SINCE", lambda row: row.endpoint.since_at),
         field_column("NAME", lambda row: row.endpoint.name, wide=True),
         *wide_columns,
+        Column("HOST NAME", lambda row: row.endpoint.host or "-", wide=not has_hosts),
     )
 
 

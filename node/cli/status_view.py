@@ -137,10 +137,10 @@ def verdict_summary(service: ServiceSummary) -> str:
     counts = Counter(
         shown_state(
             endpoint.verdict,
-            "unresolved" if endpoint.address in unresolved else endpoint.reason,
+            "unresolved" if (endpoint.host or endpoint.address) in unresolved else endpoint.reason,
             endpoint.override.kind if endpoint.override else None,
         )
-        for endpoint in service.endpoints
+        for endpoint in service.counted_endpoints
     )
     # States of a newer node come last.
     states = [state for state in dict.fromkeys((*STATES, *counts)) if counts[state]]
@@ -149,7 +149,7 @@ def verdict_summary(service: ServiceSummary) -> str:
 
 def in_dns(service: ServiceSummary) -> str:
     """Return the number of published endpoints."""
-    text = f"{len(service.published)} of {len(service.endpoints)}"
+    text = f"{len(service.answer)} of {len(service.counted_endpoints)}"
     maintenance = service.maintenance
     if maintenance and maintenance.active:
         return f"{text} (maintenance)"
@@ -273,7 +273,7 @@ def nagios(status: ClusterStatus) -> tuple[str, int]:
     ready = count_running(nodes)
     endpoints = []
     for service in status.services:
-        endpoints += service.endpoints
+        endpoints += service.counted_endpoints
     down = sum(endpoint.verdict == "down" for endpoint in endpoints)
     behind = sum(push.state in ("partial", "behind", "failing", "held") for push in read_pushes(status))
     lag = max((node.lag_entries or 0 for node in nodes), default=0)

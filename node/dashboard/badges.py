@@ -1,6 +1,7 @@
 """The badges of zones and services: pairs of a text and a tone of ``components.html.j2``."""
 
 from node.api.http.names import read_name
+from node.state.endpoints import counted_states
 from node.state.state import ServiceState, State, is_catalog, parent_zone, record_values
 from node.zone.rrset import NS, comparable_rdatas
 from node.zone.zone import Zone
@@ -71,7 +72,7 @@ def service_badges(state: State, fqdn: str) -> list[Badge]:
 
 def health_badge(stored: ServiceState) -> Badge:
     """Return how many endpoints of a service are up, such as "2 of 3 up"."""
-    verdicts = [endpoint.verdict for _, endpoint in stored.endpoints]
+    verdicts = [endpoint.verdict for endpoint in counted_states(stored).values()]
     if not verdicts:
         return "No endpoints", ""
     text = f"{verdicts.count('up')} of {len(verdicts)} up"

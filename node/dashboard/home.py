@@ -140,7 +140,11 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
 
 def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[str, str, str]:
     """Return what is down, what that means for the answers, and the most frequent cause."""
-    down = [endpoint for endpoint in service.endpoints if endpoint.verdict == "down" and not endpoint.override]
+    down = [
+        endpoint
+        for endpoint in service.counted_endpoints
+        if endpoint.verdict == "down" and not endpoint.override
+    ]
     votes = [vote for endpoint in down for vote in endpoint.votes if not vote.up]
     if not votes:  # such as a host name without an address
         return "", as_sentence(problem.text), ""
@@ -149,10 +153,10 @@ def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[
     cause = f"{evidence} from {', '.join(nodes)}"
     if problem.code != "endpoint_down":
         return "", as_sentence(problem.text), cause
-    title = f"{down[0].address} is down." if len(down) == 1 else f"{len(down)} endpoints are down."
+    title = f"{down[0].label} is down." if len(down) == 1 else f"{len(down)} endpoints are down."
     return (
         title,
-        f"{service.fqdn} now points to {pluralize(len(service.published), 'other endpoint')}.",
+        f"{service.fqdn} now points to {pluralize(len(service.answer), 'other endpoint')}.",
         cause,
     )
 

@@ -26,6 +26,7 @@ from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.sentences import activity_lines
 from node.dashboard.service_texts import describe_policy, describe_probes, format_uptime, summarize_endpoint
 from node.health import combinations
+from node.health.endpoint_texts import endpoint_label
 from node.health.service import Endpoint, IpAddress, Service
 from node.health.verdict import quorum
 from node.probe.history import LATENCY_SPANS, Bar
@@ -33,8 +34,9 @@ from node.responses.builders.push import iter_target_statuses
 from node.responses.builders.services import service_row
 from node.responses.field_types import Row
 from node.responses.probes import ServiceTestRow
-from node.responses.services import ServiceSummary
+from node.responses.services import EndpointRow, ServiceSummary
 from node.state.changes.older_events import iter_kept_events
+from node.state.endpoints import effective_overrides, iter_endpoints
 from node.state.state import Event, ServiceState, published_addresses
 from node.util.fields import Field, options, to_data
 from node.util.text import format_duration, split_list
@@ -75,7 +77,7 @@ def _list_page(context: ApiContext, request: Request) -> Response:
     matching = []
     for fqdn, stored in services.items():
         name, state = plain(fqdn), _state_of(stored)
-        if state in wanted_states and _matches(name, stored.service, words):
+        if state in wanted_states and _matches(name, stored, words):
             matching.append((_STATES.index(state), natural_key(fqdn, from_left=True), name, fqdn))
     matching.sort()
     number = max(1, min(read_count(request, "page", 1), -(-len(matching) // PAGE_SIZE)))
@@ -98,7 +100,7 @@ def _list_page(context: ApiContext, request: Request) -> Response:
 def _state_of(stored: ServiceState) -> str:
     if stored.is_down:
         return "down"
-    overridden = dict(stored.overrides)
+    overridden = effective_overrides(stored)
     is_failing = any(
         health.verdict == "down" and address not in overridden for address, health in stored.endpoints
     )
@@ -107,11 +109,11 @@ def _state_of(stored: ServiceState) -> str:
     return "overridden" if overridden or stored.maintenance else "up"
 
 
-def _matches(name: str, service: Service, words: Sequence[str]) -> bool:
+def _matches(name: str, stored: ServiceState, words: Sequence[str]) -> bool:
     if not words:
         return True
     texts = [name]
-    for endpoint in service.endpoints:
+    for endpoint, _ in iter_endpoints(stored):
         texts += (endpoint.key, endpoint.name, endpoint.site, *endpoint.tags)
     text = " ".join(texts).lower()
     return all(word in text for word in words)
@@ -124,10 +126,12 @@ def _answer(stored: ServiceState) -> str:
 def _first_cause(stored: ServiceState) -> str:
     if _state_of(stored) not in ("down", "degraded"):
         return ""
-    for endpoint in service_row(stored).endpoints:
-        summary = summarize_endpoint(endpoint, is_checked=stored.service.check.kind != "none")
+    row = service_row(stored)
+    for endpoint in row.counted_endpoints:
+        summary = summarize_endpoint(row, endpoint)
         if summary.tone == "bad":
-            return f"{endpoint.name or endpoint.address}: {summary.cause or 'down'}"
+            label = endpoint.label if endpoint.host else endpoint.name or endpoint.address
+            return f"{label}: {summary.cause or 'down'}"
     return next((f"{name} does not resolve" for name, host in stored.hosts.items() if host.unresolved_ms), "")
 
 
@@ -188,14 +192,13 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
 
     def show() -> Response:
         row = service_row(stored)
-        endpoints = _endpoints(context, stored, row, histories)
-        endpoints.sort(key=lambda endpoint: _TONES.index(endpoint["summary"].tone))
+        endpoints = _sort_by_state(_endpoints(context, stored, row, row.endpoints, histories))
         return render_service_page(
             "service.html.j2", context, request, stored, tab="overview", service=row, endpoints=endpoints,
             answer=_answer(stored), policy=describe_policy(service), is_signed=service.zone in state.signing,
             check=describe_probes(service, with_secrets=request.identity.may_change(service)),
             uptime=_uptime(context.prober.history.availability(service.fqdn, span="90d")[-30:]),
-            span=span, step_s=LATENCY_SPANS[span].step_s, series=_latency_series(service, histories),
+            span=span, step_s=LATENCY_SPANS[span].step_s, series=_latency_series(row, histories),
             measured_by=sorted(histories), endpoint_fields=endpoint_fields(service), test=test, pushes=pushes,
         )  # fmt: skip
 
@@ -223,12 +226,28 @@ def _read_history(answer: PeerAnswer, span: str) -> ProbeHistoryRow | None:
     return row if all(len(cells) == LATENCY_SPANS[span].slots for cells in row.endpoints.values()) else None
 
 
+def _sort_by_state(endpoints: list[Row]) -> list[Row]:
+    """Return the failed endpoints first. A host name stays in front of its addresses."""
+    by_host: dict[str, list[Row]] = {}
+    for endpoint in sorted(endpoints, key=lambda endpoint: _TONES.index(endpoint["summary"].tone)):
+        by_host.setdefault(endpoint["row"].host or endpoint["row"].address, []).append(endpoint)
+    return [
+        endpoint
+        for group in by_host.values()
+        for endpoint in sorted(group, key=lambda member: bool(member["row"].host))
+    ]
+
+
 def _endpoints(
-    context: ApiContext, stored: ServiceState, row: ServiceSummary, histories: Mapping[str, ProbeHistoryRow]
+    context: ApiContext,
+    stored: ServiceState,
+    row: ServiceSummary,
+    shown: Sequence[EndpointRow],
+    histories: Mapping[str, ProbeHistoryRow],
 ) -> list[Row]:
     voters = sorted(member.name for member in context.state().members)
     endpoints = []
-    for endpoint in row.endpoints:
+    for endpoint in shown:
         votes = {vote.node: vote for vote in endpoint.votes}
         excuses = {vote.node: vote.evidence for vote in endpoint.withdrawn_votes}
         views: list[Row] = [
@@ -239,15 +258,17 @@ def _endpoints(
                 "since_at": votes[node].at if node in votes else None,
                 "latency_ms": histories[node].latest_ms.get(endpoint.address) if node in histories else None,
             }
-            for node in ((endpoint.probe_from or voters) if row.checked else ())
+            for node in ((endpoint.probe_from or voters) if endpoint.voted_on else ())
         ]
         latencies = [view["latency_ms"] for view in views if view["latency_ms"] is not None]
         agreeing = sum(vote.up == (endpoint.verdict == "up") for vote in endpoint.votes)
-        follows_votes = row.checked and endpoint.reason != "unresolved" and endpoint.verdict != "undecided"
+        follows_votes = (
+            endpoint.voted_on and endpoint.reason != "unresolved" and endpoint.verdict != "undecided"
+        )
         endpoints.append(
             {
                 "row": endpoint,
-                "summary": summarize_endpoint(endpoint, is_checked=row.checked),
+                "summary": summarize_endpoint(row, endpoint),
                 "views": views,
                 "is_unconfirmed": follows_votes and agreeing < quorum(len(views)),
                 "latency_ms": median_low(latencies) if latencies else None,
@@ -268,11 +289,15 @@ def _mean_latencies(address: str, histories: Sequence[ProbeHistoryRow]) -> list[
     return means
 
 
-def _latency_series(service: Service, histories: Mapping[str, ProbeHistoryRow]) -> dict[str, list[int | None]]:
+def _latency_series(
+    service: ServiceSummary, histories: Mapping[str, ProbeHistoryRow]
+) -> dict[str, list[int | None]]:
     series: dict[str, list[int | None]] = {}
-    for endpoint in service.endpoints[:LINES_MAX]:
-        label = endpoint.name if endpoint.name and endpoint.name not in series else endpoint.key
-        series[label] = _mean_latencies(endpoint.key, list(histories.values()))
+    for endpoint in [row for row in service.endpoints if row.voted_on][:LINES_MAX]:
+        has_own_name = endpoint.name and not endpoint.host and endpoint.name not in series
+        series[endpoint.name if has_own_name else endpoint.address] = _mean_latencies(
+            endpoint.address, list(histories.values())
+        )
     return series
 
 
@@ -288,14 +313,16 @@ async def get_endpoint(context: ApiContext, request: Request) -> Reply:
     """Show what each node sees of an endpoint, with its overrides and settings."""
     stored, histories = await _find_with_histories(context, request, "1h")
     address, row = read_address(request), service_row(stored)
-    row.endpoints = [endpoint for endpoint in row.endpoints if endpoint.address == address]
-    if not row.endpoints:
+    shown = [endpoint for endpoint in row.endpoints if address in (endpoint.address, endpoint.host)]
+    if not shown:
         raise Problem("not_found", f"{row.fqdn} has no endpoint {address}")
-    (endpoint,) = _endpoints(context, stored, row, histories)
+    endpoint, *addresses = _endpoints(context, stored, row, shown, histories)
     series = {node: _mean_latencies(address, [histories[node]]) for node in sorted(histories)}
-    definition = next(to_data(defined) for defined in stored.service.endpoints if defined.key == address)
+    definition = next(
+        (to_data(defined) for defined in stored.service.endpoints if defined.key == address), None
+    )
     return render_service_page(
-        "endpoint.html.j2", context, request, stored, tab="overview", endpoint=endpoint, definition=definition,
+        "endpoint.html.j2", context, request, stored, tab="overview", endpoint=endpoint, addresses=addresses, definition=definition,
         endpoint_fields=endpoint_fields(stored.service), series={node: values for node, values in series.items() if values},
     )  # fmt: skip
 
@@ -313,7 +340,10 @@ def get_history(context: ApiContext, request: Request) -> Compute:
 
     def show() -> Response:
         labels = {"": "Whole service"} | {
-            endpoint.key: f"{endpoint.key} {endpoint.name}" for endpoint in stored.service.endpoints[:PAGE_SIZE]
+            endpoint.key: endpoint_label(endpoint.key, health.host)
+            if health.host
+            else f"{endpoint.key} {endpoint.name}"
+            for endpoint, health in islice(iter_endpoints(stored), PAGE_SIZE)
         }
         uptimes = [
             (label, _uptime(context.prober.history.availability(fqdn, address, "90d")))

@@ -6,11 +6,17 @@ from math import floor
 from typing import NamedTuple
 
 from node.health.check import describe_check, write_check
-from node.health.endpoint_texts import STATES, describe_author, shown_state, words_of
+from node.health.endpoint_texts import STATES, describe_addresses, describe_author, shown_state, words_of
 from node.health.service import Service
 from node.probe.history import Bar, uptime_percent
-from node.responses.services import EndpointRow
+from node.responses.services import EndpointRow, ServiceSummary
 from node.util.text import pluralize
+
+_PRESENCE_NOTES = {
+    "current": "",
+    "replaced": "stays until a new address is up",
+    "gone": "no longer an address of the name",
+}
 
 
 class EndpointSummary(NamedTuple):
@@ -23,7 +29,7 @@ class EndpointSummary(NamedTuple):
     note: str
 
 
-def summarize_endpoint(endpoint: EndpointRow, *, is_checked: bool) -> EndpointSummary:
+def summarize_endpoint(service: ServiceSummary, endpoint: EndpointRow) -> EndpointSummary:
     """Return a summary such as "Down", "HTTP 503", since when, and "kept in DNS"."""
     state = shown_state(
         endpoint.verdict, endpoint.reason, endpoint.override.kind if endpoint.override else None
@@ -32,20 +38,26 @@ def summarize_endpoint(endpoint: EndpointRow, *, is_checked: bool) -> EndpointSu
     failures = [vote for vote in endpoint.votes if not vote.up]
     cause = Counter(vote.evidence for vote in failures).most_common(1)[0][0] if failures else ""
     if endpoint.override is not None:
-        note = f"down: {cause}" if endpoint.verdict == "down" and cause else ""
+        note = f"down: {cause}" if endpoint.verdict == "down" and cause else _PRESENCE_NOTES[endpoint.presence]
+        if endpoint.inherits_override:
+            return EndpointSummary(badge, tone, "with its host name", None, note)
         by_whom = describe_author(endpoint.override.author, "").lstrip()
         return EndpointSummary(badge, tone, by_whom, endpoint.override.since_at, note)
     if state == "unresolved":
         return EndpointSummary(badge, tone, "the name has no address", None, "")
-    if not is_checked:
+    if not service.checked:
         return EndpointSummary("Not checked" if endpoint.published else badge, "", "", None, "")
+    if not endpoint.voted_on and not endpoint.host:
+        verdicts = [row.verdict for row in service.addresses_of(endpoint)]
+        tone = "warn" if tone == "ok" and "down" in verdicts else tone
+        return EndpointSummary(badge, tone, describe_addresses(verdicts) if verdicts else "", None, "")
     if endpoint.verdict == "down":
         note = "kept in DNS" if endpoint.published else ""
         return EndpointSummary(STATES["down"].badge, STATES["down"].tone, cause, endpoint.since_at, note)
     if failures:
         nodes = ", ".join(vote.node for vote in failures)
         return EndpointSummary(badge, tone, f"{cause} from {nodes} only", None, "")
-    return EndpointSummary(badge, tone, "", endpoint.since_at, "")
+    return EndpointSummary(badge, tone, "", endpoint.since_at, _PRESENCE_NOTES[endpoint.presence])
 
 
 def describe_policy(service: Service) -> str:

@@ -13,6 +13,7 @@ from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
 from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import format_some, names_without_records
 from node.state.apply.leases import describe_lease
+from node.state.endpoints import iter_endpoints
 from node.state.explanation_types import EndpointExplanation, Explanation, Line
 from node.state.service_explanation import delivery_lines, describe_families, explain_publisher, fallback_lines
 from node.state.state import (
@@ -180,12 +181,20 @@ def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
         labels = [
             " ".join(rdata_to_text(choice.rrset.type, rdata) for rdata in rdatas) for rdatas in choice.variants
         ]
+    stored = state.services.get(answering.definition.fqdn)
+    weights = {
+        endpoint.key: f"its part of the weight {endpoint.weight} of {health.host}"
+        if health.host
+        else f"weight {endpoint.weight}"
+        for endpoint, health in (iter_endpoints(stored) if stored else ())
+    }
     if choice.is_sticky:
         yield Line(1, "a response has one endpoint; these are their shares of the client networks")
     else:
         yield Line(1, "a response has one endpoint; these are their shares of the responses")
-    for number, (_, weight) in enumerate(choice.answered):
-        yield Line(2, f"{labels[number]}: {slots.count(number) / SLOTS:.1%} (weight {weight})")
+    for number, (key, _) in enumerate(choice.answered):
+        weight = f" ({weights[key]})" if key in weights else ""
+        yield Line(2, f"{labels[number]}: {slots.count(number) / SLOTS:.1%}{weight}")
     if choice.is_sticky and client:
         slot, prefix_bits = slot_of_client(read_plain(client).packed)
         yield Line(1, f"{client} and the rest of its /{prefix_bits} get {labels[slots[slot]]}")

@@ -3,10 +3,11 @@
 ``qdns`` may get a value that a newer node has added, so the functions accept any text.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from node.health.terms import OverrideKind, Reason
+from node.util.text import pluralize
 
 
 class StateWords(NamedTuple):
@@ -46,6 +47,10 @@ PREFERENCE_TEXTS: Mapping[str, str] = {
     "site": "the endpoints at the answering node's site",
     "nearest": "the endpoints at the first healthy site of the client's class",
 }
+PRESENCE_TEXTS: Mapping[str, str] = {
+    "replaced": "its host name has other addresses now; it stays until one of them is up",
+    "gone": "its host name no longer has it; the override applies if it returns",
+}
 VERDICT_KEPT = "too few votes for a change: the last verdict stays"
 
 _WORDS_BY_TEXT = {str(state): words for state, words in STATES.items()}
@@ -71,6 +76,16 @@ def words_of(state: str) -> StateWords:
 def with_symbol(state: str) -> str:
     """Return a state as terminals show it, such as ``● up``."""
     return f"{words_of(state).symbol} {state}"
+
+
+def endpoint_label(address: str, host: str) -> str:
+    """Return ``192.0.2.1``, or ``192.0.2.1 of lb.example.net`` for an address of a host name."""
+    return f"{address} of {host}" if host else address
+
+
+def describe_addresses(verdicts: Sequence[str]) -> str:
+    """Sum up the verdicts of a host name's addresses: ``2 of 3 addresses up``."""
+    return f"{verdicts.count('up')} of {pluralize(len(verdicts), 'address', 'addresses')} up"
 
 
 def describe_hold(kind: str, end: str) -> str:

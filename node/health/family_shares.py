@@ -6,6 +6,7 @@ the weight gets all IPv6 clients if no other one has IPv6, and most clients that
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from node.health.endpoint_texts import endpoint_label
 from node.health.service import Endpoint, HostName, Service
 
 _RATIO_MIN, _DIFFERENCE_MIN = 2, 0.1
@@ -16,22 +17,31 @@ _TYPES = {"IPv4": "A", "IPv6": "AAAA"}
 def describe_uneven_families(
     service: Service, published: Collection[str], addresses: Mapping[str, Sequence[str]]
 ) -> Iterator[str]:
-    """Yield at most one sentence for each family. ``published`` and ``addresses`` are by ``Endpoint.key``."""
+    """Yield at most one sentence for each family.
+
+    ``published`` has IP addresses. ``addresses`` has those of each endpoint by its key, published or not.
+    """
     if service.answer == "cname":
         return
-    answered = [endpoint for endpoint in service.endpoints if endpoint.key in published]
-    if not any(addresses[endpoint.key] for endpoint in answered):
+    in_dns = {key: [address for address in own if address in published] for key, own in addresses.items()}
+    answered = [endpoint for endpoint in service.endpoints if in_dns[endpoint.key]]
+    if not answered:
         return
-    by_family = {family: _having(family, answered, addresses) for family in _TYPES}
+    by_family = {family: _having(family, answered, in_dns) for family in _TYPES}
     for family, type_ in _TYPES.items():
-        unused = () if by_family[family] else _having(family, service.endpoints, addresses)
-        if unused:
-            yield (
-                f"{type_} queries get no address: no published endpoint has {family}, "
-                f"and {unused[0].key} is not published"
-            )
+        unused = _having(family, service.endpoints, addresses)
+        # With ``separate_families``, a fallback can answer for one family.
+        if unused and not any(_is_of(family, address) for address in published):
+            key = unused[0].key
+            address = next(address for address in addresses[key] if _is_of(family, address))
+            label = endpoint_label(address, "" if key == address else key)
+            yield f"{type_} queries get no address: no published endpoint has {family}, and {label} is not published"
     if service.selection != "all" and all(by_family.values()):
         yield from _describe_shares(answered, by_family)
+
+
+def _is_of(family: str, address: str) -> bool:
+    return (":" in address) == (family == "IPv6")
 
 
 def _having(
@@ -40,7 +50,7 @@ def _having(
     return [
         endpoint
         for endpoint in endpoints
-        if any((":" in address) == (family == "IPv6") for address in addresses[endpoint.key])
+        if any(_is_of(family, address) for address in addresses[endpoint.key])
     ]
 
 

@@ -13,6 +13,9 @@ OverrideKind = Literal["drain", "up", "down"]
 Mode = Literal["active-active", "active-standby"]
 
 
+Presence = Literal["current", "replaced", "gone"]
+
+
 HostStatus = Literal["resolved", "pending", "unresolved"]
 
 

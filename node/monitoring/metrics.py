@@ -266,7 +266,7 @@ def _state_metrics(context: NodeContext) -> Iterator[Metric]:
     yield _gauge("zones", "Zones.", len(state.zones))
     yield _gauge("rrsets", "RRsets of all zones.", sum(zone.rrset_count for zone in state.zones.values()))
     yield _gauge("services", "Services.", len(state.services))
-    yield _gauge("endpoints", "Endpoints of all services.", count)
+    yield _gauge("endpoints", "Endpoints of all services, with host names and their addresses.", count)
     yield _gauge("push_targets", "Push targets.", len(state.targets))
     omitted = {
         "zone": max(0, len(state.zones) - ZONES_MAX),
@@ -317,10 +317,14 @@ def _service_metrics(services: Sequence[ServiceSummary]) -> Iterator[Metric]:
     fail_open = [((row.fqdn,), row.fail_open) for row in services]
     yield _gauge("service_fail_open", text, fail_open, "service")
     verdicts: list[tuple[Sequence[str], float]] = []
-    published, up, times = [], [], []
+    published, up, times, hosts = [], [], [], []
     for service in services:
         for endpoint in service.endpoints:
             key = (service.fqdn, endpoint.address)
+            if endpoint.presence == "gone":
+                continue
+            if endpoint.host:
+                hosts.append(((*key, endpoint.host), 1))
             verdicts += _one_of(key, VERDICTS, endpoint.verdict)
             published.append((key, endpoint.published))
             for vote in endpoint.votes:
@@ -330,6 +334,9 @@ def _service_metrics(services: Sequence[ServiceSummary]) -> Iterator[Metric]:
     text = "1 for the endpoint's current verdict, 0 for the others."
     yield _gauge("endpoint_verdict", text, verdicts, *labels, "verdict")
     yield _gauge("endpoint_published", "Whether an endpoint is published in DNS.", published, *labels)
+    yield _gauge(
+        "endpoint_host", "1 for an address that a service has from a host name.", hosts, *labels, "host"
+    )
     yield _gauge("endpoint_vote_up", "A node's health vote: 1 up, 0 down.", up, *labels, "node")
     text = "Duration of the probe that last changed a node's vote; it may be days old."
     yield _gauge("endpoint_vote_probe_seconds", text, times, *labels, "node")

@@ -59,7 +59,7 @@ def find_service_problems(
         )
     if maintenance is not None and maintenance.active:
         return  # endpoints are expected to fail during maintenance
-    judged = [endpoint for endpoint in row.endpoints if endpoint.override is None]
+    judged = [endpoint for endpoint in row.counted_endpoints if endpoint.override is None]
     down = [endpoint for endpoint in judged if endpoint.verdict == "down"]
     since_at = max((endpoint.since_at for endpoint in down if endpoint.since_at), default=None)
     if stored.is_down:
@@ -70,7 +70,7 @@ def find_service_problems(
         text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
         yield problem_row("fail_open", "warning", text, "qdns service show", fqdn, since_at=since_at)
     else:
-        for endpoint in down:
+        for endpoint in _without_addresses_of_dead_hosts(row, down):
             against = sum(not vote.up for vote in endpoint.votes)
             voters = len(endpoint.probe_from) or len(state.members)
             why = f"{against} of {voters} nodes voted down" if against else "it is down"
@@ -81,7 +81,9 @@ def find_service_problems(
                 why = "all endpoints of that service are down"
             elif host is not None and not host.addresses:
                 why = "it has no address"
-            text = f"{fqdn} {endpoint.address} is withdrawn: {why}"
+            elif row.addresses_of(endpoint) and not endpoint.voted_on:
+                why = "all its addresses are down"
+            text = f"{fqdn} {endpoint.label} is withdrawn: {why}"
             yield problem_row(
                 "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
             )
@@ -95,6 +97,13 @@ def find_service_problems(
         text = f"{fqdn}: no majority yet for {', '.join(undecided)}; until then, no health check withdraws them"
         since_at = format_time(defined_ms)
         yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
+
+
+def _without_addresses_of_dead_hosts(row: ServiceSummary, down: list[EndpointRow]) -> list[EndpointRow]:
+    """Return the endpoints that are down, with a host name that is down in place of its addresses."""
+    dead = {endpoint.address: endpoint for endpoint in row.endpoints if endpoint.verdict == "down"}
+    keys = dict.fromkeys(endpoint.host if endpoint.host in dead else endpoint.address for endpoint in down)
+    return [dead[key] for key in keys]
 
 
 def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[StatusProblem]:
@@ -142,15 +151,17 @@ def _maintenance_note(row: ServiceSummary, maintenance: MaintenanceRow) -> Statu
     if not maintenance.active:
         text = f"{fqdn} will be in maintenance from {maintenance.from_at}{_author_text(maintenance)}"
         return problem_row("maintenance_planned", "note", text, command)
-    down = sum(endpoint.verdict == "down" for endpoint in row.endpoints)
-    meanwhile = f"; {down} of {len(row.endpoints)} endpoints are down" if down else ""
+    down = sum(endpoint.verdict == "down" for endpoint in row.counted_endpoints)
+    meanwhile = f"; {down} of {len(row.counted_endpoints)} endpoints are down" if down else ""
     text = f"{fqdn} is in maintenance{_author_text(maintenance)}; its records are frozen{meanwhile}"
     return problem_row("maintenance", "note", text, command, since_at=maintenance.from_at)
 
 
 def _endpoint_notes(fqdn: str, endpoint: EndpointRow, *, is_manual: bool) -> Iterator[StatusProblem]:
     """Report the override of an endpoint, else its hold."""
-    place, command_place = f"{fqdn} {endpoint.address}", f"{fqdn}/{endpoint.address}"
+    if endpoint.inherits_override:  # its host name has the note
+        return
+    place, command_place = f"{fqdn} {endpoint.label}", f"{fqdn}/{endpoint.address}"
     override, hold, is_down = endpoint.override, endpoint.hold, endpoint.verdict == "down"
     if override is not None:
         code, words, command = _OVERRIDES[override.kind]
@@ -180,10 +191,9 @@ def _author_text(row: OverrideRow | MaintenanceRow) -> str:
 
 def _published_text(row: ServiceSummary) -> str:
     """Return which addresses of a service that is down are published, as text."""
-    addresses = {endpoint.address for endpoint in row.endpoints}
-    if not row.published:
+    addresses, answer = {endpoint.address for endpoint in row.counted_endpoints}, row.answer
+    if not answer:
         return "no address is published"
-    if not addresses.issuperset(row.published):
+    if not addresses.issuperset(answer):
         return "its fallback addresses are published"
-    has_all = len(row.published) == len(addresses)
-    return "all stay published" if has_all else f"{len(row.published)} of them stay published"
+    return "all stay published" if len(answer) == len(addresses) else f"{len(answer)} of them stay published"

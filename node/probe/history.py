@@ -147,7 +147,7 @@ class History:
             previous = before.get(fqdn)
             if stored is previous:
                 continue
-            is_redefined = is_redefined or previous is None or previous.index != stored.index
+            is_redefined = is_redefined or previous is None or _has_other_endpoints(previous, stored)
             for address, counter in _present_counters(stored):
                 self._change(fqdn, address, counter)
         self._services = state.services
@@ -188,6 +188,13 @@ class History:
             self._change(fqdn, address, None)
         for tracks in (self.latency, self.endpoint_uptime, self.service_uptime):
             tracks.keep(present)
+
+
+def _has_other_endpoints(before: ServiceState, after: ServiceState) -> bool:
+    """The addresses of host names come and go without a new definition."""
+    if before.index != after.index:
+        return True
+    return bool(after.hosts) and dict(before.endpoints).keys() != dict(after.endpoints).keys()
 
 
 def _present_counters(stored: ServiceState) -> Iterator[tuple[str, int | None]]:

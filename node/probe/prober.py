@@ -5,15 +5,16 @@ import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from random import random as random_share
 
+import msgspec
 import structlog
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.health.service import Endpoint
+from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
@@ -34,6 +35,7 @@ from node.probe.result import ProbeResult
 from node.probe.shares import PERCENT, ProbeShare, ProbeShares, connection_count, current_share
 from node.probe.trials import LOOKUP_S, WAIT_S, Trial
 from node.probe.voter import Voter, is_up_for_others, why_stale
+from node.state.endpoints import is_checked_by_address
 from node.state.model.command import Command
 from node.state.state import State
 from node.util.egress import EgressPolicy
@@ -244,12 +246,34 @@ class Prober:
             if not endpoint.probe_from or self._node in endpoint.probe_from
         ]
         results = await asyncio.gather(*(self._try_endpoint(trial, endpoint) for endpoint in endpoints))
-        return {endpoint.key: result for endpoint, result in zip(endpoints, results, strict=True)}
+        return {address: result for by_address in results for address, result in by_address.items()}
 
-    async def _try_endpoint(self, trial: Trial, endpoint: Endpoint) -> ProbeResult:
-        service, is_limited = trial.service, endpoint.key in trial.limited
+    async def _try_endpoint(self, trial: Trial, endpoint: Endpoint) -> dict[str, ProbeResult]:
+        """Probe an endpoint, or each address of a host name."""
+        name = endpoint.key
+        if name not in trial.hosts or not is_checked_by_address(trial.service, endpoint):
+            return {name: await self._try_once(trial, endpoint)}
+        addresses, untested = trial.hosts[name].checked, {}
+        if not trial.hosts[name].addresses:  # the definition is not saved yet, or the name does not resolve
+            addresses = await self._look_up_for_trial(trial, name, is_limited=name in trial.limited)
+            if not addresses:
+                return {name: ProbeResult(False, 0, f"{name} has no address")}
+            room = max(1, ENDPOINTS_MAX // len(trial.service.endpoints))
+            if len(addresses) > room:
+                untested[name] = ProbeResult(
+                    False, 0, f"only {room} of its {len(addresses)} addresses were tested", tried=False
+                )
+            addresses = addresses[:room]
+        probed = (msgspec.structs.replace(endpoint, address=IpAddress(address)) for address in addresses)
+        results = await asyncio.gather(*(self._try_once(trial, address, name) for address in probed))
+        return {
+            address: replace(result, host=name) for address, result in zip(addresses, results, strict=True)
+        } | untested
+
+    async def _try_once(self, trial: Trial, endpoint: Endpoint, host: str = "") -> ProbeResult:
+        service, is_limited = trial.service, (host or endpoint.key) in trial.limited
         config = config_of(service)._replace(timeout_s=trial.timeout_s)
-        probe = EndpointProbe.of(service.fqdn, endpoint, config)
+        probe = EndpointProbe.of(service.fqdn, endpoint, config, host)
         probe.limited_zone = service.zone if is_limited else None
         if probe.needs_addresses:
             probe.addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)

@@ -16,6 +16,8 @@ class ProbeResult:
     """False if this node could not check (no permission, no file descriptor). Such a result is not counted."""
     warning: str = ""
     """A coming problem, such as a certificate that expires soon."""
+    host: str = ""
+    """In a trial, the host name whose address was probed."""
 
 
 class ProbeFailed(Exception):

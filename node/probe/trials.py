@@ -17,6 +17,8 @@ class TrialHost(Struct, frozen=True):
 
     lookup: str
     addresses: tuple[str, ...]
+    checked: tuple[str, ...]
+    """The addresses that belong to this name in the service; none before its first lookup."""
 
 
 class Trial(Struct, frozen=True):
@@ -30,7 +32,12 @@ class Trial(Struct, frozen=True):
     @classmethod
     def of(cls, stored: ServiceState) -> "Trial":
         """Return the trial that probes as the nodes do for this service."""
-        hosts = {name: TrialHost(host.lookup, host.addresses) for name, host in stored.hosts.items()}
+        hosts = {}
+        for name, host in stored.hosts.items():
+            rows = tuple(
+                key for key, state in stored.endpoints if state.host == name and state.presence != "gone"
+            )
+            hosts[name] = TrialHost(host.lookup, host.addresses, rows)
         return cls(stored.service, stored.limited, hosts)
 
     @property

@@ -4,6 +4,7 @@ from typing import Annotated, Literal
 
 from msgspec import Struct
 
+from node.health.endpoint_texts import endpoint_label
 from node.health.terms import HealthVerdict
 from node.responses.field_types import Index, doc
 
@@ -15,6 +16,12 @@ class ProbeOutcome(Struct):
     result: Annotated[Literal["up", "down", "untested"], doc("untested: the node could not check")]
     latency_ms: int
     evidence: str
+    host: Annotated[str, doc("for an address of a host name, that name; else empty")] = ""
+
+    @property
+    def label(self) -> str:
+        """The address, with its host name if it has one."""
+        return endpoint_label(self.address, self.host)
 
 
 class NodeOutcomes(Struct):

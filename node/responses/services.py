@@ -4,7 +4,8 @@ from typing import Annotated, Any
 
 from msgspec import Struct
 
-from node.health.terms import HealthVerdict, HostStatus, Mode, OverrideKind
+from node.health.endpoint_texts import endpoint_label
+from node.health.terms import HealthVerdict, HostStatus, Mode, OverrideKind, Presence
 from node.responses.field_types import Index, Timestamp, doc, reference
 
 
@@ -59,7 +60,7 @@ class MaintenanceRow(Struct):
 
 
 class EndpointRow(Struct):
-    """An endpoint: the keys of its definition, and health votes, verdict and publication."""
+    """An endpoint, or an address of one that is a host name: its settings, health votes, verdict and publication."""
 
     # The fields of ``Endpoint``, which is slow to import. OpenAPI takes their descriptions from there.
     address: str
@@ -79,6 +80,24 @@ class EndpointRow(Struct):
     withdrawn_votes: list[WithdrawnVoteRow]
     override: OverrideRow | None
     hold: HoldRow | None
+    host: Annotated[str, doc("for an address of a host name, that name, whose settings it has; else empty")] = (
+        ""
+    )
+    presence: Annotated[
+        Presence,
+        doc(
+            "whether `host` still has the address; a `replaced` one stays until a new one is up, a `gone` one only keeps its override"
+        ),
+    ] = "current"
+    inherits_override: Annotated[bool, doc("whether `override` is that of `host`")] = False
+    voted_on: Annotated[
+        bool, doc("false without a check, and for a host name whose addresses get the votes")
+    ] = True
+
+    @property
+    def label(self) -> str:
+        """The address, with its host name if it has one."""
+        return endpoint_label(self.address, self.host)
 
 
 class LookupRow(Struct):
@@ -112,12 +131,31 @@ class ServiceSummary(Struct):
     ttl_now: int
     mode: Mode
     fail_open: bool
-    published: Annotated[list[str], doc("the endpoints or fallbacks that are in DNS: addresses and host names")]
+    published: Annotated[
+        list[str], doc("the addresses that are in DNS, and the host names that they come from")
+    ]
     changed_at: Timestamp
     checked: Annotated[bool, doc("false with the health check `none`: the nodes do not vote")]
-    endpoints: list[EndpointRow]
+    endpoints: Annotated[list[EndpointRow], doc("each host name is followed by its addresses")]
     hosts: list[HostRow]
     maintenance: MaintenanceRow | None
+
+    @property
+    def counted_endpoints(self) -> list[EndpointRow]:
+        """The endpoints that summaries count: the addresses of a host name stand for it."""
+        rows = [row for row in self.endpoints if row.presence != "gone"]
+        with_addresses = {row.host for row in rows}
+        return [row for row in rows if row.address not in with_addresses]
+
+    @property
+    def answer(self) -> list[str]:
+        """The addresses in DNS, or the targets of the CNAME."""
+        names = () if "CNAME" in self.types else {host.name for host in self.hosts}
+        return [key for key in self.published if key not in names]
+
+    def addresses_of(self, endpoint: EndpointRow) -> list[EndpointRow]:
+        """Return the present addresses of an endpoint that is a host name."""
+        return [row for row in self.endpoints if row.host == endpoint.address and row.presence != "gone"]
 
 
 class ServiceRow(ServiceSummary):

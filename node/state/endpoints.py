@@ -185,3 +185,10 @@ def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict
         published=tuple(key for key in dict.fromkeys((*keys, *selection.published)) if key in published),
         reasons=tuple((key, reasons[key]) for key in keys),
     )
+
+
+def counted_states(stored: ServiceState) -> dict[str, EndpointState]:
+    """Return the rows that summaries count: the addresses of a host name stand for it."""
+    rows = {key: state for key, state in stored.endpoints if state.presence != "gone"}
+    with_addresses = {state.host for state in rows.values()}
+    return {key: state for key, state in rows.items() if key not in with_addresses}

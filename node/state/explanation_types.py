@@ -17,6 +17,8 @@ class EndpointExplanation(msgspec.Struct, frozen=True):
     published: bool
     reason: str
     lines: tuple[Line, ...]
+    host: str = ""
+    """For an address of a host name, that name."""
 
 
 class Explanation(msgspec.Struct, frozen=True):

@@ -8,11 +8,14 @@ import msgspec
 from node.health.endpoint_texts import (
     OVERRIDE_TEXTS,
     PREFERENCE_TEXTS,
+    PRESENCE_TEXTS,
     SELECTION_TEXTS,
     STATES,
     VERDICT_KEPT,
+    describe_addresses,
     describe_author,
     describe_hold,
+    endpoint_label,
 )
 from node.health.fail_open import write_fail_open
 from node.health.family_shares import describe_uneven_families
@@ -20,7 +23,15 @@ from node.health.selection import Selection, family_service, split_families
 from node.health.service import Endpoint, Maintenance, Override, Service
 from node.health.terms import Reason
 from node.health.verdict import is_verdict_kept
-from node.state.endpoints import checked_service, current_selection, iter_endpoints
+from node.state.endpoints import (
+    checked_service,
+    counted_states,
+    current_selection,
+    effective_overrides,
+    is_checked_by_address,
+    iter_endpoints,
+    iter_voted_endpoints,
+)
 from node.state.explanation_types import EndpointExplanation, Explanation, Line
 from node.state.host_explanation import describe_host, describe_report, is_outvoted
 from node.state.model.command import Member
@@ -59,9 +70,10 @@ def explain_publisher(state: State, publisher: Publisher) -> tuple[EndpointExpla
 def explain_service(state: State, service_state: ServiceState) -> tuple[EndpointExplanation, ...]:
     """Explain every endpoint of a service, in the service's order."""
     reasons = dict(current_selection(service_state).reasons)
-    states = dict(service_state.endpoints)
     votes = sum(len(endpoint_state.votes) for _, endpoint_state in service_state.endpoints)
-    is_whole = votes == sum(len(_voters(state, endpoint)) for endpoint in service_state.service.endpoints)
+    is_whole = votes == sum(
+        len(_voters(state, endpoint)) for endpoint, _ in iter_voted_endpoints(service_state)
+    )
     # The events are searched for the reason only if a vote is missing.
     cleared = {} if is_whole else _reasons(state, service_state)
     selections = [
@@ -69,20 +81,32 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     ]
     selection_of = {address: selection for selection in selections for address, _ in selection.reasons}
     explanations = []
-    for endpoint, _ in iter_endpoints(service_state):
+    overrides = effective_overrides(service_state)
+    for endpoint, health in iter_endpoints(service_state):
         published = endpoint.key in service_state.published
         reason = reasons[endpoint.key]
         why = "DNS is frozen during maintenance" if _is_maintained(service_state) else STATES[reason].why
-        lines = (
-            Line(0, f"{endpoint.key} is {'' if published else 'not '}published: {why}"),
+        lines: tuple[Line, ...] = (
+            Line(
+                0,
+                f"{endpoint_label(endpoint.key, health.host)} is {'' if published else 'not '}published: {why}",
+            ),
             *_host_lines(state, service_state, endpoint.key),
-            *_operator_lines(service_state, endpoint.key),
-            *_verdict_lines(state, service_state, endpoint, states[endpoint.key], cleared),
-            *_hold_lines(service_state.service, states[endpoint.key]),
-            *_selection_lines(service_state, selection_of.get(endpoint.key, selections[0]), endpoint, reason),
-            *_change_lines(service_state, endpoint.key, reason, states[endpoint.key]),
+            *([Line(1, PRESENCE_TEXTS[health.presence])] if health.presence != "current" else []),
+            *_operator_lines(service_state, overrides, endpoint.key, health.host),
         )
-        explanations.append(EndpointExplanation(endpoint.key, published, reason, lines))
+        if endpoint.key in service_state.hosts and is_checked_by_address(service_state.service, endpoint):
+            lines += tuple(_host_verdict_lines(service_state, endpoint.key, health))
+        elif health.presence != "gone":
+            lines += (
+                *_verdict_lines(state, service_state, endpoint, health, cleared),
+                *_hold_lines(service_state.service, health),
+                *_selection_lines(
+                    service_state, selection_of.get(endpoint.key, selections[0]), endpoint, reason
+                ),
+                *_change_lines(service_state, overrides.get(endpoint.key), endpoint.key, reason, health),
+            )
+        explanations.append(EndpointExplanation(endpoint.key, published, reason, lines, health.host))
     return tuple(explanations)
 
 
@@ -107,6 +131,8 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
         publisher = get_publisher(state, fqdn)
         candidates = dict(publisher.endpoints) if isinstance(publisher, ServiceState) else publisher.hosts
         keys = {key for key in candidates if address in addresses_of(publisher, key)}
+        if address in candidates:  # its host name may be published while this address is not
+            keys = {address}
         for endpoint in explain_publisher(state, publisher) if keys else ():
             if endpoint.address in keys:
                 first = Line(0, f"{plain(fqdn)}: {endpoint.lines[0].text}")
@@ -154,11 +180,12 @@ def _host_lines(state: State, publisher: Publisher, name: str) -> Iterator[Line]
 
 def describe_families(service_state: ServiceState, published: Collection[str]) -> Iterator[str]:
     """Say how IPv4 and IPv6 clients are treated differently while these endpoints are published."""
-    service = service_state.service
-    addresses = {endpoint.key: addresses_of(service_state, endpoint.key) for endpoint in service.endpoints}
-    for key in addresses.keys() & published:  # a host name may be published with only some of its addresses
-        addresses[key] = tuple(address for address in addresses[key] if address in published)
-    return describe_uneven_families(service, published, addresses)
+    service, hosts = service_state.service, service_state.hosts
+    addresses: dict[str, list[str]] = {endpoint.key: [] for endpoint in service.endpoints}
+    for key, health in counted_states(service_state).items():
+        if key not in hosts:
+            addresses[health.host or key].append(key)
+    return describe_uneven_families(service, set(published) - hosts.keys(), addresses)
 
 
 def fallback_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
@@ -168,16 +195,19 @@ def fallback_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
             yield Line(1, f"the fallback {line.text}") if line.depth == 1 else line
 
 
-def _operator_lines(service_state: ServiceState, address: str) -> Iterator[Line]:
+def _operator_lines(
+    service_state: ServiceState, overrides: Mapping[str, Override], address: str, host: str
+) -> Iterator[Line]:
     maintenance = service_state.maintenance
     if maintenance is not None:
         begins = "since" if maintenance.active else "planned from"
         time = format_time(maintenance.from_ms or maintenance.at_ms)
         yield Line(1, f"maintenance {begins} {time}{_decision_text(maintenance)}")
-    override = dict(service_state.overrides).get(address)
+    override = overrides.get(address)
     if override is not None:
         since = _since(override.at_ms)
-        yield Line(1, f"{OVERRIDE_TEXTS[override.kind]} {since}{_decision_text(override)}")
+        with_host = f" with {host}" if override is overrides.get(host) else ""
+        yield Line(1, f"{OVERRIDE_TEXTS[override.kind]}{with_host} {since}{_decision_text(override)}")
     elif maintenance is None:
         yield Line(1, "not drained, not forced, not in maintenance")
 
@@ -203,6 +233,19 @@ def _reasons(state: State, service_state: ServiceState) -> dict[str, Event]:
     return {event.data["node"]: event for event in events if event.kind == "node.votes_cleared"}
 
 
+def _host_verdict_lines(service_state: ServiceState, name: str, health: EndpointState) -> Iterator[Line]:
+    """Explain the verdict of a host name whose addresses the nodes vote on."""
+    host, states = service_state.hosts[name], dict(service_state.endpoints)
+    verdicts = [states[address].verdict for address in host.addresses if address in states]
+    if host.is_down:
+        why = "all endpoints of that service are down"
+    elif verdicts:
+        why = f"{describe_addresses(verdicts)}; a host name is up while one of its addresses is"
+    else:
+        why = "it has no address"
+    yield Line(1, f"verdict {health.verdict}: {why}")
+
+
 def _verdict_lines(
     state: State,
     service_state: ServiceState,
@@ -210,13 +253,16 @@ def _verdict_lines(
     endpoint_state: EndpointState,
     cleared: Mapping[str, Event],
 ) -> Iterator[Line]:
-    service, host = service_state.service, service_state.hosts.get(endpoint.key)
+    service, host = service_state.service, service_state.hosts.get(endpoint_state.host or endpoint.key)
     if host is not None and (host.is_down or (host.unresolved_ms and not host.addresses)):
         why = "all endpoints of that service are down" if host.is_down else "it has no address"
         yield Line(1, f"verdict {endpoint_state.verdict}, regardless of the nodes' votes: {why}")
         return
     if service.check.kind == "none":
         yield Line(1, f"verdict {endpoint_state.verdict}: the service has no health check")
+        return
+    if endpoint_state.host and not is_checked_by_address(service, endpoint):
+        yield Line(1, f"verdict {endpoint_state.verdict}: it has that of {endpoint_state.host}")
         return
     voters, votes = _voters(state, endpoint), dict(endpoint_state.votes)
     missing_votes = dict(endpoint_state.withdrawn_votes)
@@ -333,11 +379,14 @@ def _when_down(service: Service) -> str:
 
 
 def _change_lines(
-    service_state: ServiceState, address: str, reason: Reason, endpoint: EndpointState
+    service_state: ServiceState,
+    override: Override | None,
+    address: str,
+    reason: Reason,
+    endpoint: EndpointState,
 ) -> Iterator[Line]:
     """Explain what would change the endpoint's state."""
     service = service_state.service
-    override = dict(service_state.overrides).get(address)
     if _is_maintained(service_state):
         yield Line(1, "it is evaluated again when the maintenance ends")
     elif override is not None:

@@ -16,13 +16,14 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import ALLOW_EMPTY, SHORT_BYTES_MAX, Route
 from node.api.v1.responses import write_response
 from node.api.v1.services import find_service, read_address
-from node.health.service import Endpoint, Service, endpoint_key, find_endpoint
+from node.health.service import Endpoint, endpoint_key, find_endpoint
 from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
 from node.responses.field_types import Row
 from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged, RefreshedTargets
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.own_write import services_after_write
+from node.state.endpoints import counted_states, effective_overrides, iter_endpoints
 from node.state.model.command import Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, ServiceState, State
@@ -109,9 +110,9 @@ class FailoverBody(TimedBody, kw_only=True):
 
 
 def find_endpoints(state: State, patterns: list[str]) -> tuple[EndpointKey, ...]:
-    """Return the endpoints that match any pattern, in order. Raises ``Problem``."""
+    """Return the endpoints and the addresses of host names that match any pattern, in order. Raises ``Problem``."""
     endpoints: dict[EndpointKey, None] = {}
-    services = [state.services[fqdn].service for fqdn in sort_names(state.services)]
+    services = [state.services[fqdn] for fqdn in sort_names(state.services)]
     for pattern in dict.fromkeys(patterns):
         before = len(endpoints)
         matching = list(_matching(services, pattern))
@@ -156,7 +157,7 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _matching(services: list[Service], pattern: str) -> Iterator[EndpointKey]:
+def _matching(services: list[ServiceState], pattern: str) -> Iterator[EndpointKey]:
     service_pattern, slash, endpoint_pattern = pattern.partition("/")
     if _is_address(pattern):
         service_pattern, slash, endpoint_pattern = "*", "/", pattern
@@ -167,11 +168,34 @@ def _matching(services: list[Service], pattern: str) -> Iterator[EndpointKey]:
             'write it like "www.example.org/192.0.2.*"',
         )
     service_pattern = service_pattern.lower().removesuffix(".")
-    for service in until_cancelled(services):
-        if fnmatchcase(plain(service.fqdn), service_pattern):
-            for endpoint in service.endpoints:
-                if matches_endpoint(endpoint, endpoint_pattern):
-                    yield EndpointKey(service.fqdn, endpoint.key)
+    for stored in until_cancelled(services):
+        if fnmatchcase(plain(stored.service.fqdn), service_pattern):
+            yield from (
+                EndpointKey(stored.service.fqdn, key) for key in _matching_keys(stored, endpoint_pattern)
+            )
+
+
+def _matching_keys(stored: ServiceState, pattern: str) -> Iterator[str]:
+    """An address of a host name matches only by itself. Its name, tags and site select the host name."""
+    for endpoint, health in iter_endpoints(stored):
+        if matches_endpoint(Endpoint(endpoint.address) if health.host else endpoint, pattern):
+            yield endpoint.key
+
+
+def _without_covered(state: State, keys: Sequence[EndpointKey]) -> list[EndpointKey]:
+    """Leave out the addresses of host names that follow another of these endpoints.
+
+    Else ``*/192.0.2.1`` would drain a server in a pool and in each service that uses the pool, and it would stay drained
+    there when the operator undrains it in the pool.
+    """
+    named, covered = set(keys), set()
+    for fqdn in {key.fqdn for key in keys}:
+        stored = state.services[fqdn]
+        for address, health in stored.endpoints:
+            pool = stored.hosts[health.host].publisher if health.host else None
+            if EndpointKey(fqdn, health.host) in named or (pool and EndpointKey(pool, address) in named):
+                covered.add(EndpointKey(fqdn, address))
+    return [key for key in keys if key not in covered]
 
 
 _KINDS: dict[str, OverrideKind] = {"drain": "drain", "force-up": "up", "force-down": "down"}
@@ -256,7 +280,7 @@ def post_overrides(context: ApiContext, request: Request) -> Proposal:
     if body.action == "release":
         return _overrides_proposal(ClearOverrides(keys), keys)
     sites = _named_sites(context.state(), keys, body.endpoints) if body.action == "drain" else ()
-    return _set_overrides(context, keys, _KINDS[body.action], body, sites)
+    return _set_overrides(context, _without_covered(context.state(), keys), _KINDS[body.action], body, sites)
 
 
 def _named_sites(state: State, keys: Sequence[EndpointKey], patterns: list[str]) -> tuple[str, ...]:
@@ -283,15 +307,26 @@ def _named_sites(state: State, keys: Sequence[EndpointKey], patterns: list[str])
 def put_failover(context: ApiContext, request: Request) -> Proposal:
     """Publish only some endpoints of a service."""
     body = read_model(FailoverBody, request)
-    service = find_service(context.state(), request.values["fqdn"]).service
-    chosen = [endpoint for endpoint in service.endpoints if matches_endpoint(endpoint, body.to)]
+    stored = find_service(context.state(), request.values["fqdn"])
+    service, rows = (
+        stored.service,
+        {key: health for key, health in stored.endpoints if health.presence != "gone"},
+    )
+    chosen = {key for key in _matching_keys(stored, body.to) if key in rows}
     if not chosen:
         listing = ", ".join(f"{endpoint.key} {endpoint.name}".strip() for endpoint in service.endpoints)
         detail = f"{plain(service.fqdn)} has no endpoint {body.to}; it has {listing or 'none'}"
         raise Problem("not_found", detail, "qdns service show NAME")
-    chosen_keys = tuple(EndpointKey(service.fqdn, endpoint.key) for endpoint in chosen)
+    # Of a host name with a chosen address, the other addresses are forced down. A chosen host name gets back those that
+    # an earlier failover has forced down.
+    partly_chosen = {rows[key].host for key in chosen} - chosen - {""}
+    forced_down = (key for key, override in stored.overrides if override.kind == "down" and key in rows)
+    chosen |= {key for key in forced_down if rows[key].host in chosen} | partly_chosen
+    chosen_keys = tuple(EndpointKey(service.fqdn, key) for key in rows if key in chosen)
     others = tuple(
-        EndpointKey(service.fqdn, endpoint.key) for endpoint in service.endpoints if endpoint not in chosen
+        EndpointKey(service.fqdn, key)
+        for key, health in rows.items()
+        if key not in chosen and (not health.host or health.host in partly_chosen)
     )
     if not others:
         return _overrides_proposal(ClearOverrides(chosen_keys), chosen_keys)
@@ -417,7 +452,9 @@ def _maintenance_proposal(command: SetMaintenance) -> Proposal:
         stored = services_after_write(state, accepted.index, {command.fqdn}).get(command.fqdn)
         row: Row = {"service": plain(command.fqdn), "maintenance": None}
         if stored is not None:
-            counts = {"published": len(stored.published), "endpoints": len(stored.endpoints)}
+            counted = counted_states(stored)
+            published = [key for key in stored.published if key in counted or key not in stored.hosts]
+            counts = {"published": len(published), "endpoints": len(counted)}
             row |= counts | {"maintenance": maintenance_row(stored.maintenance)}
         return write_response(state, accepted, MaintenanceChanged, **row)
 
@@ -427,5 +464,5 @@ def _maintenance_proposal(command: SetMaintenance) -> Proposal:
 def _changed_endpoint(stored: ServiceState | None, key: EndpointKey) -> ChangedEndpoint:
     if stored is None:
         return ChangedEndpoint(plain(key.fqdn), key.address, published=False, ttl=None, override=None)
-    override = override_row(dict(stored.overrides).get(key.address))
+    override = override_row(effective_overrides(stored).get(key.address))
     return ChangedEndpoint(plain(key.fqdn), key.address, key.address in stored.published, stored.ttl, override)

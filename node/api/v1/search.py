@@ -23,7 +23,7 @@ from node.health.selection import SERVICE_TYPES
 from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.signing import own_rrsets
-from node.state.endpoints import current_selection
+from node.state.endpoints import current_selection, has_address_rows, iter_endpoints
 from node.state.state import ServiceState, State, addresses_of, has_publisher
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled
@@ -219,20 +219,28 @@ def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
 
 def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
     service = stored.service
-    for endpoint in service.endpoints:
+    # The search for an address finds that address of a host name, which may be out of DNS while the name is not.
+    by_address = query.network is not None and has_address_rows(stored)
+    reasons: dict[str, str] = {}
+    for endpoint, health in iter_endpoints(stored):
+        if (endpoint.key in stored.hosts and by_address) or (health.host and not by_address):
+            continue
         addresses = addresses_of(stored, endpoint.key)
         types = (
             [CNAME] if service.answer == "cname" else [AAAA if ":" in address else A for address in addresses]
         )
         type_ = query.type if query.type is not None and query.type in types else min(types, default=A)
-        text = " ".join((plain(service.fqdn), endpoint.key, endpoint.name, *endpoint.tags, *addresses))
+        text = " ".join(
+            (plain(service.fqdn), endpoint.key, health.host, endpoint.name, *endpoint.tags, *addresses)
+        )
         is_in_network = query.network is None or any(
             _overlaps(_read_network(address), query.network) for address in addresses
         )
         if is_in_network and query.type in (None, type_) and query.matches(text):
             place = "in DNS" if endpoint.key in stored.published else "not in DNS"
-            reason = dict(current_selection(stored).reasons).get(endpoint.key, "")
-            note = ", ".join(filter(None, (endpoint.name, place, reason)))
+            reasons = reasons or dict(current_selection(stored).reasons)
+            name = f"an address of {health.host}" if health.host else endpoint.name
+            note = ", ".join(filter(None, (name, place, reasons.get(endpoint.key))))
             yield _row(
                 "endpoint", service.zone, service.fqdn, type_to_text(type_), endpoint.key, note, stored.ttl
             )

@@ -122,7 +122,7 @@ def _outcomes(node: str, results: Mapping[str, ProbeResult]) -> NodeOutcomes:
     probes = []
     for address, result in results.items():
         evidence = "; ".join(filter(None, (result.evidence, result.warning)))
-        probe = ProbeOutcome(address, "up" if result.up else "down", result.latency_ms, evidence)
+        probe = ProbeOutcome(address, "up" if result.up else "down", result.latency_ms, evidence, result.host)
         if not result.tried:
             probe.result = "untested"
         probes.append(probe)

@@ -18,7 +18,7 @@ from node.cli.spec_options import SpecCommand, given_keys, make_options, require
 from node.cli.writes import write_options
 from node.responses.overrides import OverridesChanged
 from node.responses.probes import HeartbeatReceipt
-from node.responses.services import ServiceRow
+from node.responses.services import EndpointRow, ServiceRow
 
 _CREATE = "qdns endpoint create www.example.org/192.0.2.12"
 _place_argument = click.argument("place", metavar="SERVICE/ENDPOINT")
@@ -33,7 +33,10 @@ def endpoint() -> None:
 @click.argument("fqdn", required=False, shell_complete=complete_services)
 @client_options
 def list_endpoints(session: Session, fqdn: str | None) -> None:
-    """List endpoints."""
+    """List endpoints.
+
+    A host name is followed by its addresses.
+    """
     client = session.client
     if fqdn:
         services = [client.read(ServiceRow, f"/v1/services/{segment(fqdn)}")]
@@ -44,7 +47,7 @@ def list_endpoints(session: Session, fqdn: str | None) -> None:
         session.out.rows([row.to_json() for row in rows], (), str)
     else:
         session.out.rows(
-            rows, service_view.listed_columns(), lambda row: f"{row.service}/{row.endpoint.address}"
+            rows, service_view.listed_columns(rows), lambda row: f"{row.service}/{row.endpoint.address}"
         )
 
 
@@ -64,14 +67,24 @@ def _split(place: str) -> tuple[str, str]:
     return fqdn, address
 
 
-def _find(service: ServiceRow, word: str) -> Json | None:
-    """Return the settings of the endpoint with this address or name. Raises ``Failure`` if several have the name."""
+def _as_key(word: str) -> str:
+    """Return an address or host name in its canonical form, and other words as they are."""
     from node.health.service import endpoint_key
 
     try:
-        address = endpoint_key(word.strip("[]"))
+        return endpoint_key(word.strip("[]"))
     except ValueError:
-        address = word
+        return word
+
+
+def _find_address(service: ServiceRow, word: str) -> EndpointRow | None:
+    """Return the row of an address that belongs to a host name of the service."""
+    return next((row for row in service.endpoints if row.host and row.address == _as_key(word)), None)
+
+
+def _find(service: ServiceRow, word: str) -> Json | None:
+    """Return the settings of the endpoint with this address or name. Raises ``Failure`` if several have the name."""
+    address = _as_key(word)
     endpoints = service.definition["endpoints"]
     matches = [row for row in endpoints if row["address"] == address]
     matches = matches or [row for row in endpoints if row.get("name") == word]
@@ -84,25 +97,39 @@ def _get(session: Session, place: str) -> tuple[ServiceRow, Json]:
     """Return a service, and the settings of one of its endpoints. Raises ``Failure``."""
     fqdn, word = _split(place)
     service = session.client.read(ServiceRow, f"/v1/services/{segment(fqdn)}")
-    settings = _find(service, word)
-    if settings is None:
-        raise Failure(f"{fqdn} has no endpoint {word}", ExitCode.NOT_FOUND, hint=f"qdns endpoint list {fqdn}")
-    return service, settings
+    return service, _require(service, word)
+
+
+def _require(service: ServiceRow, word: str) -> Json:
+    """Return the settings of an endpoint of the definition. Raises ``Failure``."""
+    settings, fqdn = _find(service, word), service.fqdn
+    if settings is not None:
+        return settings
+    if row := _find_address(service, word):
+        message = f"{row.address} is not an endpoint of its own, but an address of {row.host}"
+        hint = f"change the records of {row.host}, or: qdns endpoint drain {fqdn}/{row.address}"
+        raise Failure(message, ExitCode.NOT_FOUND, hint=hint)
+    raise Failure(f"{fqdn} has no endpoint {word}", ExitCode.NOT_FOUND, hint=f"qdns endpoint list {fqdn}")
 
 
 @endpoint.command("show", example="qdns endpoint show www.example.org/192.0.2.12")
 @_place_argument
 @client_options
 def show_endpoint(session: Session, place: str) -> None:
-    """Show the state and settings of an endpoint."""
-    service, settings = _get(session, place)
-    rows = [
-        ListedEndpoint(service.fqdn, row) for row in service.endpoints if row.address == settings["address"]
-    ]
+    """Show the state and settings of an endpoint.
+
+    A host name is shown with its addresses, and one of these with the settings of its host name.
+    """
+    fqdn, word = _split(place)
+    service = session.client.read(ServiceRow, f"/v1/services/{segment(fqdn)}")
+    address = _find_address(service, word)
+    settings = _require(service, address.host if address else word)
+    key = address.address if address else settings["address"]
+    rows = [ListedEndpoint(service.fqdn, row) for row in service.endpoints if key in (row.address, row.host)]
     if not session.out.is_for_people:
         session.out.document({"definition": settings, "states": [row.to_json() for row in rows]})
         return
-    session.out.table(rows, service_view.listed_columns())
+    session.out.table(rows, service_view.listed_columns(rows))
     session.out.line()
     session.out.fields([(key, or_dash(value)) for key, value in settings.items()])
 
@@ -174,6 +201,7 @@ def drain(session: Session, /, places: tuple[str, ...], for_s: float | None) -> 
     """Remove endpoints from DNS temporarily.
 
     ENDPOINT is an address, a name, a network, tag:TAG, site:SITE or a pattern. Either all or none are drained.
+    A host name is drained with all its addresses, also later ones. You can also drain one of them.
     With --dry-run, it lists all answers that would change, and all services that would have no healthy endpoint.
     """
     reply = _override(session, places, "drain", for_s)

@@ -141,7 +141,11 @@ def explain(session: Session, name: str, type_: str | None, client: str | None) 
         ExplanationRow, "/v1/explain", name=fqdn, type=query_type.upper(), **params
     )
     if address:
-        kept = [endpoint for endpoint in explanation.endpoints if endpoint.address == address.lower()]
+        kept = [
+            endpoint
+            for endpoint in explanation.endpoints
+            if address.lower() in (endpoint.address, endpoint.host)
+        ]
         if not kept:
             addresses = ", ".join(endpoint.address for endpoint in explanation.endpoints) or "none"
             raise usage(f"{fqdn} has no endpoint {address} of type {query_type}; it has {addresses}")

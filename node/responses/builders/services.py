@@ -22,7 +22,7 @@ from node.responses.services import (
     WithdrawnVoteRow,
 )
 from node.responses.times import format_time
-from node.state.endpoints import current_selection, iter_endpoints
+from node.state.endpoints import current_selection, effective_overrides, iter_endpoints, iter_voted_endpoints
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.state import ServiceState, addresses_of
 from node.util.fields import hide_secrets, to_data
@@ -94,7 +94,9 @@ def full_row(stored: ServiceState, *, with_secrets: bool = True) -> ServiceRow:
 
 
 def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
-    overrides, reasons = dict(stored.overrides), dict(current_selection(stored).reasons)
+    overrides, reasons = effective_overrides(stored), dict(current_selection(stored).reasons)
+    own_overrides = dict(stored.overrides)
+    voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(stored)}
     for endpoint, health in iter_endpoints(stored):
         address = endpoint.key
         yield EndpointRow(
@@ -113,6 +115,10 @@ def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
             ],
             override=override_row(overrides.get(address)),
             hold=_hold_row(health.hold),
+            host=health.host,
+            voted_on=address in voted,
+            presence=health.presence,
+            inherits_override=overrides.get(address) is not own_overrides.get(address),
         )
 
 

@@ -399,7 +399,7 @@ def _update_verdict(
         failures = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
         evidence = failures[0][0] if failures else ""
         grounds = {"votes": str(len(agreeing)), "voters": str(len(sites)), "evidence": evidence}
-    _report_verdict(draft, service, endpoint.key, state.verdict, verdict, grounds)
+    _report_verdict(draft, service, endpoint.key, state.verdict, verdict, grounds | {"host": state.host})
     if state.verdict == "undecided" or state.is_new:
         return after  # the first verdict, or the first "up" of a new endpoint, is neither a flap nor a recovery
     if is_blind or state.is_blind:

@@ -107,7 +107,10 @@ def _with_evidence(text: str, values: Values) -> str:
 
 def _verdict_changed(values: Values) -> str:
     change, evidence = f"{values['before']} -> {values['after']}", verdict_evidence(values)
-    return f"{change} ({evidence})" if evidence else change
+    return _join(
+        f"{change} ({evidence})" if evidence else change,
+        f"an address of {values['host']}" if "host" in values else "",
+    )
 
 
 def _vote_withdrawn(values: Values) -> str:

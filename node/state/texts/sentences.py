@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+from node.health.endpoint_texts import endpoint_label
 from node.state.all_kinds import KINDS
 from node.state.changes.audit import RecordPair, read_changes
 from node.state.state import AuditEntry, Event, EventValues
@@ -16,7 +17,8 @@ CHANGES_BYTES_MAX = 16_384
 
 def _verdict(values: Values) -> str:
     is_recovery = (values["before"], values["after"]) == ("down", "up")
-    return f"{values['owner']}: {values['address']} is {'up again' if is_recovery else values['after']}"
+    label = endpoint_label(values["address"], values.get("host", ""))
+    return f"{values['owner']}: {label} is {'up again' if is_recovery else values['after']}"
 
 
 def _import(values: Values) -> str:

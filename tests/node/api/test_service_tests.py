@@ -88,6 +88,26 @@ def test_each_node_applies_its_own_egress_policy_to_a_limited_client(cluster: Fa
     assert ({"ns1": ["up"], "ns2": ["untested"], "ns3": []}, 1) == (results(response), len(requests))
 
 
+def test_each_address_of_a_host_name_is_probed(cluster: FakeCluster) -> None:
+    async def main() -> httpx.Response:
+        async with listening(recording([], OK)) as web, two_nodes(cluster) as client:
+            record = {"ttl": 5, "rdatas": ["127.0.0.1", "127.0.0.2"]}
+            await client.put(
+                "/v1/zones/example.org/rrsets/in.example.org/A", json=record, headers=bearer(ADMIN)
+            )
+            draft = {
+                "healthcheck": f"http://{{}}:{web.port}/",
+                "endpoints": ["in.example.org"],
+                "timeout": "10s",
+            }
+            return await client.post(PATH, json=draft, headers=bearer(ADMIN))
+
+    probes = asyncio.run(main()).json()["nodes"][1]["probes"]
+    assert [("127.0.0.1", "in.example.org", "up"), ("127.0.0.2", "in.example.org", "down")] == [
+        (probe["address"], probe["host"], probe["result"]) for probe in probes
+    ]
+
+
 def test_host_name_does_not_lead_a_limited_client_to_a_forbidden_address(cluster: FakeCluster) -> None:
     requests: list[bytes] = []
 

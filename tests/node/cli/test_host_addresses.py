@@ -1,0 +1,181 @@
+"""The addresses of a host name in commands, problems, metrics and pages."""
+
+import json
+
+import pytest
+
+from node.probe.history import History
+from node.state.state import published_addresses
+from node.zone.name import from_text
+from tests.node.api.conftest import Api, FakeCluster
+from tests.node.cli.conftest import RunCommands
+from tests.support.api.forms import send
+from tests.support.api.pages import text
+
+NAME, FRA, NYC = "api.example.org", "in.fra.example.org", "in.nyc.example.org"
+FQDN, PAGE = from_text(NAME), f"/services/{NAME}"
+ONE, TWO, THREE, FAR = "203.0.113.1", "203.0.113.2", "203.0.113.3", "198.51.100.1"
+
+
+@pytest.fixture(autouse=True)
+def _service(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    """Of the three addresses at fra, the last one is down."""
+    results = run_commands(
+        f"record set {FRA} A {ONE} {TWO} {THREE}",
+        f"record set {NYC} A {FAR}",
+        f"service create {NAME} {FRA} {NYC} --check tcp://{{}}:443",
+        f"endpoint set {NAME}/{FRA} --site fra",
+    )
+    assert not any(result.code for result in results), results
+    for address in (ONE, TWO, FAR, THREE):
+        cluster.vote(address, address != THREE, fqdn=FQDN)
+
+
+def answer(cluster: FakeCluster, name: str = NAME) -> set[str]:
+    return set(published_addresses(cluster.state.services[from_text(name)]))
+
+
+def overridden(cluster: FakeCluster, name: str = NAME) -> set[str]:
+    return set(dict(cluster.state.services[from_text(name)].overrides))
+
+
+def problems(cluster: FakeCluster) -> list[str]:
+    rows = Api(cluster).get("/v1/status").json()["problems"]
+    return [row["text"] for row in rows if NAME in row["text"]]
+
+
+def line_of(output: str, word: str) -> list[str]:
+    return next(line.split() for line in output.splitlines() if word in line.split())
+
+
+def test_commands_show_each_address(run_commands: RunCommands) -> None:
+    shown, listed, endpoints, of_host, of_address, as_json = run_commands(
+        f"service show {NAME}",
+        "service list",
+        f"endpoint list {NAME}",
+        f"endpoint show {NAME}/{FRA}",
+        f"endpoint show {NAME}/{THREE}",
+        f"endpoint list {NAME} --json",
+    )
+    assert [FRA, "yes", "●", "up"] == line_of(shown.out, FRA)
+    assert [THREE, "no", "✕", "down"] == line_of(shown.out, THREE)[:4]
+    assert "3 up ✕ 1 down" in " ".join(line_of(listed.out, NAME))
+    assert "3 of 4" in " ".join(line_of(listed.out, NAME))
+    assert FRA == line_of(endpoints.out, THREE)[-1]
+    assert (True, False) == (TWO in of_host.out, FAR in of_host.out)
+    assert (True, False, ["site", "fra"]) == (
+        THREE in of_address.out,
+        TWO in of_address.out,
+        line_of(of_address.out, "fra"),
+    )
+    assert ["", FRA, FRA, FRA, "", NYC] == [row["host"] for row in json.loads(as_json.out)]
+
+
+def test_status_names_an_address_or_its_dead_host_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    assert [f"{NAME} {THREE} of {FRA} is withdrawn"] == [
+        problem.partition(":")[0] for problem in problems(cluster)
+    ]
+    run_commands(f"service set {NAME} --fail-open 0")
+    for address in (ONE, TWO):
+        cluster.vote(address, False, fqdn=FQDN)
+    assert [f"{NAME} {FRA} is withdrawn: all its addresses are down"] == problems(cluster)
+
+
+def test_explain_events_and_metrics_name_the_host(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    short, of_host, of_address, events = run_commands(
+        f"explain {NAME}", f"explain {NAME}/{FRA} -v", f"explain {THREE}", f"event list --service {NAME} --json"
+    )
+    assert f"{THREE} of {FRA} is not published: it is down" in short.out
+    assert "verdict up: 2 of 3 addresses up" in of_host.out
+    assert (True, False, False) == (
+        THREE in of_host.out,
+        FAR in of_host.out,
+        "no vote" in of_host.out.partition(f"{ONE} of")[0],
+    )
+    assert (True, False) == ("is not published" in of_address.out, "is published" in of_address.out)
+    assert f"an address of {FRA}" in events.out
+    metrics = Api(cluster).get("/metrics").text
+    assert f'qdns_endpoint_published{{address="{THREE}",service="{NAME}"}} 0' in metrics
+    assert f'qdns_endpoint_host{{address="{THREE}",host="{FRA}",service="{NAME}"}} 1' in metrics
+
+
+@pytest.mark.parametrize("pattern", [f"{NAME}/{ONE}", f"*/{ONE}", ONE, f"*/{ONE}/32"])
+def test_one_address_is_drained(run_commands: RunCommands, cluster: FakeCluster, pattern: str) -> None:
+    (drained,) = run_commands(f"endpoint drain {pattern}")
+    assert (0, {ONE}, {TWO, FAR}) == (drained.code, overridden(cluster), answer(cluster))
+    run_commands(f"endpoint undrain {pattern}")
+    assert {ONE, TWO, FAR} == answer(cluster)
+
+
+@pytest.mark.parametrize("pattern", [FRA, "site:fra", "*fra*"])
+def test_host_name_is_drained_as_a_whole(run_commands: RunCommands, cluster: FakeCluster, pattern: str) -> None:
+    _, undrained = run_commands(f"endpoint drain {NAME}/{pattern}", f"endpoint undrain {NAME}/{ONE}")
+    assert ({FRA}, {FAR}) == (overridden(cluster), answer(cluster))
+    assert f"{ONE} stays drained, as its host name {FRA} is" in undrained.err
+    assert 1 == len(problems(cluster))
+
+
+def test_server_is_drained_in_its_pool_and_not_in_the_services_above(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    outer = "shop.example.org"
+    run_commands(f"service create {outer} {NAME} --check none", f"endpoint drain */{ONE}")
+    assert (set(), {TWO, FAR}) == (overridden(cluster, outer), answer(cluster, outer))
+    run_commands(f"endpoint undrain {NAME}/{ONE}")
+    assert ONE in answer(cluster, outer)
+
+
+def test_drained_address_is_listed_after_it_has_left(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    *_, shown, explained = run_commands(
+        f"endpoint drain {NAME}/{ONE}",
+        f"record set {FRA} A {TWO}",
+        f"service show {NAME}",
+        f"explain {NAME} -v",
+    )
+    assert all("its host name no longer has it" in result.out for result in (shown, explained))
+    assert "no longer an address of the name" in text(Api(cluster).get(PAGE).text)
+    run_commands(f"endpoint undrain {NAME}/{ONE}")
+    assert ONE not in dict(cluster.state.services[FQDN].endpoints)
+
+
+def test_failover_to_an_address_and_to_its_host_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    for target, expected in ((FAR, {FAR}), (ONE, {ONE}), (FRA, {ONE, TWO})):
+        (result,) = run_commands(f"service failover {NAME} --to {target}")
+        assert (0, expected) == (result.code, answer(cluster)), result
+    run_commands(f"service failover {NAME} --auto")
+    assert (set(), {ONE, TWO, FAR}) == (overridden(cluster), answer(cluster))
+
+
+@pytest.mark.parametrize("command", [f"delete {NAME}/{ONE}", f"set {NAME}/{ONE} --site ams"])
+def test_address_has_no_definition_to_change(run_commands: RunCommands, command: str) -> None:
+    (refused,) = run_commands(f"endpoint {command}")
+    assert refused.code
+    assert f"an address of {FRA}" in refused.err
+
+
+def test_pages_show_and_drain_an_address(cluster: FakeCluster) -> None:
+    api = Api(cluster)
+    overview = text(api.get(PAGE).text)
+    assert (True, True, False) == (
+        "3 of 4 up" in overview,
+        "2 of 3 addresses up" in overview,
+        "not confirmed" in overview,
+    )
+    assert f"{THREE} of {FRA} is down" in text(api.get("/").text)
+    assert NAME in text(api.get(f"/services?q={THREE}").text)
+    assert f"{THREE} of {FRA}" in text(api.get(f"{PAGE}/history").text)
+    assert "Addresses" in text(api.get(f"{PAGE}/endpoints/{FRA}").text)
+    of_address = text(api.get(f"{PAGE}/endpoints/{ONE}").text)
+    assert (True, False) == (f"has the settings of {FRA}" in of_address, "Remove endpoint" in of_address)
+    assert 303 == send(api, PAGE, action="drain", endpoint=ONE).status_code
+    assert {TWO, FAR} == answer(cluster)
+
+
+def test_history_of_an_address_ends_with_it(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    history = History(lambda: 1_700_000_000.0)
+    history.observe(cluster.state)
+    for address in (ONE, TWO):
+        history.add(FQDN, address, up=True, latency_ms=3)
+    run_commands(f"record set {FRA} A {TWO}")
+    history.observe(cluster.state)
+    assert [False, True] == [any(history.cells(FQDN, address, "1h")) for address in (ONE, TWO)]

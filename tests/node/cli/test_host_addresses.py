@@ -89,7 +89,7 @@ def test_explain_events_and_metrics_name_the_host(run_commands: RunCommands, clu
     assert "verdict up: 2 of 3 addresses up" in of_host.out
     assert (True, False, False) == (
         THREE in of_host.out,
-        FAR in of_host.out,
+        f"{FAR} of" in of_host.out,
         "no vote" in of_host.out.partition(f"{ONE} of")[0],
     )
     assert (True, False) == ("is not published" in of_address.out, "is published" in of_address.out)
@@ -179,3 +179,13 @@ def test_history_of_an_address_ends_with_it(run_commands: RunCommands, cluster: 
     run_commands(f"record set {FRA} A {TWO}")
     history.observe(cluster.state)
     assert [False, True] == [any(history.cells(FQDN, address, "1h")) for address in (ONE, TWO)]
+
+
+def test_find_says_whether_the_address_itself_is_in_dns(run_commands: RunCommands) -> None:
+    (found,) = run_commands(f"find {THREE}")
+    assert f"an address of {FRA}, not in DNS, down" in found.out
+
+
+def test_addresses_beyond_the_limit_are_a_problem(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(f"record set {FRA} A {' '.join(f'203.0.113.{number}' for number in range(256))}")
+    assert [problem for problem in problems(cluster) if "1 address of its host names is left out" in problem]

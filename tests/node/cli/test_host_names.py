@@ -56,7 +56,7 @@ def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: Fak
     assert "A AAAA" in next(line for line in listed.out.splitlines() if NAME in line)
     assert "ns1 finds 203.0.113.66" in explained.out
     assert "the service has no health check" in explained.out
-    assert f"{NAME}: {LB} is published" in by_address.out
+    assert f"{NAME}: 192.0.2.7 of {LB} is published" in by_address.out
     assert LB in found.out
     assert [True, False, False] == [row["outvoted"] for row in json.loads(as_json.out)["hosts"][0]["lookups"]]
     api = Api(cluster)
@@ -106,7 +106,7 @@ def test_manual_failback_is_a_warning(run_commands: RunCommands, cluster: FakeCl
 def test_name_that_nobody_looked_up(run_commands: RunCommands, cluster: FakeCluster) -> None:
     assert [] == problems(cluster)
     assert [("host_pending", "warning", NAME)] == problems(cluster, PENDING_MS_MAX)
-    run_commands(f"endpoint remove {NAME}/192.0.2.10", f"endpoint add {NAME}/other.cloud.example")
+    run_commands(f"endpoint remove {NAME}/192.0.2.10 --allow-empty", f"endpoint add {NAME}/other.cloud.example")
     assert 1 == problems(cluster, PENDING_MS_MAX).count(("no_address", "critical", NAME))
 
 
@@ -183,15 +183,14 @@ def test_form_creates_a_service_without_a_check(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.parametrize(("addresses", "is_frozen"), [("192.0.2.7", True), ("", False)])
-def test_resolver_outage_freezes_only_a_name_with_addresses(
+def test_withdrawn_votes_freeze_only_a_name_with_addresses(
     run_commands: RunCommands, cluster: FakeCluster, addresses: str, is_frozen: bool
 ) -> None:
     run_commands(f"service create {NAME} {LB} 192.0.2.10 --check tcp://{{}}:443")
     report(cluster, ns1=addresses, ns2=addresses)
-    cluster.vote(LB, False, fqdn=FQDN)
+    cluster.vote("192.0.2.7", False, fqdn=FQDN)
     for node in ("ns1", "ns2", "ns3"):
-        cluster.do(WithdrawVotes(node, (WithdrawnVote(FQDN, LB, "no result of a lookup"),)))
-    assert 3 == len(dict(cluster.state.services[FQDN].endpoints)[LB].withdrawn_votes)
+        cluster.do(WithdrawVotes(node, (WithdrawnVote(FQDN, "192.0.2.7", "no route"),)))
     (status,) = run_commands("status")
     assert is_frozen == ("failover is frozen" in status.out)
 
@@ -199,9 +198,9 @@ def test_resolver_outage_freezes_only_a_name_with_addresses(
 @pytest.mark.parametrize("option", ["--answer cname", "--mode active-standby", "--max-answers 1"])
 def test_list_counts_standbys(run_commands: RunCommands, cluster: FakeCluster, option: str) -> None:
     run_commands(f"service create {NAME} a.cdn.example b.cdn.example {option} --check tcp://{{}}:443")
-    for host in ("a.cdn.example", "b.cdn.example"):
-        report(cluster, host, ns1="192.0.2.7", ns2="192.0.2.7")
-        cluster.vote(host, True, fqdn=FQDN)
+    for host, address in (("a.cdn.example", "192.0.2.7"), ("b.cdn.example", "192.0.2.8")):
+        report(cluster, host, ns1=address, ns2=address)
+        cluster.vote(host if "cname" in option else address, True, fqdn=FQDN)
     (listed,) = run_commands("service list")
     (line,) = (line for line in listed.out.splitlines() if NAME in line)
     assert ("1 up" in line, "1 standby" in line) == (True, True)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from node.health.combinations import find_idle_settings
-from node.health.service import Endpoint
+from node.health.service import ENDPOINTS_MAX, Endpoint
 from node.health.verdict import evaluate_votes
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
@@ -13,6 +13,7 @@ from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.endpoints import effective_overrides, iter_endpoints
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.util.cancellation import until_cancelled
+from node.util.text import pluralize
 from node.util.times import is_in_future
 from node.zone.zone import sort_names
 
@@ -35,6 +36,7 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
         if stored.maintenance is not None
         or stored.overrides
         or stored.is_down
+        or stored.omitted
         or any(
             endpoint.verdict != "up" or endpoint.hold is not None or endpoint.withdrawn_votes
             for _, endpoint in stored.endpoints
@@ -57,6 +59,13 @@ def find_service_problems(
         yield problem_row(
             "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
         )
+    if stored.omitted:
+        count = pluralize(stored.omitted, "address", "addresses")
+        text = (
+            f"{fqdn}: {count} of its host names {'is' if stored.omitted == 1 else 'are'} left out: "
+            f"a service has at most {ENDPOINTS_MAX} endpoints, and its zone has a quota of endpoints"
+        )
+        yield problem_row("addresses_omitted", "warning", text, "qdns service show", fqdn)
     if maintenance is not None and maintenance.active:
         return  # endpoints are expected to fail during maintenance
     judged = [endpoint for endpoint in row.counted_endpoints if endpoint.override is None]

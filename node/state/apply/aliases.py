@@ -22,7 +22,7 @@ from node.state.apply.health_evaluation import (
 )
 from node.state.draft import Draft
 from node.state.host_targets import names_to_look_up
-from node.state.model.command import (
+from node.state.model.command import BatchCommand, (
     ChangeZone,
     Command,
     CommitImport,
@@ -85,7 +85,8 @@ def iter_written_aliases(state: State, command: RecordsCommand) -> Iterator[RRse
 
 def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
     """Refuse a client's command for a service at the name of an ALIAS."""
-    if command.is_automatic:
+    # Each step of a batch is checked in its turn: an earlier one may delete the ALIAS.
+    if command.is_automatic or isinstance(command, BatchCommand):
         return None
     for fqdn in command.own_services():
         if fqdn in draft.state.aliases:

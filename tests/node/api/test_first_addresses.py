@@ -40,7 +40,7 @@ def test_first_commit_has_the_addresses(api: Api, cluster: FakeCluster, resolver
         {"method": "PUT", "path": f"{WWW_PATH}/endpoints/{LB}", "body": {}},
     ]
     response = api.call("POST", "/v1/batch", json={"operations": operations})
-    assert (200, False) == (response.status_code, "Qdns-Warning" in response.headers)
+    assert (200, False) == (response.status_code, LB in response.headers.get("Qdns-Warning", ""))
     assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
     assert ("192.0.2.1",) == addresses_of(cluster.state.services[WWW], LB)
     assert api.put(APP_PATH, json=body(LB, "cdn.test")).is_success

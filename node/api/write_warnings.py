@@ -5,6 +5,7 @@ from itertools import takewhile
 
 from msgspec.structs import replace
 
+from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.state.apply.health_evaluation import format_some
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
@@ -17,21 +18,29 @@ from node.state.model.command import (
     PutEndpoint,
     PutService,
     StageImport,
+    named_services,
 )
-from node.state.model.command_types import AddRdatas, PutRRset
+from node.state.model.command_types import AddRdatas, ClearOverrides, EndpointKey, PutRRset, SetOverrides
 from node.state.preference import describe_idle_preference
 from node.state.service_explanation import describe_families
-from node.state.state import EndpointState, State, iter_events_after
+from node.state.state import EndpointState, State, find_publisher, iter_events_after
+from node.state.wildcard_fallthrough import (
+    HasSecondaries,
+    describe_fallthrough,
+    is_served_elsewhere,
+    iter_fallthroughs,
+    publishers_in,
+)
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import KEY_TYPES, RRset, type_to_text
+from node.zone.rrset import AAAA, ALIAS, CNAME, KEY_TYPES, A, RRset, type_to_text
+
+_WILDCARD_LABEL = b"\x01*"
 
 
 def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
-    """Yield the warnings about the RRsets and services of an applied command."""
-    steps = command.steps if isinstance(command, BatchCommand) else (command,)
-    yield from _iter_service_warnings(state, steps)
-    for step in steps:
+    """Yield the warnings about the RRsets of an applied command."""
+    for step in command.steps if isinstance(command, BatchCommand) else (command,):
         if not isinstance(step, ChangeZone | StageImport):
             continue
         for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
@@ -41,9 +50,14 @@ def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
 
 def iter_service_warnings(state: State, command: Command, index: int) -> Iterator[str]:
     """Yield the warnings about the services of a command that was applied at this log index."""
-    services = set(map(to_text, command.own_services()))
+    services = set(map(to_text, named_services(command)))
     if not services:
         return
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    yield from _iter_definition_warnings(state, steps)
+    for step in steps:
+        if isinstance(step, SetOverrides | ClearOverrides):
+            yield from _iter_override_warnings(state, step)
     unchecked, drained = [], []
     for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
         service = event.data.get("service", "")
@@ -60,7 +74,52 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         yield f"{format_some(drained)}: drained, because the site is drained"
 
 
-def _iter_service_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
+def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides) -> Iterator[str]:
+    """Warn of addresses for which the command has no effect, because the override of their host name applies."""
+    if isinstance(command, SetOverrides) and command.kind != "up":
+        return
+    named = set(command.endpoints)
+    for stored in filter(None, map(state.services.get, dict.fromkeys(key.fqdn for key in command.endpoints))):
+        fqdn, overrides = stored.service.fqdn, dict(stored.overrides)
+        for address, health in stored.endpoints:
+            override = overrides.get(health.host)
+            is_wanted = isinstance(command, SetOverrides) and override is not None and override.kind == "up"
+            if override is not None and not is_wanted and EndpointKey(fqdn, address) in named:
+                yield f"{plain(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, as its host name {health.host} is"
+
+
+def iter_wildcard_warnings(state: State, command: Command, has_secondaries: HasSecondaries) -> Iterator[str]:
+    """Yield a warning for each service or ALIAS that a wildcard can replace on other servers after an applied command."""
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    written = {zone_and_name for step in steps for zone_and_name in _iter_publishers_and_wildcards(state, step)}
+    if not written:
+        return
+    fqdns = {name for _, name in written}
+    for zone in {zone for zone, name in written if name.startswith(_WILDCARD_LABEL)}:
+        fqdns.update(publisher.definition.fqdn for publisher in publishers_in(state, zone))
+    publishers = filter(None, (find_publisher(state, fqdn) for fqdn in sorted(fqdns)))
+    for publisher, wildcard in iter_fallthroughs(state, publishers):
+        zone, fqdn = publisher.zone, publisher.definition.fqdn
+        is_affected = (zone, fqdn) in written or (zone, wildcard) in written
+        if is_affected and is_served_elsewhere(state, zone, wildcard, has_secondaries):
+            yield f"{plain(fqdn)}: {describe_fallthrough(publisher, wildcard)}"
+
+
+def _iter_publishers_and_wildcards(state: State, step: Command) -> Iterator[tuple[Name, Name]]:
+    """Yield zone and name of the services, ALIAS records and wildcards that a step of a command writes."""
+    if isinstance(step, ChangeZone):
+        for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
+            if rrset.type == ALIAS or (
+                rrset.name.startswith(_WILDCARD_LABEL) and rrset.type in (A, AAAA, CNAME)
+            ):
+                yield step.zone, rrset.name
+        return
+    for fqdn in [step.service.fqdn] if isinstance(step, PutService) else step.own_services():
+        if publisher := find_publisher(state, fqdn):
+            yield publisher.zone, fqdn
+
+
+def _iter_definition_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
     definitions = (step for step in steps if isinstance(step, PutService | PutEndpoint | DeleteEndpoint))
     for fqdn in dict.fromkeys(
         step.service.fqdn if isinstance(step, PutService) else step.fqdn for step in definitions

@@ -40,7 +40,8 @@ def test_first_commit_has_the_addresses(api: Api, cluster: FakeCluster, resolver
         {"method": "PUT", "path": f"{WWW_PATH}/endpoints/{LB}", "body": {}},
     ]
     response = api.call("POST", "/v1/batch", json={"operations": operations})
-    assert (200, False) == (response.status_code, "Qdns-Warning" in response.headers)
+    assert 200 == response.status_code
+    assert LB not in response.headers.get("Qdns-Warning", "")
     assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
     assert ("192.0.2.1",) == addresses_of(cluster.state.services[WWW], LB)
     assert api.put(APP_PATH, json=body(LB, "cdn.test")).is_success
@@ -80,7 +81,7 @@ ALL_OF_IPV6 = "new.cloud.test gets 100% of the AAAA answers, but 5% of the A ans
         ),
         (
             {"mode": "active-standby", "endpoints": ["old.cloud.test", "new.cloud.test"]},
-            "AAAA queries get no address: no published endpoint has IPv6, and new.cloud.test is not published",
+            "AAAA queries get no address: no published endpoint has IPv6, and 2001:db8::2 of new.cloud.test is not published",
         ),
         ({"endpoints": ["old.cloud.test", "new.cloud.test"]}, ""),
     ],

@@ -199,6 +199,7 @@ def test_addresses_of_a_host_name_count_singly() -> None:
     register(FOUR, FIVE)
     cluster.do(redefined(cluster, endpoints=(Endpoint(HostName("pool.example.org")),)))
     cluster.cast(FOUR, True)
+    cluster.cast(FIVE, True)
     cluster.cast(FIVE, False)
     for key in (FOUR, "pool.example.org"):
         assert "without a healthy endpoint" in cluster.do_refused(drain(key)).detail

@@ -43,13 +43,17 @@ def find_changed_answers(visible: State, before: State, after: State, changed: C
     """Return the answers that differ between two States, in the zones that the client of ``visible`` may read."""
     rows: list[AnswerChange] = []
     for zone, name in until_cancelled(sorted(_affected_names(before, after, changed))):
-        if not isinstance(visible, ZoneView) or zone in visible.readable:
+        if _is_readable(visible, zone):
             old, new = (_answers(visible, state, zone, name) for state in (before, after))
             rows += _iter_differences(name, old, new)
     for zone, name in until_cancelled(changed.names):
-        if not isinstance(visible, ZoneView) or zone in visible.readable:
+        if _is_readable(visible, zone):
             rows += _iter_hint_differences(before, after, zone, name)
     return sorted(rows, key=lambda row: (row.name, row.type, row.clients))
+
+
+def _is_readable(visible: State, zone: Name) -> bool:
+    return not isinstance(visible, ZoneView) or zone in visible.readable
 
 
 def _affected_names(before: State, after: State, changed: Changed) -> set[tuple[Name, Name]]:
@@ -67,6 +71,8 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
     if publisher is not None and publisher.zone == zone:
         answers |= _published_answers(publisher)
         answering = answering_publisher(state, publisher)
+        if not _is_readable(visible, answering.zone):  # its sites and classes are hidden from this client
+            answering = publisher
         if isinstance(answering, ServiceState) and answering.service.prefer != "none":
             answers |= _site_answers(visible, state, answering, publisher.ttl)
         sources.insert(0, answering.definition.fqdn)  # an ALIAS gets the class records of its service
@@ -75,7 +81,8 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
         answers |= {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets if not rrset.disabled}
     for source in sources:
         for row in state.class_rrsets.get(source, ()):
-            if row.rrset.type in (SERVICE_TYPES if source == name else (A, AAAA)):
+            is_address = row.rrset.type in (SERVICE_TYPES if source == name else (A, AAAA))
+            if is_address and _is_readable(visible, row.zone):
                 answers[row.rrset.type, f"class {row.class_name}"] = _answer_of(row.rrset)
     return answers
 

@@ -95,6 +95,8 @@ async def add_first_addresses(
 def unresolved_warnings(state: State, identity: Identity, index: int) -> list[str]:
     """Return a warning for each host name of our own zones that the write at ``index`` left without addresses.
 
+    Writes of records are never refused for their effect on services, so a service that is down now gets one, too.
+
     A client that is limited to zones gets none: it must not learn who else points at its names.
     """
     if whole_zones(identity.scopes) is not None or not identity.has_scope("read"):
@@ -107,6 +109,8 @@ def unresolved_warnings(state: State, identity: Identity, index: int) -> list[st
         if event.index == index and event.kind == "endpoint.unresolved":
             service = event.data["service"].removesuffix(".")
             warnings.append(f"{service} points to {event.data['endpoint']}: {event_text(event)}")
+        elif event.index == index and event.kind == "service.down":
+            warnings.append(f"{event.data['service'].removesuffix('.')} has no healthy endpoint now")
     return warnings[::-1]
 
 

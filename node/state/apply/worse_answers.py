@@ -173,7 +173,7 @@ def _without_healthy(new: ServiceState, subject: str, keys: list[str], was_good:
     texts = [words_of(state).why.replace("it", key, 1) for key, state in states.items()]
     detail = f"this would leave {subject}" + (f": {format_some(texts)}" if texts else "")
     if "down" in states.values():
-        advice = "repair it first" if len(states) == 1 else "repair one first"
+        advice = "repair it first" if list(states.values()).count("down") == 1 else "repair one first"
     elif "undecided" in states.values():
         advice = "wait for the first verdict"
     elif "standby" in states.values():

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from node.cli.errors import ExitCode
+from node.zone.name import from_text
 from tests.node.api.conftest import WWW, FakeCluster
 from tests.node.cli.conftest import RunCommands
 
@@ -104,6 +105,19 @@ def test_joining_a_drained_site_warns_and_can_be_undone(
     [created] = run_commands("endpoint create shop.example.org/192.0.2.4 --site fra")
     assert "shop.example.org/192.0.2.4: drained, because the site is drained" in created.err
     prepare(run_commands, f"undo {cluster.state.index} -y")
+
+
+def test_last_server_may_sign_off_with_a_warning(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    prepare(
+        run_commands,
+        "record set pool.example.org A 192.0.2.1 192.0.2.2",
+        "service create app.example.org pool.example.org --check tcp://{}:80",
+    )
+    for address in ("192.0.2.1", "192.0.2.2"):
+        cluster.vote(address, address == "192.0.2.1", fqdn=from_text("app.example.org"))
+    [result] = run_commands("record remove pool.example.org A 192.0.2.1")
+    assert ExitCode.DONE == result.code
+    assert "app.example.org has no healthy endpoint now" in result.err
 
 
 def test_unchecked_endpoints_warn(run_commands: RunCommands, cluster: FakeCluster) -> None:

@@ -32,11 +32,11 @@ from node.state.changes.staging import stage_changes
 from node.state.model.command import Command, StageImport
 from node.state.model.command_types import Change, DeleteRRset
 from node.state.model.secondary_types import (
-    Confirmation,
     FinishRefresh,
     FollowCatalog,
     RequestRefresh,
     SecondaryState,
+    SerialConfirmation,
     UpdateTimers,
 )
 from node.state.quota_limits import zone_limits
@@ -100,7 +100,7 @@ class Refresher:
         self._running: dict[Name, tuple[str, asyncio.Task[None]]] = {}
         """First primary and task by zone."""
         self._unreachable: dict[str, float] = {}
-        self._confirmed: dict[Name, tuple[Confirmation, int]] = {}
+        self._confirmed: dict[Name, tuple[SerialConfirmation, int]] = {}
         """Refreshes that the log does not have yet, and when the next one is due."""
         self._confirmations_written_s = time.monotonic()
         self._overdue_since_s: dict[Name, float] = {}
@@ -267,7 +267,7 @@ class Refresher:
             not has_news
             and one_line(result.problem, secondary_zones.PROBLEM_CHARACTERS_MAX) == secondary.problem
         )
-        confirmation = Confirmation(name, result.since, result.if_serial, self._now_ms())
+        confirmation = SerialConfirmation(name, result.since, result.if_serial, self._now_ms())
         if (
             is_same
             and not secondary.requested

@@ -17,13 +17,13 @@ from node.state.kinds import Change, Edit, Kind
 from node.state.model.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
 from node.state.model.command_base import applies
 from node.state.model.secondary_types import (
-    Confirmation,
     FinishRefresh,
     FollowCatalog,
     PromoteZone,
     RequestRefresh,
     SecondaryState,
     SecondaryZone,
+    SerialConfirmation,
     UpdateTimers,
 )
 from node.state.model.zone_settings import zone_settings
@@ -352,7 +352,7 @@ def update_timers(draft: Draft, command: UpdateTimers) -> Result:
     return draft.accepted()
 
 
-def is_news(state: State, confirmation: Confirmation) -> bool:
+def is_news(state: State, confirmation: SerialConfirmation) -> bool:
     """Return whether a confirmation is about the zone as it is now, and later than its last check."""
     secondary = state.secondary_zones.get(confirmation.zone)
     return (

@@ -120,7 +120,7 @@ class FollowCatalog(BaseCommand, frozen=True):
     """One for each member; empty deletes it."""
 
 
-class Confirmation(msgspec.Struct, frozen=True, array_like=True):
+class SerialConfirmation(msgspec.Struct, frozen=True, array_like=True):
     """At ``at_ms`` a primary had the zone's serial, in a refresh that started at log index ``since``."""
 
     zone: Name
@@ -134,5 +134,5 @@ class UpdateTimers(BaseCommand, frozen=True):
 
     is_automatic = True
 
-    confirmed: tuple[Confirmation, ...] = ()
+    confirmed: tuple[SerialConfirmation, ...] = ()
     overdue: tuple[Name, ...] = ()

@@ -92,12 +92,12 @@ from node.state.model.command_types import (
 )
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import (
-    Confirmation,
     FinishRefresh,
     FollowCatalog,
     PromoteZone,
     RequestRefresh,
     SecondaryZone,
+    SerialConfirmation,
     UpdateTimers,
 )
 from node.zone.catalog import Catalog
@@ -221,7 +221,7 @@ COMMANDS: tuple[Command, ...] = (
     DeleteClassMap("regions", 3),
     CLASS.delete("office", 2),
     ReportNode("ns3", False, "ns3 is down"),
-    UpdateTimers((Confirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
+    UpdateTimers((SerialConfirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
     QUOTA.put(Quota("zone", "example.org", (("records", 10),))),
     AddTokenSession(b"\x01" * 32, b"\x02" * 32, 5),
     EndTokenSession(b"\x01" * 32),

@@ -359,7 +359,7 @@ class Generator:
             "password": lambda: pick((_PASSWORD, "")),
             "if_index": self._if_index,
             "if_serial": self._serial,
-            "Confirmation.serial": self._serial,
+            "SerialConfirmation.serial": self._serial,
             "priority": lambda: pick((1, 2, 2, 3)),
             "weight": lambda: pick((0, 2, 5, 100)),
             "PutUser.totp": lambda: pick((None, b"", b"one", b"one")),

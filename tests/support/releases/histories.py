@@ -56,11 +56,11 @@ from node.state.model.command_types import (
 )
 from node.state.model.quota_types import Quota
 from node.state.model.secondary_types import (
-    Confirmation,
     FinishRefresh,
     FollowCatalog,
     PromoteZone,
     SecondaryZone,
+    SerialConfirmation,
     UpdateTimers,
 )
 from node.state.model.settings_types import ClusterSettings
@@ -373,7 +373,7 @@ def record_secondaries() -> Recorder:
         log.now_ms += wait_s * 1000
         log.do(UpdateTimers(overdue=(ZONE,)))
         transfer(ZONE, None)
-        confirmation = Confirmation(ZONE, log.state.index, log.state.zones[ZONE].serial, log.now_ms)
+        confirmation = SerialConfirmation(ZONE, log.state.index, log.state.zones[ZONE].serial, log.now_ms)
         log.do(UpdateTimers((confirmation,)))
         transfer(ZONE, serial, rrset("www", "A", f"192.0.2.{serial}"))
     log.take_snapshot()

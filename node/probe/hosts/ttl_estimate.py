@@ -73,8 +73,6 @@ class TtlEstimate:
         largest = max(latest if is_steady else samples)
         if former is None:
             return _round_ttl(largest)
-        if is_steady:
-            has_fallen = largest < former - _JITTER_S
-        else:
-            has_fallen = len(samples) == _SAMPLES_MAX and largest <= former * 3 // 4
+        # A little less is no change: a busy node may ask a few seconds after each fetch of a shared resolver.
+        has_fallen = (is_steady or len(samples) == _SAMPLES_MAX) and largest <= former * 3 // 4
         return _round_ttl(largest) if has_fallen else max(former, _round_ttl(largest))

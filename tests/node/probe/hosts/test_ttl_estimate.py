@@ -70,6 +70,10 @@ def test_changes_of_the_ttl() -> None:
     assert [300, 30] == reported(lambda now_s: chance.randint(0, 300 if now_s < 5_000 else 30), 200, 300)
 
 
+def test_node_that_always_asks_a_little_late() -> None:
+    assert [20] == reported(lambda _: 16, 100, 20)
+
+
 def test_resolver_that_alternates() -> None:
     answers = iter([300, 5] * 100)
     assert [300] == reported(lambda _: next(answers), 200)

@@ -4,7 +4,7 @@ Zones, transfers and pushes have all published addresses. ``node.dns.classes`` a
 """
 
 from collections import Counter
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from math import lcm
 from typing import NamedTuple
@@ -13,7 +13,7 @@ from node.dns.slots import Choice, SignRRset, Weights
 from node.health.selection import record_of
 from node.health.service import ENDPOINTS_MAX, HostName, SelectionMode
 from node.state.apply.classes import healthy_sites
-from node.state.endpoints import checked_service, has_address_rows, hosts_by_address
+from node.state.endpoints import checked_service, has_address_rows, hosts_by_address, iter_shared_addresses
 from node.state.state import ServiceState
 from node.zone.rrset import CNAME, RRset, make_rrset
 
@@ -22,6 +22,7 @@ class Candidate(NamedTuple):
     """An endpoint, a fallback, or an address of one of them, with its sorted records of one type."""
 
     address: str
+    """The key of the endpoint; ``lb.example.net/192.0.2.1`` for one address of a host name."""
     weight: int
     site: str
     rdatas: tuple[bytes, ...]
@@ -60,7 +61,9 @@ class SelectionRule:
         answered = self.published.get(type_, []) if site is None else self.healthy[type_, site]
         if self.selection == "all" or len(answered) < 2:
             return None
-        answered = answered[:ENDPOINTS_MAX]  # replaced addresses can exceed it for a moment
+        answered = answered[
+            :ENDPOINTS_MAX
+        ]  # the limit of the slots; replaced and shared addresses can exceed it
         configured = [candidate for candidate in self.configured[type_] if site in (None, candidate.site)]
         return Choice(
             rrset,
@@ -74,50 +77,60 @@ class SelectionRule:
 
 def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> SelectionRule:
     """Return the rule of a service for a node at these sites."""
-    service = checked_service(service_state)
-    published_addresses = set(service_state.published)
-    if has_address_rows(service_state):
-        published_addresses -= service_state.hosts.keys()
-    healthy_addresses: set[str] = set()
-    if service.prefer != "none":
-        healthy_addresses.update(*healthy_sites(service_state).values())
-    settings = {endpoint.key: (endpoint.weight, endpoint.site) for endpoint in service.endpoints}
-    # Fallbacks are published instead of the endpoints, and have equal weights.
-    if published_addresses - settings.keys():
-        settings |= {address: (1, "") for address in service.fallback_keys if address in published_addresses}
-        settings |= {
-            address: (1, "")
-            for address in service_state.published
-            if address in published_addresses and address not in settings
-        }
+    prefer, members = service_state.service.prefer, _list_members(service_state)
     healthy: dict[tuple[int, str], list[Candidate]] = {}
-    for type_, candidates in _candidates(service_state, settings, healthy_addresses).items():
-        for candidate in candidates:
-            healthy.setdefault((type_, candidate.site), []).append(candidate)
-    configured = _candidates(service_state, settings, settings)
-    published = _candidates(service_state, settings, published_addresses)
-    sites = {"none": (), "site": own_sites, "nearest": None}[service.prefer]
-    return SelectionRule(service.selection, sites, configured, published, healthy)
+    for site, addresses in healthy_sites(service_state).items() if prefer != "none" else ():
+        at_site = (member for member in members if member.site == site and member.address in addresses)
+        healthy |= {
+            (type_, site): candidates for type_, candidates in _candidates(service_state, at_site).items()
+        }
+    published = set(service_state.published)
+    return SelectionRule(
+        service_state.service.selection,
+        {"none": (), "site": own_sites, "nearest": None}[prefer],
+        _candidates(service_state, members),
+        _candidates(service_state, (member for member in members if member.address in published)),
+        healthy,
+    )
 
 
-def _candidates(
-    service_state: ServiceState, settings: Mapping[str, tuple[int, str]], keys: Container[str]
-) -> dict[int, list[Candidate]]:
-    """Return by type the candidates among ``keys``, in the order of ``settings``, which has weights and sites.
+class _Member(NamedTuple):
+    """An address, or the target of a CNAME, with the endpoint or fallback for which it is answered."""
 
-    Each address of a host name is one. Only those of another service stay together: they are that service's answer.
-    """
-    is_cname, hosts = service_state.service.answer == "cname", hosts_by_address(service_state)
+    address: str
+    endpoint: str
+    weight: int
+    site: str
+
+
+def _list_members(service_state: ServiceState) -> list[_Member]:
+    hosts = hosts_by_address(service_state)
+    endpoints = checked_service(service_state).endpoints
+    settings = {endpoint.key: (endpoint.weight, endpoint.site) for endpoint in endpoints}
+    names = service_state.hosts.keys() if has_address_rows(service_state) else ()
+    published = [key for key in service_state.published if key not in names]
+    if any(key not in settings for key in published):
+        # Fallbacks are published instead of the endpoints, and have equal weights.
+        settings |= dict.fromkeys(published, (1, ""))
+    members = [
+        _Member(key, hosts.get(key, key), *values) for key, values in settings.items() if key not in names
+    ]
+    for endpoint, address in iter_shared_addresses(service_state):
+        members.append(_Member(address, endpoint.key, endpoint.weight, endpoint.site))
+    return members
+
+
+def _candidates(service_state: ServiceState, members: Iterable[_Member]) -> dict[int, list[Candidate]]:
+    """Return the candidates by type. Each address is one, but those of another service are one answer."""
+    is_cname = service_state.service.answer == "cname"
     by_type: dict[int, dict[str, Candidate]] = {}
-    for key, (weight, site) in settings.items():
-        if key not in keys or (key in service_state.hosts and not is_cname):
-            continue
-        type_, rdata = record_of(HostName(key) if is_cname else key)
-        host = hosts.get(key, key)
-        name = host if key in hosts and service_state.hosts[host].publisher is not None else key
+    for address, endpoint, weight, site in members:
+        type_, rdata = record_of(HostName(address) if is_cname else address)
+        is_split = address != endpoint and service_state.hosts[endpoint].publisher is None
+        name = f"{endpoint}/{address}" if is_split else endpoint
         candidates = by_type.setdefault(type_, {})
         others = candidates[name].rdatas if name in candidates else ()
-        candidates[name] = Candidate(name, weight, site, tuple(sorted((*others, rdata))), host)
+        candidates[name] = Candidate(name, weight, site, tuple(sorted((*others, rdata))), endpoint)
     return {type_: list(candidates.values()) for type_, candidates in by_type.items()}
 
 

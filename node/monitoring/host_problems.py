@@ -3,12 +3,15 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from node.health.hosts import HostState
+from node.health.hosts import FAMILY_ADDRESSES_MAX, HostState
+from node.health.service import ENDPOINTS_MAX
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.responses.times import format_time
+from node.state.endpoints import count_endpoints, split_by_family
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.state import Publisher, ServiceState, State, entry_time_ms, iter_publishers, published_addresses
+from node.util.text import pluralize
 from node.util.times import is_in_future
 from node.zone.name import plain
 
@@ -46,8 +49,38 @@ def find_host_problems(state: State, now_ms: int) -> Iterator[StatusProblem]:
                 outvoted.setdefault(node, []).append(use)
     for use in sorted(failing, key=lambda use: (use.fqdn, use.name)):
         yield from _address_problems(state, use, now_ms)
+    yield from _iter_omissions(state)
     for node in sorted(outvoted):
         yield _resolver_problem(node, outvoted[node], now_ms)
+
+
+def _iter_omissions(state: State) -> Iterator[StatusProblem]:
+    """Yield a problem for each service and ALIAS that cannot have all addresses of its host names."""
+    crowded = [stored for _, stored in iter_publishers(state) if _is_crowded(stored)]
+    for stored in sorted(crowded, key=lambda stored: plain(stored.definition.fqdn)):
+        fqdn = plain(stored.definition.fqdn)
+        if isinstance(stored, ServiceState):
+            count = ("at least " if _has_full_family(stored) else "") + pluralize(
+                stored.omitted, "address", "addresses"
+            )
+            limit = f"the quota of endpoints of {plain(stored.zone)} is used up"
+            if count_endpoints(stored) >= ENDPOINTS_MAX:
+                limit = f"a service can have at most {ENDPOINTS_MAX} endpoints"
+            text = f"{fqdn} leaves out {count} of its host names: {limit}"
+        else:
+            text = f"{fqdn} has only the lowest {FAMILY_ADDRESSES_MAX} IPv4 or IPv6 addresses of {stored.definition.target}"
+        yield problem_row("addresses_omitted", "warning", text, "qdns explain", fqdn)
+
+
+def _is_crowded(stored: Publisher) -> bool:
+    return bool(stored.omitted) if isinstance(stored, ServiceState) else _has_full_family(stored)
+
+
+def _has_full_family(stored: Publisher) -> bool:
+    large = (host.addresses for host in stored.hosts.values() if len(host.addresses) >= FAMILY_ADDRESSES_MAX)
+    return any(
+        len(family) >= FAMILY_ADDRESSES_MAX for addresses in large for family in split_by_family(addresses)
+    )
 
 
 def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[StatusProblem]:

@@ -24,7 +24,7 @@ class Changes:
     """Changes by a refresh; ``voted`` are probes whose replicated votes may have changed."""
 
     new: list[EndpointProbe] = field(default_factory=list)
-    registered: list[EndpointProbe] = field(default_factory=list)
+    gained: list[EndpointProbe] = field(default_factory=list)
     """Those of ``new`` that a host name has gained."""
     removed: list[EndpointProbe] = field(default_factory=list)
     reconfigured: list[EndpointProbe] = field(default_factory=list)
@@ -139,8 +139,9 @@ class ProbedEndpoints:
                     self.set_addresses(probe, (target,))
                 changes.new.append(probe)
                 if state.host and state.is_new and service.fqdn in self._probes:
-                    changes.registered.append(probe)
+                    changes.gained.append(probe)
             probe.limited_zone = service.zone if (state.host or endpoint.key) in limited else None
+            probe.is_registered = bool(state.host) and not stored.hosts[state.host].lookup
             new[endpoint.key] = probe
         self._probes[service.fqdn] = new
         self._remove(old, changes)  # those that were kept have been taken out
@@ -157,7 +158,7 @@ def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:
     addresses = [
         (key, state.host) for key, state in stored.endpoints if state.host and state.presence != "gone"
     ]
-    return stored.service, stored.limited, addresses
+    return stored.service, stored.limited, addresses, [host.lookup for host in stored.hosts.values()]
 
 
 def is_own_address(address: str) -> bool:

@@ -24,7 +24,7 @@ from node.probe.heartbeats import Heartbeats
 from node.probe.history import History
 from node.probe.hosts.address_reporter import AddressReporter
 from node.probe.hosts.host_lookups import HostLookup, HostLookups
-from node.probe.hosts.host_probe import probe_host, with_host
+from node.probe.hosts.host_probe import addresses_to_try, probe_host, with_host
 from node.probe.hosts.resolver import Resolver
 from node.probe.isolation import IsolationDetector
 from node.probe.meter import BEHIND_PERCENT, Meter
@@ -252,7 +252,8 @@ class Prober:
         probe = EndpointProbe.of(service.fqdn, endpoint, config)
         probe.limited_zone = service.zone if is_limited else None
         if probe.needs_addresses:
-            probe.addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
+            addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
+            probe.addresses = addresses_to_try(addresses)
         result: asyncio.Future[ProbeResult] = asyncio.get_running_loop().create_future()
         probe.trial_result = result
         self._schedule.put(probe, self._clock_s())
@@ -355,7 +356,7 @@ class Prober:
         if host is None:  # the endpoint is about to be removed
             return
         result = self.lookups.result(probe.fqdn, host)
-        self._probed.set_addresses(probe, result.addresses or host.addresses)
+        self._probed.set_addresses(probe, addresses_to_try(result.addresses or host.addresses))
         probe.lookup_problem = ""
         if result.error or (host.lookup and result.addresses is None and not host.addresses):
             probe.lookup_problem = f"this node has no current result of a lookup of {probe.target}"
@@ -371,7 +372,7 @@ class Prober:
             self._heartbeats.forget(probe.fqdn, probe.address)
         for probe in changes.new:
             self._schedule_first(probe)
-        for probe in changes.registered:  # they wait for their verdicts, and their votes then share a log entry
+        for probe in changes.gained:  # they wait for their verdicts, and their votes then share a log entry
             self._schedule.put(probe, now_s)
         for probe in changes.reconfigured:
             probe.next_regular_s = now_s + self._until_regular_s(probe)
@@ -467,8 +468,10 @@ class Prober:
         config, resume = probe.config, probe.may_resume(started_s)
         check = with_host(config.check, probe.host_name) if probe.host_name else config.check
 
-        def run_at(address: str) -> Awaitable[ProbeResult]:
-            return self._run(check, probe.fqdn, address, config.timeout_s, self._resources, resume)
+        async def run_at(address: str) -> ProbeResult:
+            if probe.is_registered and (reason := self.permissions.egress.registration_refusal(address)):
+                return ProbeResult(False, 0, f"forbidden for addresses from records: {reason}", tried=False)
+            return await self._run(check, probe.fqdn, address, config.timeout_s, self._resources, resume)
 
         try:
             result = await (probe_host(probe, run_at) if probe.needs_addresses else run_at(str(probe.target)))

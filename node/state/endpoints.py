@@ -4,7 +4,7 @@
 of its addresses, unless the service answers with a CNAME. ``node.state.apply.host_addresses`` maintains them.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -161,6 +161,34 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
     return _with_host_names(stored, selection, overrides)
 
 
+def _shared_addresses(stored: ServiceState, endpoint: Endpoint, selected: Iterable[Endpoint]) -> list[str]:
+    """Return those of the selected addresses that a host name would publish too, whichever endpoint they belong to."""
+    service, host = stored.service, stored.hosts[endpoint.key]
+    addresses = set(() if host.is_down else host.addresses)
+    return [
+        other.key
+        for other in selected
+        if other.key in addresses
+        and (service.mode == "active-active" or endpoint.priority <= other.priority)
+        and (service.selection == "all" or endpoint.weight or not other.weight)
+    ]
+
+
+def iter_shared_addresses(stored: ServiceState) -> Iterator[tuple[Endpoint, str]]:
+    """Yield each published host name with those of its addresses that belong to another endpoint.
+
+    They have one verdict, but count for the weight and the site of each name.
+    """
+    if not has_address_rows(stored):
+        return
+    states = dict(stored.endpoints)
+    for endpoint in stored.service.endpoints:
+        if endpoint.key in stored.hosts and endpoint.key in stored.published:
+            for address in stored.hosts[endpoint.key].addresses:
+                if address in states and states[address].host != endpoint.key:
+                    yield endpoint, address
+
+
 def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict[str, Override]) -> Selection:
     """Add the rows that ``checked_service`` lacks. A host name is published if one of its addresses is."""
     reasons, published = dict(selection.reasons), set(selection.published)
@@ -171,13 +199,16 @@ def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict
         elif state.host:
             rows.setdefault(state.host, []).append(key)
     keys = [key for key, _ in stored.endpoints]
-    for name in filter(stored.hosts.__contains__, keys):
+    selected = [endpoint for endpoint, _ in iter_endpoints(stored) if endpoint.key in published]
+    for endpoint in stored.service.endpoints:
+        name = endpoint.key
         if name in overrides and overrides[name].kind in WITHDRAWN:
             reasons[name] = WITHDRAWN[overrides[name].kind]
         elif name not in reasons:
-            # If all its addresses belong to other endpoints, these speak for it.
-            addresses = [key for key in rows.get(name, stored.hosts[name].addresses) if key in reasons]
-            reasons[name] = min(map(reasons.__getitem__, addresses), key=_REASONS.index, default="unresolved")
+            addresses = [*rows.get(name, ()), *_shared_addresses(stored, endpoint, selected)]
+            reasons[name] = min(map(reasons.__getitem__, addresses), key=_REASONS.index, default="standby")
+            if stored.hosts[name].is_down and not addresses:
+                reasons[name] = "down"
             if not published.isdisjoint(addresses):
                 published.add(name)
     return replace(

@@ -83,6 +83,17 @@ class EgressPolicy:
         """Return whether the operator's own ``deny`` forbids an IP address."""
         return any(self._find_rule(address) == _DENIED for address in _destinations(host))
 
+    def registration_refusal(self, host: str) -> str | None:
+        """Return why the nodes do not probe an address that anybody may have written into a zone, or None.
+
+        Unlike ``refusal``, it permits loopback and the nodes: servers of an administrator often share their machines.
+        """
+        for address in _destinations(host):
+            rule = self._find_rule(address)
+            if rule == _DENIED or (rule and not address.is_loopback):
+                return f"{host} is {rule}; {_HINT}"
+        return None
+
     def _search_rules(self, address: Address) -> str:
         """Return what a forbidden address is, else an empty text."""
         for network, kind in self._rules:  # the longest prefix first

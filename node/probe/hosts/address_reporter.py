@@ -19,6 +19,7 @@ from raft.proposal import Committed, Outcome
 
 REPORTS_MAX = 250
 """Number of reports at which a log entry is full. Each can cost as much as a vote."""
+_ADDRESSES_PER_REPORT = 8
 PAUSE_S = 1.0
 """Minimum seconds between two proposals."""
 WITHDRAW_AFTER_S = 180.0
@@ -72,13 +73,14 @@ class AddressReporter:
     async def _propose_next(self) -> bool:
         """Propose the next reports; return False if the State is up to date."""
         reports: list[AddressReport] = []
-        followers = 0
+        extra = 0  # work that counts as further reports
         for number, fqdn in enumerate(self._pending_in_turns(), start=1):
             del self._pending[fqdn]
             if new_reports := list(self._iter_new_reports(fqdn)):
                 reports += new_reports
-                followers += count_followers(self._state(), fqdn)  # each may cost as much as a report
-            if len(reports) + followers >= REPORTS_MAX:
+                extra += count_followers(self._state(), fqdn)
+                extra += sum(len(report.addresses or ()) for report in new_reports) // _ADDRESSES_PER_REPORT
+            if len(reports) + extra >= REPORTS_MAX:
                 break
             if number % _COMPARED_MAX == 0:
                 await asyncio.sleep(0)

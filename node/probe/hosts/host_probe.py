@@ -1,4 +1,4 @@
-"""Probes an endpoint that is a host name: it passes if one of its addresses does."""
+"""Probes of host names. The target of a CNAME passes if one of the addresses that this node finds for it does."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -8,12 +8,15 @@ from functools import lru_cache
 import msgspec
 
 from node.health.check import Check, has_option
+from node.health.hosts import in_family
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.result import ProbeResult
 from node.util.text import pluralize
 
 HEAD_START_S = 0.25
 """Seconds for which only the address that passed last is probed, like the delay of RFC 8305 section 5."""
+_FAMILY_TRIES_MAX = 16
+"""Addresses of each family that one probe tries: it opens all these connections at once."""
 
 
 @lru_cache(maxsize=16_384)
@@ -28,6 +31,14 @@ def with_host(check: Check, host: str) -> Check:
     if check.host or not has_option(check.kind, "host"):
         return check
     return msgspec.structs.replace(check, host=host)
+
+
+def addresses_to_try(addresses: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the ``addresses`` for a probe of the target of a CNAME."""
+    return (
+        *in_family(addresses, "ipv4")[:_FAMILY_TRIES_MAX],
+        *in_family(addresses, "ipv6")[:_FAMILY_TRIES_MAX],
+    )
 
 
 async def probe_host(probe: EndpointProbe, run: Callable[[str], Awaitable[ProbeResult]]) -> ProbeResult:

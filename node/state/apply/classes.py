@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from node.state.apply.rrset_edits import RRsetEdit
 from node.state.apply.zones import TYPES_MAX, check_index, find_hiding_rrset, zone_not_found
 from node.state.draft import Draft
-from node.state.endpoints import checked_service, effective_overrides
+from node.state.endpoints import checked_service, effective_overrides, iter_shared_addresses
 from node.state.kinds import Edit, Kind, put_object, store
 from node.state.model.class_types import (
     ChangeClassRRset,
@@ -302,9 +302,10 @@ def healthy_sites(service_state: ServiceState) -> dict[str, list[str]]:
     }
     sites: dict[str, list[str]] = {}
     published = set(service_state.published)
-    for endpoint in checked_service(service_state).endpoints:
-        if endpoint.site and endpoint.key in published and endpoint.key not in down:
-            sites.setdefault(endpoint.site, []).append(endpoint.key)
+    own = ((endpoint, endpoint.key) for endpoint in checked_service(service_state).endpoints)
+    for endpoint, address in chain(own, iter_shared_addresses(service_state)):
+        if endpoint.site and address in published and address not in down:
+            sites.setdefault(endpoint.site, []).append(address)
     return sites
 
 

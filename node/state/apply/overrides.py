@@ -15,11 +15,12 @@ from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.flap_damping import Hold
 from node.health.service import Maintenance, Override
 from node.state.apply.health_evaluation import endpoint_event, evaluate_service, store_service, without_holds
-from node.state.apply.hosts import began_in_future, iter_due_times, refresh_hosts
+from node.state.apply.hosts import addresses_problem, began_in_future, iter_due_times, refresh_hosts
 from node.state.apply.services import update_voters
 from node.state.apply.tokens import correct_future_tokens
 from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft
+from node.state.endpoints import has_address_rows
 from node.state.model.command_base import applies
 from node.state.model.command_types import (
     ApplySchedule,
@@ -29,7 +30,7 @@ from node.state.model.command_types import (
     SetMaintenance,
     SetOverrides,
 )
-from node.state.state import AliasState, Refused, Result, ServiceState, State
+from node.state.state import AliasState, EndpointState, Refused, Result, ServiceState, State
 from node.util.times import is_in_future
 from node.zone.budget import LIMITED_STEPS_MAX, can_afford, charge, scan
 from node.zone.name import Name, to_text
@@ -103,6 +104,8 @@ _OVERRIDE_EVENTS = {"drain": "endpoint.drained", "up": "endpoint.forced_up", "do
 @applies(SetOverrides)
 def set_overrides(draft: Draft, command: SetOverrides) -> Result:
     """Drain endpoints or force them up or down, all or none."""
+    for endpoint in command.endpoints[:ENDPOINTS_MAX]:
+        _add_absent_address(draft, endpoint)
     error = _endpoints_problem(draft, (*command.endpoints, *command.cleared))
     if error:
         return error
@@ -125,6 +128,21 @@ def set_overrides(draft: Draft, command: SetOverrides) -> Result:
                 overrides[endpoint.key] = msgspec.structs.replace(override, site=endpoint.site)
         _put_overrides(draft, fqdn, overrides)
     return draft.accepted()
+
+
+def _add_absent_address(draft: Draft, endpoint: EndpointKey) -> None:
+    """Give an address a row for its override, although no host name of the service has it now.
+
+    It may have left since the request was checked, or undo brings back a service whose names are not looked up yet.
+    """
+    stored = draft.state.services.get(endpoint.fqdn)
+    if stored is None or not has_address_rows(stored):
+        return
+    charge(1 + len(stored.endpoints) // 32)
+    name = next((key for key, _ in stored.endpoints if key in stored.hosts), None)
+    if name and endpoint.address not in dict(stored.endpoints) and not addresses_problem((endpoint.address,)):
+        row = endpoint.address, EndpointState(host=name, presence="gone")
+        store_service(draft, msgspec.structs.replace(stored, endpoints=(*stored.endpoints, row)))
 
 
 @applies(ClearOverrides)

@@ -511,9 +511,9 @@ def test_alias_without_target(run_commands: RunCommands) -> None:
 
 
 def test_alias_for_many_values(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    write_route53(alias("www", "a.shop.test"), *(rows("a", ip, MultiValueAnswer=True) for ip in MANY))
+    write_route53(alias("www", "a.shop.test"), *(rows("a", ip, MultiValueAnswer=True) for ip in MANY[:20]))
     import_with_loss(run_commands, ROUTE53, "picks eight")
-    assert MANY == answer(cluster)
+    assert sorted(MANY[:20]) == answer(cluster)
 
 
 def test_aliases_that_multiply(monkeypatch: pytest.MonkeyPatch) -> None:

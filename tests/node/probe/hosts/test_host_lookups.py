@@ -18,7 +18,7 @@ from node.probe.hosts.resolver import AddressAnswer
 from node.probe.prober import Prober
 from node.state.model.command import AddressReport, ClearVotes, DeleteService, PutZone, ReportAddresses
 from node.state.model.zone_settings import ZoneSettings
-from node.state.state import addresses_of
+from node.state.state import addresses_of, published_addresses
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
@@ -289,8 +289,10 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
 
     def visible(name, target):
         stored = world.state.services[from_text(f"{name}.example.test")]
-        host, ((_, vote),) = stored.hosts[target], dict(stored.endpoints)[target].votes
-        return repr((host.addresses, host.problem, host.reports, vote.up, vote.evidence)).replace(target, "")
+        host, ((_, state),) = stored.hosts[target], stored.endpoints
+        return repr((host.addresses, host.problem, host.reports, state.verdict, state.votes)).replace(
+            target, ""
+        )
 
     assert visible("a", "db.corp.test") == visible("b", "no.corp.test")
     assert (("192.0.2.1",), ("10.0.0.2",)) == (addresses(world), addresses(world, "admin", "db.corp.test"))
@@ -377,8 +379,70 @@ def test_rebinding_does_not_reach_a_forbidden_address():
     assert {"192.0.2.1"} == {address for *_, address in world.probed}
 
 
-def test_endpoint_passes_if_one_address_does():
+def test_nodes_vote_on_each_agreed_address_also_while_the_resolver_is_dead():
+    world, resolver = World(service("www", LB)), resolving("192.0.2.1", "192.0.2.2")
+    world.answers["192.0.2.1"] = REFUSED
+
+    async def script(_):
+        await asyncio.sleep(30)
+        assert {"192.0.2.1": False, "192.0.2.2": True} == world.votes("www")
+        assert ("192.0.2.2",) == published_addresses(world.state.services[WWW])
+        resolver.fail(LB, SERVFAIL)
+        await asyncio.sleep(600)
+        world.answers = {"192.0.2.2": REFUSED}
+        await until(lambda: published_addresses(world.state.services[WWW]) == ("192.0.2.1",), limit_s=6)
+
+    run_probers(world, script, "ns1", "ns2", "ns3", resolver=resolver)
+
+
+def test_node_probes_what_the_majority_found_and_not_its_own_result():
     world = World(service("www", LB))
+    for node in ("ns2", "ns3"):
+        world.do(ReportAddresses(node, (AddressReport(WWW, LB, ("192.0.2.1",)),)))
+    run_for(30, world, resolving("203.0.113.66"))
+    assert {"192.0.2.1"} == {address for *_, address in world.probed}
+
+
+def test_rotating_pool_with_a_check_costs_few_entries_and_a_stable_one_none():
+    world, resolver = World(service("www", LB)), StubResolver()
+    changes = []
+
+    async def script(_):
+        for number in range(100):
+            resolver.put(LB, *(f"192.0.2.{(4 * number + offset) % 200}" for offset in range(4)))
+            await asyncio.sleep(10)
+            assert 4 == len(published_addresses(world.state.services[WWW]))
+            changes.append(addresses(world))
+        await asyncio.sleep(400)
+        entries = len(world.log)
+        await asyncio.sleep(200)
+        assert entries == len(world.log)
+
+    run_probers(world, script, "ns1", "ns2", "ns3", resolver=resolver)
+    assert len(set(changes)) <= 9
+    assert len(world.proposed) <= 6 * (len(set(changes)) + 1)  # a report and a vote of each node
+
+
+def test_registered_address_is_not_probed_where_the_egress_policy_forbids_it():
+    world = World(service("www", "in.example.test"), nodes=ONE)
+    world.do(PutZone(ZONE, SETTINGS))
+    world.do(record("in.example.test", "A", "192.0.2.1", "10.0.0.1", "169.254.169.254", "127.0.0.1"))
+    run_for(30, world, StubResolver(), egress=EgressPolicy(deny=[ip_network("10.0.0.0/8")]))
+    assert {"192.0.2.1", "127.0.0.1"} == {address for *_, address in world.probed}
+    stored = world.state.services[WWW]
+    assert ("127.0.0.1", "192.0.2.1") == published_addresses(stored)
+    assert "[egress] deny" in dict(stored.endpoints)["10.0.0.1"].withdrawn_votes[0][1].evidence
+
+
+def test_addresses_of_a_limited_host_name_use_the_share_of_the_zone():
+    world = World(nodes=ONE)
+    world.put(service("www", LB), is_limited=True)
+    run_for(10, world, resolving("192.0.2.1", "192.0.2.2"))
+    assert [ZONE, ZONE] == [probe.limited_zone for probe in world.slots()]
+
+
+def test_target_of_a_cname_passes_if_one_address_does():
+    world = World(service("www", LB, answer="cname"))
     world.answers |= {"192.0.2.1": SILENT, "2001:db8::1": UNTRIED}
 
     async def script(_):
@@ -392,8 +456,8 @@ def test_endpoint_passes_if_one_address_does():
     assert "192.0.2.2: connection refused; no success at 2 other addresses" == world.log[-1].votes[0].evidence
 
 
-def test_node_that_cannot_resolve_does_not_vote_down():
-    world, resolver = World(service("www", LB)), resolving("192.0.2.1")
+def test_node_that_cannot_resolve_the_target_of_a_cname_does_not_vote_down():
+    world, resolver = World(service("www", LB, answer="cname")), resolving("192.0.2.1")
 
     async def script(_):
         await until(lambda: world.votes("www"))
@@ -410,7 +474,8 @@ def test_node_that_cannot_resolve_does_not_vote_down():
 
 
 def test_silence_of_the_addresses_found_shows_isolation():
-    world, resolver = World(service("www", LB), service("shop", "cdn.test")), resolving("192.0.2.1")
+    world = World(service("www", LB), service("shop", "cdn.test", answer="cname"), nodes=ONE)
+    resolver = resolving("192.0.2.1")
     resolver.put("cdn.test", "192.0.2.2")
 
     async def script(prober):
@@ -436,7 +501,7 @@ def test_request_goes_to_the_address_found_and_names_the_endpoint():
                 "ns1", lambda: world.state, world.propose, ChecksTable(), resolver=resolving("127.0.0.1")
             )
             await prober.start()
-            await eventually(lambda: world.votes("www") == {LB: True})
+            await eventually(lambda: world.votes("www") == {"127.0.0.1": True})
             await prober.stop()
         assert f"Host: {LB}:{server.port}\r\n".encode() in requests[0]
 
@@ -459,7 +524,7 @@ def test_tls_handshake_names_the_endpoint(authority, host, server_name, is_up):
             table = ChecksTable(ca_file=authority.path)
             prober = Prober("ns1", lambda: world.state, world.propose, table, resolver=resolving("127.0.0.1"))
             await prober.start()
-            await eventually(lambda: world.votes("www") == {LB: is_up} and server_names)
+            await eventually(lambda: world.votes("www") == {"127.0.0.1": is_up} and server_names)
             await prober.stop()
 
     asyncio.run(main())

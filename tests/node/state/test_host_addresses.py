@@ -1,0 +1,379 @@
+"""Each address of a host name is an endpoint with its own votes, verdict, hold and override."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.dns.selection import divide_weights, make_rule
+from node.health.fail_open import FailOpen
+from node.health.flap_damping import Failback
+from node.health.service import ENDPOINTS_MAX, Endpoint, HostName
+from node.monitoring.host_problems import find_host_problems
+from node.state import backup, snapshot
+from node.state.apply.quotas import QUOTA, zone_usage
+from node.state.changes.audit import read_changes
+from node.state.changes.audit_log import find_entry
+from node.state.changes.plan import DesiredState, make_plan
+from node.state.endpoints import current_selection, iter_endpoints
+from node.state.model.command import (
+    CastVotes,
+    DeleteService,
+    HealthVote,
+    PutService,
+    RestorePieces,
+    StartRestore,
+)
+from node.state.model.command_types import (
+    ClearOverrides,
+    EndHolds,
+    EndpointKey,
+    SetMaintenance,
+    SetOverrides,
+    WithdrawnVote,
+    WithdrawVotes,
+)
+from node.state.model.quota_types import Quota
+from node.state.state import ServiceState, State, answering_publisher
+from node.zone.name import from_text
+from node.zone.rrset import A
+from tests.support.state.hosts import LB, NODES, ORG, HostCluster, pool, record, unchecked
+
+WWW, FRA, NYC = "www.example.org", "in.fra.example.org", "in.nyc.example.org"
+FQDN = from_text(WWW)
+ONE, TWO, THREE, FOUR = (f"192.0.2.{number}" for number in range(1, 5))
+SIX, STANDBY_SIX = "2001:db8::1", "2001:db8::2"
+
+
+class Site(HostCluster):
+    """A cluster whose service ``WWW`` has the host names ``FRA`` and ``NYC``."""
+
+    @property
+    def stored(self) -> ServiceState:
+        return self.state.services[FQDN]
+
+    @property
+    def www(self) -> list[str]:
+        return self.answer(WWW).split()
+
+    def register(self, name: str, *addresses: str) -> None:
+        for type_, is_ipv6 in (("A", False), ("AAAA", True)):
+            self.try_(record(name, type_, *(address for address in addresses if (":" in address) == is_ipv6)))
+
+    def votes(self, *addresses: str, up: bool) -> None:
+        for node in NODES:
+            self.do(CastVotes(node, tuple(HealthVote(FQDN, address, up) for address in addresses)))
+
+    def verdict(self, key: str) -> str:
+        return dict(self.stored.endpoints)[key].verdict
+
+    def reason(self, key: str) -> str:
+        return dict(current_selection(self.stored).reasons)[key]
+
+    def problems(self) -> list[str]:
+        return [problem.text for problem in find_host_problems(self.state, self.now_ms)]
+
+
+def site(fra: list[str], nyc: list[str] | None = None, **fields: Any) -> Site:
+    """Return a cluster in which all these addresses are up."""
+    cluster = Site()
+    cluster.register(FRA, *fra)
+    cluster.register(NYC, *nyc or ())
+    cluster.do(pool(WWW, *((FRA, NYC) if nyc else (FRA,)), **fields))
+    cluster.votes(*fra, *nyc or (), up=True)
+    return cluster
+
+
+def keys(*addresses: str) -> tuple[EndpointKey, ...]:
+    return tuple(EndpointKey(FQDN, address) for address in addresses)
+
+
+def with_endpoints(*endpoints: Endpoint, **fields: Any) -> PutService:
+    return PutService(replace(pool(WWW, **fields).service, endpoints=endpoints))
+
+
+def many(count: int, network: int = 0) -> list[str]:
+    return [f"10.{network}.{number // 256}.{number % 256}" for number in range(count)]
+
+
+# --- verdicts -------------------------------------------------------------------------------------
+
+
+def test_a_name_is_up_while_one_address_is_and_only_that_one_is_published():
+    cluster = site([ONE, TWO], [THREE], mode="active-standby")
+    cluster.votes(ONE, up=False)
+    assert ([TWO], "up") == (cluster.www, cluster.verdict(FRA))
+    cluster.votes(TWO, up=False)
+    assert ([THREE], "down") == (cluster.www, cluster.verdict(FRA))
+    cluster.votes(ONE, up=True)
+    assert ([ONE], "up") == (cluster.www, cluster.verdict(FRA))
+
+
+def test_votes_on_the_name_itself_are_ignored():
+    cluster = site([ONE], [THREE])
+    cluster.votes(FRA, up=False)
+    assert [ONE, THREE] == cluster.www
+
+
+def test_addresses_inherit_the_settings_of_their_name():
+    cluster = site([ONE])
+    endpoint = Endpoint(HostName(FRA), priority=2, site="fra", tags=("k8s",), probe_from=("ns1",))
+    cluster.do(with_endpoints(endpoint))
+    _, (address, state) = iter_endpoints(cluster.stored)
+    assert (replace(endpoint, address=ONE), ["ns1"]) == (address, [node for node, _ in state.votes])
+
+
+def test_a_probe_address_gives_all_addresses_one_verdict():
+    cluster = site([ONE, TWO], [THREE])
+    cluster.do(with_endpoints(Endpoint(HostName(FRA), probe_address=FOUR), Endpoint(HostName(NYC))))
+    cluster.votes(FRA, up=False)
+    assert [THREE] == cluster.www
+
+
+def test_most_addresses_down_fail_open_but_a_dead_name_counts_once():
+    cluster = site([ONE, TWO, THREE])
+    cluster.votes(ONE, TWO, up=False)
+    assert ([ONE, TWO, THREE], True) == (cluster.www, cluster.stored.fail_open)
+    cluster = site([ONE, TWO, THREE], [FOUR])
+    cluster.votes(ONE, TWO, THREE, up=False)
+    assert ([FOUR], False) == (cluster.www, cluster.stored.fail_open)
+
+
+@pytest.mark.parametrize(("is_separate", "expected"), [(False, [SIX]), (True, [FOUR, SIX])])
+def test_a_dead_family_gets_no_address_or_that_of_the_standby(is_separate, expected):
+    fields = {"mode": "active-standby", "separate_families": is_separate, "fail_open": FailOpen(90)}
+    cluster = site([ONE, TWO, THREE, SIX], [FOUR, STANDBY_SIX], **fields)
+    cluster.votes(ONE, TWO, THREE, up=False)
+    assert expected == cluster.www
+
+
+def test_a_family_of_its_own_gets_only_that_family_of_a_fallback():
+    cluster = site([ONE, SIX], separate_families=True, when_down="fallback", fallback=(HostName(NYC),))
+    cluster.register(NYC, FOUR, STANDBY_SIX)
+    cluster.votes(SIX, up=False)
+    assert [ONE, STANDBY_SIX] == cluster.www
+
+
+def test_an_address_that_no_node_can_check_does_not_stop_the_failover():
+    cluster = Site()
+    cluster.register(FRA, ONE, SIX)
+    cluster.do(pool(WWW, FRA, THREE, mode="active-standby"))
+    for node in NODES:
+        cluster.do(WithdrawVotes(node, (WithdrawnVote(FQDN, SIX, "network is unreachable"),)))
+    cluster.votes(ONE, THREE, up=True)
+    assert [ONE, SIX] == cluster.www
+    cluster.votes(ONE, up=False)
+    assert [THREE] == cluster.www
+
+
+@pytest.mark.parametrize("returning", [ONE, TWO])
+def test_manual_failback_also_holds_a_name_that_returns_with_another_address(returning):
+    cluster = site([ONE], [THREE], mode="active-standby", failback=Failback("manual"))
+    cluster.votes(ONE, up=False)
+    cluster.register(FRA, returning)
+    cluster.votes(returning, up=True)
+    assert ([THREE], "waiting") == (cluster.www, cluster.reason(FRA))
+    cluster.do(EndHolds(keys(FRA)))
+    assert [returning] == cluster.www
+
+
+# --- addresses that come and go -------------------------------------------------------------------
+
+
+def test_a_new_address_waits_until_it_is_up():
+    cluster = site([ONE])
+    cluster.register(FRA, ONE, TWO, THREE)
+    assert ([ONE], "new") == (cluster.www, cluster.reason(TWO))
+    cluster.votes(TWO, THREE, up=False)
+    assert [ONE] == cluster.www
+    cluster.votes(TWO, up=True)
+    assert [ONE, TWO] == cluster.www
+    cluster.register(FRA, TWO)
+    assert [TWO] == cluster.www
+
+
+@pytest.mark.parametrize(("address", "up", "expected"), [(TWO, True, TWO), (ONE, False, THREE)])
+def test_old_addresses_stay_until_a_new_one_is_up_or_they_are_down(address, up, expected):
+    cluster = site([ONE], [THREE], mode="active-standby")
+    cluster.register(FRA, TWO)
+    cluster.votes(TWO, up=False)
+    assert ([ONE], False) == (cluster.www, ONE in cluster.stored.retired)
+    cluster.votes(address, up=up)
+    assert ([expected], False) == (cluster.www, ONE in dict(cluster.stored.endpoints))
+    assert ONE in cluster.stored.retired
+
+
+def test_old_addresses_stay_in_each_family():
+    cluster = site([ONE, SIX])
+    cluster.register(FRA, TWO, SIX)
+    assert [ONE, SIX] == cluster.www
+
+
+def test_a_drain_of_an_inner_service_takes_effect_at_once():
+    cluster, inner = Site(), from_text(FRA)
+    cluster.do(pool(FRA, ONE, TWO, mode="active-standby"))
+    cluster.vote(FRA, TWO, up=True)
+    cluster.do(pool(WWW, FRA, THREE, mode="active-standby"))
+    cluster.votes(ONE, THREE, up=True)
+    cluster.do(SetOverrides((EndpointKey(inner, ONE),), "drain"))
+    assert [TWO] == cluster.www
+
+
+def test_a_deleted_name_goes_at_once_if_another_endpoint_is_up():
+    cluster = site([ONE, TWO], [THREE])
+    cluster.register(FRA)
+    assert [THREE] == cluster.www
+    cluster.register(NYC)
+    assert [THREE] == cluster.www
+
+
+def test_kept_addresses_follow_drains_and_verdicts():
+    cluster = site([ONE, TWO, FOUR], [THREE], fail_open=FailOpen(0))
+    cluster.votes(THREE, up=False)
+    cluster.register(FRA)
+    cluster.votes(ONE, up=False)
+    cluster.do(SetOverrides(keys(TWO), "drain"))
+    assert [FOUR] == cluster.www
+    cluster.votes(THREE, up=True)
+    assert [THREE] == cluster.www
+
+
+def test_maintenance_ignores_verdicts_but_follows_the_name():
+    cluster = site([ONE, TWO], [THREE], mode="active-standby")
+    cluster.do(SetMaintenance(FQDN, True))
+    cluster.votes(ONE, up=False)
+    cluster.register(FRA, ONE, FOUR)
+    assert [ONE, TWO] == cluster.www
+    cluster.votes(FOUR, up=True)
+    assert [ONE, FOUR] == cluster.www
+
+
+def test_registration_changes_neither_the_definition_nor_the_audit_log_of_the_service():
+    cluster = site([ONE, TWO])
+    cluster.do(SetOverrides(keys(TWO), "up"))
+    before = cluster.stored
+    applied = cluster.do(record(FRA, "A", ONE, THREE))
+    assert (before.service, before.index) == (cluster.stored.service, cluster.stored.index)
+    assert not read_changes(find_entry(cluster.state.audit, applied.result.index)).objects
+    assert not make_plan(cluster.state, DesiredState((), (before.service,))).steps
+    assert [ONE] == cluster.www
+
+
+# --- overrides ------------------------------------------------------------------------------------
+
+
+def test_a_drained_address_is_still_drained_when_it_registers_again():
+    cluster = site([ONE, TWO])
+    cluster.do(SetOverrides(keys(TWO), "drain"))
+    cluster.register(FRA, ONE)
+    cluster.register(FRA, ONE, TWO)
+    cluster.votes(TWO, up=True)
+    assert [ONE] == cluster.www
+    cluster.register(FRA, ONE)
+    cluster.do(ClearOverrides(keys(TWO)))
+    assert [FRA, ONE] == list(dict(cluster.stored.endpoints))
+
+
+def test_a_drained_name_drains_later_addresses_too():
+    cluster = site([ONE], [THREE])
+    cluster.do(SetOverrides(keys(FRA), "drain"))
+    cluster.register(FRA, ONE, TWO)
+    cluster.votes(TWO, up=True)
+    cluster.do(SetOverrides(keys(ONE), "up"))
+    assert ([THREE], "drained") == (cluster.www, cluster.reason(TWO))
+    cluster.do(ClearOverrides(keys(FRA)))
+    assert [ONE, TWO, THREE] == cluster.www
+
+
+def test_the_last_healthy_address_cannot_be_drained():
+    cluster = site([ONE, TWO])
+    cluster.votes(TWO, up=False)
+    assert f"{TWO} is down" in cluster.refusal(SetOverrides(keys(ONE), "drain"))
+    assert "without a healthy endpoint" in cluster.refusal(SetOverrides(keys(FRA), "drain"))
+
+
+def test_an_override_can_be_restored_before_the_name_is_looked_up():
+    cluster = Site()
+    cluster.do(pool(WWW, LB))
+    cluster.do(SetOverrides(keys(ONE), "drain"))
+    cluster.agree(WWW, f"{ONE} {TWO}")
+    assert [TWO] == cluster.www
+    assert "has no endpoint" in cluster.refusal(SetOverrides(keys(NYC), "drain"))
+
+
+def test_a_service_that_mirrors_another_does_not_answer_with_an_address_that_it_drained():
+    cluster = Site()
+    cluster.do(unchecked(FRA, ONE, TWO, selection="weighted"))
+    cluster.do(unchecked(WWW, FRA))
+    cluster.do(SetOverrides(keys(ONE), "drain"))
+    assert ([TWO], cluster.stored) == (cluster.www, answering_publisher(cluster.state, cluster.stored))
+
+
+# --- weights --------------------------------------------------------------------------------------
+
+
+def shares(cluster: Site, site_name: str = "") -> dict[str, float]:
+    rule = make_rule(cluster.stored, ())
+    weights = divide_weights(rule.healthy[A, site_name] if site_name else rule.published[A])
+    return {key: weight / sum(weight for _, weight in weights) for key, weight in weights}
+
+
+def test_the_addresses_that_are_up_share_the_weight_of_their_name():
+    cluster = site([ONE, TWO], [THREE])
+    endpoints = Endpoint(HostName(FRA), weight=3), Endpoint(HostName(NYC))
+    cluster.do(with_endpoints(*endpoints, selection="weighted"))
+    assert {f"{FRA}/{ONE}": 0.375, f"{FRA}/{TWO}": 0.375, f"{NYC}/{THREE}": 0.25} == shares(cluster)
+    cluster.votes(ONE, up=False)
+    assert {f"{FRA}/{TWO}": 0.75, f"{NYC}/{THREE}": 0.25} == shares(cluster)
+
+
+def test_an_address_of_two_names_has_one_verdict_and_counts_for_both():
+    cluster = site([ONE], [ONE, TWO])
+    endpoints = Endpoint(HostName(FRA), site="fra"), Endpoint(HostName(NYC), site="nyc")
+    cluster.do(with_endpoints(*endpoints, prefer="site"))
+    assert [FRA, ONE, NYC, TWO] == list(dict(cluster.stored.endpoints))
+    assert {f"{NYC}/{ONE}": 0.5, f"{NYC}/{TWO}": 0.5} == shares(cluster, "nyc")
+    cluster.do(SetOverrides(keys(FRA), "drain"))
+    assert (NYC, ONE, TWO) == cluster.stored.published
+
+
+# --- limits ---------------------------------------------------------------------------------------
+
+
+def test_a_large_pool_leaves_room_for_its_standby_and_the_rest_is_a_problem():
+    cluster = site(many(300), [THREE], mode="active-standby")
+    assert (ENDPOINTS_MAX - 1, "up") == (len(cluster.www), cluster.verdict(THREE))
+    assert ENDPOINTS_MAX == zone_usage(cluster.state, ORG)["endpoints"]
+    assert [
+        f"{WWW} leaves out 45 addresses of its host names: a service can have at most 256 endpoints"
+    ] == cluster.problems()
+    cluster.register(FRA, *many(100))
+    assert (100, []) == (len(cluster.www), cluster.problems())
+
+
+def test_addresses_count_in_the_quota_of_the_zone():
+    cluster = site([THREE])
+    cluster.do(pool("shop.example.org", FRA))
+    cluster.do(QUOTA.put(Quota("zone", "example.org", (("endpoints", 3),))))
+    cluster.register(FRA, ONE, TWO, THREE)
+    assert 3 == zone_usage(cluster.state, ORG)["endpoints"]
+    assert ([THREE], 2) == (cluster.www, sum("quota" in text for text in cluster.problems()))
+    cluster.do(QUOTA.put(Quota("zone", "example.org", (("endpoints", 6),))))
+    assert (6, []) == (zone_usage(cluster.state, ORG)["endpoints"], cluster.problems())
+    cluster.do(DeleteService(FQDN))
+    assert 3 == zone_usage(cluster.state, ORG)["endpoints"]
+
+
+def test_snapshots_and_backups_have_the_addresses():
+    cluster = site([ONE, TWO], [THREE])
+    cluster.do(SetOverrides(keys(TWO), "drain"))
+    cluster.register(FRA, FOUR)
+    loaded = snapshot.load(snapshot.dump(cluster.state))
+    assert (cluster.state.services, cluster.state.usage) == (loaded.services, loaded.usage)
+    pieces, members = tuple(backup.pieces_for_log(snapshot.dump(cluster.state))), cluster.state.members
+    cluster.state = State()
+    cluster.do(StartRestore("sum", members, 1, 100))
+    cluster.do(RestorePieces("sum", 0, pieces))
+    assert ([ONE, THREE], "drained") == (cluster.www, cluster.reason(TWO))
+    cluster.votes(FOUR, up=True)
+    assert [THREE, FOUR] == cluster.www

@@ -275,6 +275,7 @@ class Prober:
         config = config_of(service)._replace(timeout_s=trial.timeout_s)
         probe = EndpointProbe.of(service.fqdn, endpoint, config, host)
         probe.limited_zone = service.zone if is_limited else None
+        probe.is_registered = bool(host) and not trial.hosts[host].lookup
         if probe.needs_addresses:
             addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
             probe.addresses = addresses_to_try(addresses)
@@ -396,7 +397,9 @@ class Prober:
             self._heartbeats.forget(probe.fqdn, probe.address)
         for probe in changes.new:
             self._schedule_first(probe)
-        for probe in changes.gained:  # they wait for their verdicts, and their votes then share a log entry
+        for probe in changes.gained:
+            # They are probed now and in step, without the first regular probe, so that their votes share a log entry.
+            probe.next_regular_s += probe.config.interval_s
             self._schedule.put(probe, now_s)
         for probe in changes.reconfigured:
             probe.next_regular_s = now_s + self._until_regular_s(probe)

@@ -104,8 +104,8 @@ _OVERRIDE_EVENTS = {"drain": "endpoint.drained", "up": "endpoint.forced_up", "do
 @applies(SetOverrides)
 def set_overrides(draft: Draft, command: SetOverrides) -> Result:
     """Drain endpoints or force them up or down, all or none."""
-    for endpoint in command.endpoints[:ENDPOINTS_MAX]:
-        _add_absent_address(draft, endpoint)
+    for key in command.endpoints[:ENDPOINTS_MAX]:
+        _add_absent_address(draft, key)
     error = _endpoints_problem(draft, (*command.endpoints, *command.cleared))
     if error:
         return error

@@ -388,7 +388,7 @@ def test_nodes_vote_on_each_agreed_address_also_while_the_resolver_is_dead():
         assert {"192.0.2.1": False, "192.0.2.2": True} == world.votes("www")
         assert ("192.0.2.2",) == published_addresses(world.state.services[WWW])
         resolver.fail(LB, SERVFAIL)
-        await asyncio.sleep(600)
+        await asyncio.sleep(200)
         world.answers = {"192.0.2.2": REFUSED}
         await until(lambda: published_addresses(world.state.services[WWW]) == ("192.0.2.1",), limit_s=6)
 
@@ -404,7 +404,7 @@ def test_node_probes_what_the_majority_found_and_not_its_own_result():
 
 
 def test_rotating_pool_with_a_check_costs_few_entries_and_a_stable_one_none():
-    world, resolver = World(service("www", LB)), StubResolver()
+    world, resolver = World(service("www", LB, interval_ms=10_000)), StubResolver()
     changes = []
 
     async def script(_):
@@ -497,7 +497,7 @@ def test_request_goes_to_the_address_found_and_names_the_endpoint():
         requests = []
         async with listening(recording(requests, OK)) as server:
             world = World(service("www", LB, check=Check("http", server.port), interval_ms=100), nodes=ONE)
-            prober = Prober(
+            prober = world.probers["ns1"] = Prober(
                 "ns1", lambda: world.state, world.propose, ChecksTable(), resolver=resolving("127.0.0.1")
             )
             await prober.start()
@@ -522,7 +522,9 @@ def test_tls_handshake_names_the_endpoint(authority, host, server_name, is_up):
             check = Check("https", server.port, host=host)
             world = World(service("www", LB, check=check, interval_ms=100), nodes=ONE)
             table = ChecksTable(ca_file=authority.path)
-            prober = Prober("ns1", lambda: world.state, world.propose, table, resolver=resolving("127.0.0.1"))
+            prober = world.probers["ns1"] = Prober(
+                "ns1", lambda: world.state, world.propose, table, resolver=resolving("127.0.0.1")
+            )
             await prober.start()
             await eventually(lambda: world.votes("www") == {"127.0.0.1": is_up} and server_names)
             await prober.stop()

@@ -118,7 +118,9 @@ def _compare(
     if not was_good:
         return None  # as for a service that is down, any change may be the repair
     keys = [endpoint.key for endpoint in part.endpoints]
-    if keys and dict(old.endpoints).keys().isdisjoint(keys) and not set(keys) & effective_overrides(new).keys():
+    # A host name that is looked up again for another ``family`` gets other addresses.
+    former = dict(old.endpoints).keys() - {key for key in new.hosts if _is_looked_up_again(old, new, key)}
+    if keys and former.isdisjoint(keys) and not set(keys) & effective_overrides(new).keys():
         return None  # all endpoints are replaced: they are published unchecked, and the response says so
     if was == now and (old.hosts is new.hosts or all(_has_addresses(new, key) for key in now)):
         return None  # such as the end of "force up" for the only endpoint, which fail-open keeps
@@ -134,6 +136,14 @@ def _compare(
         detail = f"this would make {name} fail open and publish {format_some(down)}, which {verb} down"
         return WorseAnswer(detail, f"repair or drain {pronoun} first, or add {ALLOW_EMPTY_OPTION}")
     return None
+
+
+def _is_looked_up_again(old: ServiceState, new: ServiceState, name: str) -> bool:
+    return (
+        old.service.family != new.service.family
+        and bool(new.hosts[name].lookup)
+        and not new.hosts[name].addresses
+    )
 
 
 def _health(service_state: ServiceState) -> dict[str, HealthVerdict]:

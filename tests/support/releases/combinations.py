@@ -101,7 +101,13 @@ def _random_service(chance: random.Random, fqdn: Name) -> Service:
     has_hosts = chance.random() < 0.4
     if has_hosts:
         keys |= chance.choice(
-            ({}, {"family": "ipv4"}, {"family": "ipv6"}, {"answer": "cname", "max_answers": 0})
+            (
+                {},
+                {"separate_families": True},
+                {"family": "ipv4"},
+                {"family": "ipv6"},
+                {"answer": "cname", "max_answers": 0},
+            )
         )
     else:
         keys["separate_families"] = chance.random() < 0.6
@@ -123,12 +129,6 @@ def record_selection() -> Recorder:
     log.require(_put(*(rrset(to_text(name), "HTTPS", "1 . ipv4hint=auto ipv6hint=auto") for name in names[:4])))
     for _ in range(8):
         log.do(*(PutService(_random_service(chance, name)) for name in names))
-        endpoints = [
-            EndpointKey(name, key)
-            for name in names
-            if name in log.state.services
-            for key, _ in log.state.services[name].endpoints
-        ]
         for up_share, node in itertools.product((0.9, 0.1, 0.6), _NODES):
             log.now_ms += 5_000
             reports = (
@@ -140,8 +140,15 @@ def record_selection() -> Recorder:
                 )
                 for name, host in itertools.product(names, (*_HOSTS, "z.cloud.example"))
             )
+            log.do(ReportAddresses(node, tuple(reports)))
+            endpoints = [
+                EndpointKey(name, key)
+                for name in names
+                if name in log.state.services
+                for key, _ in log.state.services[name].endpoints
+            ]
             votes = (HealthVote(key.fqdn, key.address, chance.random() < up_share) for key in endpoints)
-            log.do(ReportAddresses(node, tuple(reports)), CastVotes(node, tuple(votes)))
+            log.do(CastVotes(node, tuple(votes)))
         log.try_each(*(SetOverrides((endpoint,), "drain") for endpoint in endpoints))
         drain_all = SetOverrides(tuple(endpoints), "drain")
         log.try_each(drain_all, Entry(drain_all, log.now_ms, allow_empty=True))
@@ -169,7 +176,15 @@ def record_many_services() -> Recorder:
 def record_neighbors() -> Recorder:
     """Record branches in which zones, catalogs, leases, host names and tokens affect each other."""
     log = _seeded()
-    for add_branches in (_try_takeovers, _try_catalogs, _try_leases, _try_hosts, _try_imports, _try_others):
+    for add_branches in (
+        _try_takeovers,
+        _try_catalogs,
+        _try_leases,
+        _try_hosts,
+        _try_registrations,
+        _try_imports,
+        _try_others,
+    ):
         add_branches(log)
     _try_members(log)
     _try_joins(log)
@@ -250,6 +265,42 @@ def _try_leases(log: Recorder) -> None:
         expected = (Prerequisite("rrset-equals", mixed.name, mixed.type, rdatas),)
         log.try_each(_put(prerequisites=expected))
         log.try_each(_put(prerequisites=expected), after=[_put(mixed)])
+
+
+def _try_registrations(log: Recorder) -> None:
+    """Try servers that come and go at a host name of our zone, with each setting that changes what follows."""
+    definition = service("in.example.org", "192.0.2.9", mode="active-standby")
+    fqdn = definition.fqdn
+
+    def register(*addresses: str) -> ChangeZone:
+        return _put(rrset("in", "A", *addresses))
+
+    def votes(address: str, *, up: bool) -> list[Command]:
+        return [CastVotes(node, (HealthVote(fqdn, address, up),)) for node in _NODES]
+
+    name, first = (EndpointKey(fqdn, key) for key in ("in.example.org", "192.0.2.1"))
+    start = [
+        register("192.0.2.1"),
+        PutService(definition),
+        *votes("192.0.2.1", up=True),
+        *votes("192.0.2.9", up=True),
+    ]
+    deletion = ChangeZone(ZONE, (DeleteRRset(from_text("in", ZONE), 1),))
+    crowd = register(*(f"10.0.{number // 200}.{number % 200}" for number in range(257)))
+    settings: list[list[Command]] = [
+        [],
+        [SetOverrides((name,), "drain")],
+        [SetOverrides((first,), "drain")],
+        [SetMaintenance(fqdn, True)],
+        [PutService(replace(definition, failback=Failback("manual"))), *votes("192.0.2.1", up=False)],
+        [KINDS["quota"].put(Quota("zone", "example.org", (("endpoints", 3),)))],
+    ]
+    for setting in settings:
+        log.try_each(
+            deletion, crowd, SetOverrides((EndpointKey(fqdn, "192.0.2.5"),), "drain"), after=[*start, *setting]
+        )
+        *earlier, deciding, _ = votes("192.0.2.2", up=True)
+        log.try_each(deciding, after=[*start, *setting, register("192.0.2.2"), *earlier])
 
 
 def _try_hosts(log: Recorder) -> None:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from node.health.combinations import find_idle_settings
-from node.health.service import Endpoint
+from node.health.service import ENDPOINTS_MAX, Endpoint, Service
 from node.health.verdict import evaluate_votes
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
@@ -11,6 +11,7 @@ from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, Se
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.endpoints import effective_overrides, iter_endpoints
+from node.state.preference import describe_idle_preference
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers
 from node.state.wildcard_fallthrough import (
     HasSecondaries,
@@ -19,6 +20,7 @@ from node.state.wildcard_fallthrough import (
     iter_fallthroughs,
 )
 from node.util.cancellation import until_cancelled
+from node.util.text import pluralize
 from node.util.times import is_in_future
 from node.zone.name import plain
 from node.zone.zone import sort_names
@@ -42,13 +44,20 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
         if stored.maintenance is not None
         or stored.overrides
         or stored.is_down
+        or stored.omitted
         or any(
             endpoint.verdict != "up" or endpoint.hold is not None or endpoint.withdrawn_votes
             for _, endpoint in stored.endpoints
         )
-        or any(find_idle_settings(stored.service, len(state.members)))
+        or any(_iter_idle_settings(state, stored.service))
     ]
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
+
+
+def _iter_idle_settings(state: State, service: Service) -> Iterator[str]:
+    yield from (conflict.message for conflict in find_idle_settings(service, len(state.members)))
+    if text := describe_idle_preference(state, service):
+        yield text
 
 
 def find_service_problems(
@@ -60,13 +69,18 @@ def find_service_problems(
         yield _maintenance_note(row, maintenance)
     for endpoint_row in row.endpoints:
         yield from _endpoint_notes(fqdn, endpoint_row, is_manual=stored.service.failback.kind == "manual")
-    for conflict in find_idle_settings(stored.service, len(state.members)):
-        yield problem_row(
-            "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
+    for text in _iter_idle_settings(state, stored.service):
+        yield problem_row("setting_without_effect", "warning", f"{fqdn}: {text}", "qdns service edit", fqdn)
+    if stored.omitted:
+        count = pluralize(stored.omitted, "address", "addresses")
+        text = (
+            f"{fqdn}: {count} of its host names {'is' if stored.omitted == 1 else 'are'} left out: "
+            f"a service has at most {ENDPOINTS_MAX} endpoints, and its zone has a quota of endpoints"
         )
+        yield problem_row("addresses_omitted", "warning", text, "qdns service show", fqdn)
     if maintenance is not None and maintenance.active:
         return  # endpoints are expected to fail during maintenance
-    judged = [endpoint for endpoint in row.endpoints if endpoint.override is None]
+    judged = [endpoint for endpoint in row.counted_endpoints if endpoint.override is None]
     down = [endpoint for endpoint in judged if endpoint.verdict == "down"]
     since_at = max((endpoint.since_at for endpoint in down if endpoint.since_at), default=None)
     if stored.is_down:
@@ -77,7 +91,7 @@ def find_service_problems(
         text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
         yield problem_row("fail_open", "warning", text, "qdns service show", fqdn, since_at=since_at)
     else:
-        for endpoint in down:
+        for endpoint in _without_addresses_of_dead_hosts(row, down):
             against = sum(not vote.up for vote in endpoint.votes)
             voters = len(endpoint.probe_from) or len(state.members)
             why = f"{against} of {voters} nodes voted down" if against else "it is down"
@@ -88,7 +102,9 @@ def find_service_problems(
                 why = "all endpoints of that service are down"
             elif host is not None and not host.addresses:
                 why = "it has no address"
-            text = f"{fqdn} {endpoint.address} is withdrawn: {why}"
+            elif row.addresses_of(endpoint) and not endpoint.voted_on:
+                why = "all its addresses are down"
+            text = f"{fqdn} {endpoint.label} is withdrawn: {why}"
             yield problem_row(
                 "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
             )
@@ -102,6 +118,13 @@ def find_service_problems(
         text = f"{fqdn}: no majority yet for {', '.join(undecided)}; until then, no health check withdraws them"
         since_at = format_time(defined_ms)
         yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
+
+
+def _without_addresses_of_dead_hosts(row: ServiceSummary, down: list[EndpointRow]) -> list[EndpointRow]:
+    """Return the endpoints that are down, with a host name that is down in place of its addresses."""
+    dead = {endpoint.address: endpoint for endpoint in row.endpoints if endpoint.verdict == "down"}
+    keys = dict.fromkeys(endpoint.host if endpoint.host in dead else endpoint.address for endpoint in down)
+    return [dead[key] for key in keys]
 
 
 def find_wildcard_problems(state: State, has_secondaries: HasSecondaries) -> Iterator[StatusProblem]:
@@ -160,15 +183,17 @@ def _maintenance_note(row: ServiceSummary, maintenance: MaintenanceRow) -> Statu
     if not maintenance.active:
         text = f"{fqdn} will be in maintenance from {maintenance.from_at}{_author_text(maintenance)}"
         return problem_row("maintenance_planned", "note", text, command)
-    down = sum(endpoint.verdict == "down" for endpoint in row.endpoints)
-    meanwhile = f"; {down} of {len(row.endpoints)} endpoints are down" if down else ""
+    down = sum(endpoint.verdict == "down" for endpoint in row.counted_endpoints)
+    meanwhile = f"; {down} of {len(row.counted_endpoints)} endpoints are down" if down else ""
     text = f"{fqdn} is in maintenance{_author_text(maintenance)}; its records are frozen{meanwhile}"
     return problem_row("maintenance", "note", text, command, since_at=maintenance.from_at)
 
 
 def _endpoint_notes(fqdn: str, endpoint: EndpointRow, *, is_manual: bool) -> Iterator[StatusProblem]:
     """Report the override of an endpoint, else its hold."""
-    place, command_place = f"{fqdn} {endpoint.address}", f"{fqdn}/{endpoint.address}"
+    if endpoint.inherits_override:  # its host name has the note
+        return
+    place, command_place = f"{fqdn} {endpoint.label}", f"{fqdn}/{endpoint.address}"
     override, hold, is_down = endpoint.override, endpoint.hold, endpoint.verdict == "down"
     if override is not None:
         code, words, command = _OVERRIDES[override.kind]
@@ -198,10 +223,9 @@ def _author_text(row: OverrideRow | MaintenanceRow) -> str:
 
 def _published_text(row: ServiceSummary) -> str:
     """Return which addresses of a service that is down are published, as text."""
-    addresses = {endpoint.address for endpoint in row.endpoints}
-    if not row.published:
+    addresses, answer = {endpoint.address for endpoint in row.counted_endpoints}, row.answer
+    if not answer:
         return "no address is published"
-    if not addresses.issuperset(row.published):
+    if not addresses.issuperset(answer):
         return "its fallback addresses are published"
-    has_all = len(row.published) == len(addresses)
-    return "all stay published" if has_all else f"{len(row.published)} of them stay published"
+    return "all stay published" if len(answer) == len(addresses) else f"{len(answer)} of them stay published"

@@ -5,15 +5,16 @@ import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from random import random as random_share
 
+import msgspec
 import structlog
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.health.service import Endpoint
+from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
@@ -24,7 +25,7 @@ from node.probe.heartbeats import Heartbeats
 from node.probe.history import History
 from node.probe.hosts.address_reporter import AddressReporter
 from node.probe.hosts.host_lookups import HostLookup, HostLookups
-from node.probe.hosts.host_probe import probe_host, with_host
+from node.probe.hosts.host_probe import addresses_to_try, probe_host, with_host
 from node.probe.hosts.resolver import Resolver
 from node.probe.isolation import IsolationDetector
 from node.probe.meter import BEHIND_PERCENT, Meter
@@ -34,6 +35,7 @@ from node.probe.result import ProbeResult
 from node.probe.shares import PERCENT, ProbeShare, ProbeShares, connection_count, current_share
 from node.probe.trials import LOOKUP_S, WAIT_S, Trial
 from node.probe.voter import Voter, is_up_for_others, why_stale
+from node.state.endpoints import is_checked_by_address
 from node.state.model.command import Command
 from node.state.state import State
 from node.util.egress import EgressPolicy
@@ -244,15 +246,39 @@ class Prober:
             if not endpoint.probe_from or self._node in endpoint.probe_from
         ]
         results = await asyncio.gather(*(self._try_endpoint(trial, endpoint) for endpoint in endpoints))
-        return {endpoint.key: result for endpoint, result in zip(endpoints, results, strict=True)}
+        return {address: result for by_address in results for address, result in by_address.items()}
 
-    async def _try_endpoint(self, trial: Trial, endpoint: Endpoint) -> ProbeResult:
-        service, is_limited = trial.service, endpoint.key in trial.limited
+    async def _try_endpoint(self, trial: Trial, endpoint: Endpoint) -> dict[str, ProbeResult]:
+        """Probe an endpoint, or each address of a host name."""
+        name = endpoint.key
+        if name not in trial.hosts or not is_checked_by_address(trial.service, endpoint):
+            return {name: await self._try_once(trial, endpoint)}
+        addresses, untested = trial.hosts[name].checked, {}
+        if not trial.hosts[name].addresses:  # the definition is not saved yet, or the name does not resolve
+            addresses = await self._look_up_for_trial(trial, name, is_limited=name in trial.limited)
+            if not addresses:
+                return {name: ProbeResult(False, 0, f"{name} has no address")}
+            room = max(1, ENDPOINTS_MAX // len(trial.service.endpoints))
+            if len(addresses) > room:
+                untested[name] = ProbeResult(
+                    False, 0, f"only {room} of its {len(addresses)} addresses were tested", tried=False
+                )
+            addresses = addresses[:room]
+        probed = (msgspec.structs.replace(endpoint, address=IpAddress(address)) for address in addresses)
+        results = await asyncio.gather(*(self._try_once(trial, address, name) for address in probed))
+        return {
+            address: replace(result, host=name) for address, result in zip(addresses, results, strict=True)
+        } | untested
+
+    async def _try_once(self, trial: Trial, endpoint: Endpoint, host: str = "") -> ProbeResult:
+        service, is_limited = trial.service, (host or endpoint.key) in trial.limited
         config = config_of(service)._replace(timeout_s=trial.timeout_s)
-        probe = EndpointProbe.of(service.fqdn, endpoint, config)
+        probe = EndpointProbe.of(service.fqdn, endpoint, config, host)
         probe.limited_zone = service.zone if is_limited else None
+        probe.is_registered = bool(host) and not trial.hosts[host].lookup
         if probe.needs_addresses:
-            probe.addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
+            addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
+            probe.addresses = addresses_to_try(addresses)
         result: asyncio.Future[ProbeResult] = asyncio.get_running_loop().create_future()
         probe.trial_result = result
         self._schedule.put(probe, self._clock_s())
@@ -355,7 +381,7 @@ class Prober:
         if host is None:  # the endpoint is about to be removed
             return
         result = self.lookups.result(probe.fqdn, host)
-        self._probed.set_addresses(probe, result.addresses or host.addresses)
+        self._probed.set_addresses(probe, addresses_to_try(result.addresses or host.addresses))
         probe.lookup_problem = ""
         if result.error or (host.lookup and result.addresses is None and not host.addresses):
             probe.lookup_problem = f"this node has no current result of a lookup of {probe.target}"
@@ -371,7 +397,9 @@ class Prober:
             self._heartbeats.forget(probe.fqdn, probe.address)
         for probe in changes.new:
             self._schedule_first(probe)
-        for probe in changes.registered:  # they wait for their verdicts, and their votes then share a log entry
+        for probe in changes.gained:
+            # They are probed now and in step, without the first regular probe, so that their votes share a log entry.
+            probe.next_regular_s += probe.config.interval_s
             self._schedule.put(probe, now_s)
         for probe in changes.reconfigured:
             probe.next_regular_s = now_s + self._until_regular_s(probe)
@@ -467,8 +495,10 @@ class Prober:
         config, resume = probe.config, probe.may_resume(started_s)
         check = with_host(config.check, probe.host_name) if probe.host_name else config.check
 
-        def run_at(address: str) -> Awaitable[ProbeResult]:
-            return self._run(check, probe.fqdn, address, config.timeout_s, self._resources, resume)
+        async def run_at(address: str) -> ProbeResult:
+            if probe.is_registered and (reason := self.permissions.egress.registration_refusal(address)):
+                return ProbeResult(False, 0, f"forbidden for addresses from records: {reason}", tried=False)
+            return await self._run(check, probe.fqdn, address, config.timeout_s, self._resources, resume)
 
         try:
             result = await (probe_host(probe, run_at) if probe.needs_addresses else run_at(str(probe.target)))

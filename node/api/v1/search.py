@@ -24,8 +24,8 @@ from node.health.selection import SERVICE_TYPES
 from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.signing import own_rrsets
-from node.state.endpoints import current_selection
-from node.state.state import ServiceState, State, addresses_of, has_publisher
+from node.state.endpoints import current_selection, has_address_rows, iter_endpoints
+from node.state.state import ServiceState, State, addresses_of, current_ttl, has_publisher
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX
@@ -215,25 +215,35 @@ def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
         yield from _record_rows(context, state, zone, query)
     for class_rrset in sorted(iter_class_rrsets(state), key=lambda stored: sort_key(stored.rrset.name)):
         if query.type in (None, class_rrset.rrset.type):
-            yield from _rrset_rows(class_rrset.zone, class_rrset.rrset, query, f"for {class_rrset.class_name}")
+            yield from _rrset_rows(
+                state, class_rrset.zone, class_rrset.rrset, query, f"for {class_rrset.class_name}"
+            )
 
 
 def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
     service = stored.service
-    for endpoint in service.endpoints:
+    # The search for an address finds that address of a host name, which may be out of DNS while the name is not.
+    by_address = query.network is not None and has_address_rows(stored)
+    reasons: dict[str, str] = {}
+    for endpoint, health in iter_endpoints(stored):
+        if (endpoint.key in stored.hosts and by_address) or (health.host and not by_address):
+            continue
         addresses = addresses_of(stored, endpoint.key)
         types = (
             [CNAME] if service.answer == "cname" else [AAAA if ":" in address else A for address in addresses]
         )
         type_ = query.type if query.type is not None and query.type in types else min(types, default=A)
-        text = " ".join((plain(service.fqdn), endpoint.key, endpoint.name, *endpoint.tags, *addresses))
+        text = " ".join(
+            (plain(service.fqdn), endpoint.key, health.host, endpoint.name, *endpoint.tags, *addresses)
+        )
         is_in_network = query.network is None or any(
             _overlaps(_read_network(address), query.network) for address in addresses
         )
         if is_in_network and query.type in (None, type_) and query.matches(text):
             place = "in DNS" if endpoint.key in stored.published else "not in DNS"
-            reason = dict(current_selection(stored).reasons).get(endpoint.key, "")
-            note = ", ".join(filter(None, (endpoint.name, place, reason)))
+            reasons = reasons or dict(current_selection(stored).reasons)
+            name = f"an address of {health.host}" if health.host else endpoint.name
+            note = ", ".join(filter(None, (name, place, reasons.get(endpoint.key))))
             yield _row(
                 "endpoint", service.zone, service.fqdn, type_to_text(type_), endpoint.key, note, stored.ttl
             )
@@ -258,15 +268,19 @@ def _record_rows(context: ApiContext, state: State, zone: Zone, query: SearchQue
                 rrset.type in SERVICE_TYPES and has_publisher(state, name)
             ):
                 continue  # endpoints of services are found on their own
-            yield from _rrset_rows(zone.name, rrset, query, "disabled" if rrset.disabled else "")
+            yield from _rrset_rows(state, zone.name, rrset, query, "disabled" if rrset.disabled else "")
 
 
-def _rrset_rows(zone: Name, rrset: RRset, query: SearchQuery, remark: str) -> Iterator[SearchMatch]:
+def _rrset_rows(
+    state: State, zone: Name, rrset: RRset, query: SearchQuery, remark: str
+) -> Iterator[SearchMatch]:
     note = ", ".join(filter(None, (remark, rrset.comment)))
     for rdata in until_cancelled(rrset.rdatas):
         data = rdata_to_text(rrset.type, rdata)
         if query.matches(f"{to_text(rrset.name)} {data} {note}") and query.has_address(rrset, rdata):
-            yield _row("record", zone, rrset.name, type_to_text(rrset.type), data, note, rrset.ttl)
+            yield _row(
+                "record", zone, rrset.name, type_to_text(rrset.type), data, note, current_ttl(state, rrset)
+            )
 
 
 def _row(

@@ -162,7 +162,7 @@ def test_12_differences(qdns: Qdns, serve: Serve) -> None:
 
 
 def test_13_unconfirmed_write(qdns: Qdns, serve: Serve) -> None:
-    done = {"index": 1, "serial": 1, "changed": True}
+    done = {"index": 1, "serial": 1, "changed": True, "confirmed": {"nodes": ["ns1", "ns2"]}}
     late = {"status": 202, "body": done | {"unconfirmed": {"ns3": "timed out 192.0.2.3:7380"}}}
     path = "/v1/zones/-/rrsets/www.example.net/A?wait=all"
     node = serve(scene("degraded") | {f"DELETE {path}": late, f"PATCH {path}": done})

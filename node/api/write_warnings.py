@@ -23,13 +23,12 @@ from node.state.model.command import (
 from node.state.model.command_types import AddRdatas, ClearOverrides, EndpointKey, PutRRset, SetOverrides
 from node.state.preference import describe_idle_preference
 from node.state.service_explanation import describe_families
-from node.state.state import EndpointState, State, find_publisher, iter_events_after
+from node.state.state import EndpointState, State, find_publisher, iter_events_after, iter_publishers
 from node.state.wildcard_fallthrough import (
     HasSecondaries,
     describe_fallthrough,
     is_served_elsewhere,
     iter_fallthroughs,
-    publishers_in,
 )
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.name import Name, plain, to_text
@@ -95,8 +94,8 @@ def iter_wildcard_warnings(state: State, command: Command, has_secondaries: HasS
     if not written:
         return
     fqdns = {name for _, name in written}
-    for zone in {zone for zone, name in written if name.startswith(_WILDCARD_LABEL)}:
-        fqdns.update(publisher.definition.fqdn for publisher in publishers_in(state, zone))
+    if zones := {zone for zone, name in written if name.startswith(_WILDCARD_LABEL)}:
+        fqdns.update(fqdn for fqdn, publisher in iter_publishers(state) if publisher.zone in zones)
     publishers = filter(None, (find_publisher(state, fqdn) for fqdn in sorted(fqdns)))
     for publisher, wildcard in iter_fallthroughs(state, publishers):
         zone, fqdn = publisher.zone, publisher.definition.fqdn

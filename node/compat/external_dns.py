@@ -203,9 +203,8 @@ def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
         for webhook_rrset in until_cancelled(given or ()):
             zone = closest_zone(state, read_name(webhook_rrset.name))
             if zone is not None and not is_read_only(state, zone):
-                _require_no_set_identifier(
-                    webhook_rrset
-                )  # only a client that skips ``adjust_rrsets`` sends one
+                # Only a client that skips ``adjust_rrsets`` sends one.
+                _require_no_set_identifier(webhook_rrset)
                 changes[zone.name].append(change(_read_rrset(state, zone, webhook_rrset)))
     steps = tuple(
         ChangeZone(zone, _without_alias_conflicts(state.zones[zone], zone_changes))

@@ -162,7 +162,7 @@ def _find_push_goals(state: State, zones: Collection[Name]) -> dict[str, int]:
     goals = {}
     for name, row in state.targets.items():
         if indexes := [index for zone, index in change_indexes(state, row.spec) if zone in zones]:
-            goals[name] = max(row.index, *indexes)
+            goals[name] = max(row.index, state.deliveries.get(name, Delivery()).refresh_index, *indexes)
     return goals
 
 

@@ -48,10 +48,12 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
         peer, answer = peers.get(name), answers.get(name, PeerAnswer(error="its API address is not known"))
         if peer is not None and peer.halt:
             progress.unconfirmed[name] = describe_halt("it", peer.halt.applied_index, peer.halt.reason)
-        elif answer.row is not None:
+        elif answer.row is not None and answer.row["name"] == name:
             progress.confirmed.add(name)
         elif peer is not None and peer.connected:
-            progress.add_lagging(name, answer.error)
+            # Another node answers if, for example, a floating address has moved.
+            reason = answer.error if answer.row is None else f"its API address leads to {answer.row['name']}"
+            progress.add_lagging(name, reason)
         else:
             cut_off.append(name)
     if cut_off:
@@ -88,7 +90,8 @@ def _iter_addresses(raft_host: str, listeners: Sequence[str]) -> Iterator[Listen
         with contextlib.suppress(ListenFailed):  # nobody has checked what a node announces
             address = read_address(text)
             if address.is_wildcard:
-                yield ListenAddress(raft_host, address.port)
+                if (":" in address.host) == (":" in raft_host):  # in the other family its port may be closed
+                    yield ListenAddress(raft_host, address.port)
             # The 127.0.0.1:53 of another machine, or its floating address that has moved here, would lead to this one.
             elif not is_own_address(address.host) or is_own_address(raft_host):
                 yield address

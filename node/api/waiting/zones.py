@@ -5,7 +5,10 @@ from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
 from node.api.http.http_types import Request
+from node.push.desired_rrsets import zones_of
+from node.state.apply.push_targets import TARGET
 from node.state.model.command import BatchCommand, Command
+from node.state.model.command_types import ControlPush, Put, Target
 from node.state.state import State, find_publisher, get_publisher, iter_events_after
 from node.zone.name import BadName, Name, from_text, iter_ancestors
 
@@ -31,6 +34,17 @@ def _iter_named_zones(state: State, command: Command) -> Iterator[Name]:
         yield from step.own_zones()
         for fqdn in step.own_services():
             yield from _iter_zone_of(state, fqdn)
+        if target := _find_started_target(state, step):
+            yield from zones_of(state, target)
+
+
+def _find_started_target(state: State, step: Command) -> Target | None:
+    """Return the push target to which a step makes the nodes send records, although no zone changes."""
+    if isinstance(step, Put) and step.kind == TARGET.name:
+        return TARGET.decode_spec(step.spec)
+    if isinstance(step, ControlPush) and step.action != "pause" and step.target in state.targets:
+        return state.targets[step.target].spec
+    return None
 
 
 def _iter_zone_of(state: State, name: Name) -> Iterator[Name]:
@@ -46,7 +60,9 @@ def with_following_zones(state: State, zones: Iterable[Name]) -> set[Name]:
     reached = set(zones)
     followers: dict[Name, set[Name]] = {}
     for (name, kind), fqdns in state.watchers.items():
-        zone = next((above for above in iter_ancestors(name) if above in state.zones or above in reached), None)
+        zones_above = (above for above in iter_ancestors(name) if above in state.zones or above in reached)
+        followed = find_publisher(state, name)  # its zone may exist on a push target only
+        zone = followed.zone if followed else next(zones_above, None)
         if zone is not None and kind != "zone":
             followers.setdefault(zone, set()).update(get_publisher(state, fqdn).zone for fqdn in fqdns)
     unvisited = list(reached)

@@ -141,6 +141,9 @@ async def _ask_serial(requester: Requester, target: ListenAddress, zone: Name, k
     serial = read_serial(response, zone)
     if serial is not None:
         return serial
+    header = read_response(response, zone, SOA)
+    if header is not None and header.is_truncated:  # as from a rate limit; it may well have the zone
+        return "unreachable"
     # A secondary that rejects our key may still answer everybody else from an old copy.
     return "missing" if key is None else await _ask_serial(requester, target, zone, None)
 

@@ -22,6 +22,8 @@ from node.cluster.peers import PeerAnswer, Peers
 from node.dns.server import secondary_monitor
 from node.dns.server.notify import NotifySettings
 from node.dns.server.secondary_monitor import SecondaryMonitor
+from node.dns.sockets import read_address
+from node.dns.tsig import SharedKey
 from node.monitoring.context import Token
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService, PutZone
@@ -60,6 +62,7 @@ class SerialServer:
         self.socket.settimeout(0.02)
         self.address = f"127.0.0.1:{self.socket.getsockname()[1]}"
         self.is_silent = False
+        self.is_truncating = False
         self.after_response: Callable[[], object] = lambda: None
         self.transfer()
         self._is_running = True
@@ -78,10 +81,14 @@ class SerialServer:
         while self._is_running:
             with contextlib.suppress(TimeoutError):
                 packet, client = self.socket.recvfrom(512)
-                response = dns.message.make_response(dns.message.from_wire(packet))
+                response = dns.message.make_response(dns.message.from_wire(packet, question_only=True))
                 name = response.question[0].name
                 serial = self.serials.get(name.to_text(omit_final_dot=True))
-                if serial is None:
+                if b"hmac-sha256" in packet:  # it knows no keys
+                    response.set_rcode(dns.rcode.NOTAUTH)
+                elif self.is_truncating:
+                    response.flags |= dns.flags.TC
+                elif serial is None:
                     response.set_rcode(dns.rcode.REFUSED)
                 else:
                     response.flags |= dns.flags.AA
@@ -130,8 +137,9 @@ def write(api: Api, path: str = PATH, body: Any = BODY, **options: Any) -> tuple
     return response.status_code, response.json()
 
 
-def with_secondary(cluster: FakeCluster, *also_notify: str, **fields: Any) -> Api:
-    settings = NotifySettings(also=also_notify)
+def with_secondary(cluster: FakeCluster, *also_notify: str, key: SharedKey | None = None, **fields: Any) -> Api:
+    keys = {read_address(address): key for address in also_notify if key}
+    settings = NotifySettings(also=also_notify, keys=keys)
     monitor = SecondaryMonitor(lambda: cluster.state, lambda: settings, lambda: cluster.now_ms, EgressPolicy())
     return Api(cluster, dns__monitor=monitor, **fields)
 
@@ -226,6 +234,22 @@ def test_loopback_address_of_another_machine(api: Api, answers: Answers, server:
     assert "no DNS address of its own" in write(api)[1]["unconfirmed"]["ns3"]
 
 
+def test_wildcard_address_of_the_other_family(api: Api, answers: Answers, server: SerialServer) -> None:
+    """A node that listens on [::]:53 alone has a closed port at its IPv4 address, although it runs."""
+    server.close()
+    cut_off(api.cluster, answers, server.address.replace("127.0.0.1", "[::]"))
+    assert "no DNS address of its own" in write(api)[1]["unconfirmed"]["ns3"]
+
+
+def test_api_address_that_leads_to_another_node(api: Api, answers: Answers, server: SerialServer) -> None:
+    """As with a floating address that has moved away from the dead node."""
+    cut_off(api.cluster, answers, server.address)
+    answers |= {"ns2": [PeerAnswer({"name": "ns1"})], "ns3": [PeerAnswer({"name": "ns1"})]}
+    unconfirmed = write(api)[1]["unconfirmed"]
+    assert "its API address leads to ns1" == unconfirmed["ns2"]
+    assert "still answers DNS queries" in unconfirmed["ns3"]
+
+
 def test_refusals_do_not_wait(api: Api) -> None:
     """A write can have ``wait=all`` only."""
     assert 400 == api.put(f"{PATH}?wait=5s", json=BODY).status_code
@@ -273,6 +297,19 @@ def test_silent_secondary(cluster: FakeCluster, server: SerialServer, monkeypatc
     ]
 
 
+def test_secondary_that_limits_its_rate(cluster: FakeCluster, server: SerialServer) -> None:
+    """Its truncated response does not mean that it lacks the zone."""
+    server.is_truncating = True
+    assert 202 == write(with_secondary(cluster, server.address))[0]
+
+
+def test_secondary_that_rejects_our_key(cluster: FakeCluster, server: SerialServer) -> None:
+    """It transfers nothing, but gives everybody else its old copy."""
+    key = SharedKey(from_text("key"), from_text("hmac-sha256"), b"secret")
+    api = with_secondary(cluster, server.address, key=key)
+    assert "it has serial" in write(api)[1]["unconfirmed"][f"secondary {server.address}"]
+
+
 def test_secondary_without_the_zone(cluster: FakeCluster, server: SerialServer) -> None:
     """Only a catalog says that it must have the zone."""
     server.serials = {}
@@ -293,6 +330,19 @@ def test_zone_that_follows(cluster: FakeCluster, server: SerialServer, is_withdr
     del server.serials["example.org"]
     _, body = write(with_secondary(cluster, server.address), DRAIN, {})
     assert "of example.net" in body["unconfirmed"][f"secondary {server.address}"]
+
+
+def test_zone_that_follows_through_a_pushed_zone(cluster: FakeCluster, server: SerialServer) -> None:
+    """The zone in the middle exists only on a push target."""
+    add_target(cluster)
+    api = with_secondary(cluster, server.address)
+    middle = {"zone": "pushed.test", "healthcheck": "none", "endpoints": [{"address": "www.example.org"}]}
+    assert 200 == api.put("/v1/services/www.pushed.test", json=middle).status_code
+    api.put("/v1/zones/example.net/rrsets/example.net/ALIAS", json={"rdatas": ["www.pushed.test."]})
+    server.transfer()
+    del server.serials["example.org"]
+    for _ in range(2):  # the second drain has no events that name the zones
+        assert "of example.net" in write(api, DRAIN, {})[1]["unconfirmed"][f"secondary {server.address}"]
 
 
 def test_queued_changes(api: Api) -> None:
@@ -351,6 +401,27 @@ def test_stopped_push_target(api: Api, word: str) -> None:
     status, body = write(api)
     assert 202 == status
     assert body["unconfirmed"]["push target knot"].startswith(f"it is {word}")
+
+
+@pytest.mark.parametrize("action", ["resume", "release", "refresh"])
+def test_write_that_starts_a_push(api: Api, action: str) -> None:
+    """It changes no zone, but the target has yet to get its records."""
+    cluster = api.cluster
+    add_target(cluster)
+    if action in ("resume", "release"):
+        hold = HoldPush("knot", "ns1", cluster.state.index, ZONE, 9, 10)
+        cluster.do(ControlPush("knot", "pause") if action == "resume" else hold)
+        api.put(PATH, json=BODY)
+    body = api.call("POST", f"/v1/push/knot/{action}?wait=all").json()
+    assert {"push target knot": "it is behind"} == body["unconfirmed"]
+    assert 200 == api.call("POST", "/v1/push/knot/pause?wait=all").status_code
+
+
+def test_new_push_target(api: Api) -> None:
+    _, body = write(
+        api, "/v1/push/far", {"type": "rfc2136", "server": "127.0.0.1:5301", "zones": ["example.org"]}
+    )
+    assert {"push target far": "it is behind"} == body["unconfirmed"]
 
 
 # --- limited clients ------------------------------------------------------------------------------

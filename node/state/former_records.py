@@ -60,6 +60,7 @@ _NAPTR = 35
 HOST_TYPES = frozenset({CNAME, DNAME, MX, NS, SRV, _NAPTR, *SVCB_TYPES})
 """The types that send clients to a host name."""
 
+_ADDRESS_TYPES = frozenset({A, AAAA})
 _HOUR_MS = 3_600_000
 _NAME_STEPS = 3
 _ROW_STEPS = 2
@@ -72,7 +73,7 @@ _Loss = tuple[Name, int, bytes, int]
 
 def servers_in(rrset: RRset) -> Collection[bytes]:
     """Return the packed addresses and the host names to which a served RRset sends clients."""
-    if rrset.type in (A, AAAA):
+    if rrset.type in _ADDRESS_TYPES:
         return rrset.rdatas
     if rrset.type not in HOST_TYPES:
         return ()
@@ -134,7 +135,7 @@ def with_former_records(
     previous = before.events.get(before.events_next - 1)
     if previous is not None and previous.at_ms > at_ms:
         at_ms = previous.at_ms
-    for apex, lost in sorted(losses.items()):
+    for apex, lost in sorted(losses.items()) if len(losses) > 1 else losses.items():
         table = table.set(apex, _with_rows(table.get(apex, _NO_ROWS), apex, lost, index, at_ms))
     return table
 
@@ -159,8 +160,11 @@ def _zone_losses(before: Zone, after: Zone | None, names: Collection[Name] | Non
 
 
 def _rrset_losses(old: RRset, new: RRset | None) -> list[_Loss]:
-    if not old.is_served:
+    if old.disabled or old.type == ALIAS:
         return []
+    if old.type in _ADDRESS_TYPES:  # most writes and all failovers
+        kept = () if new is None or new.disabled or new.ttl < old.ttl else set(new.rdatas)
+        return [(old.name, old.type, rdata, old.ttl) for rdata in old.rdatas if rdata not in kept]
     if old.type == SOA:  # it changes with each serial, and matters for negative responses only
         is_shorter = new is None or negative_ttl(new) < negative_ttl(old)
         return [(old.name, SOA, b"", negative_ttl(old))] if is_shorter else []
@@ -200,7 +204,8 @@ def _iter_losses_outside_zones(
 def _with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int, at_ms: int) -> FormerRecords:
     """Add rows. Most writes only append to the few recent ones; sorting all rows would cost more than the write."""
     try_charge(_ROW_STEPS * len(losses))
-    recent, older, folded, until_ms = list(former.recent), former.older, former.folded, former.until_ms
+    older, folded, until_ms = former.older, former.folded, former.until_ms
+    added = []
     # Sorted, because the losses come out of sets and maps.
     for name, type_, server, ttl in sorted(set(losses)) if len(losses) > 1 else losses:
         cached_s = min(ttl, CACHED_S_MAX)
@@ -209,13 +214,14 @@ def _with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: in
         if type_ == ANY:
             folded = _fold(apex, (row, folded or row), at_ms)
         else:
-            recent.append(row)
+            added.append(row)
+    recent = former.recent + tuple(added)
     if len(recent) > RECENT_ROWS_MAX:
-        rows = sorted((*older, *recent), key=_end_of)
-        recent, older = [], tuple(rows[-ROWS_MAX:])
+        rows = sorted(older + recent, key=_end_of)
+        recent, older = (), tuple(rows[-ROWS_MAX:])
         if excess := rows[:-ROWS_MAX]:
             folded = _fold(apex, (*excess, folded or excess[0]), at_ms)
-    return FormerRecords(tuple(recent), older, folded, max(former.at_ms, at_ms), until_ms)
+    return FormerRecords(recent, older, folded, max(former.at_ms, at_ms), until_ms)
 
 
 def _fold(apex: Name, rows: Sequence[FormerRecord], now_ms: int) -> FormerRecord:

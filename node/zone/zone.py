@@ -344,6 +344,9 @@ def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
 
 def _change_ttl_counts(counts: "Map[int, int]", removed: list[RRset], added: list[RRset]) -> "Map[int, int]":
     """Return ``Zone.ttl_counts`` after a change."""
+    # Most changes replace one RRset and the SOA, and keep their TTLs.
+    if len(removed) == len(added) == 2 and removed[0].ttl == added[0].ttl and removed[1].ttl == added[1].ttl:
+        return counts
     differences: dict[int, int] = {}
     for rrset in added:
         differences[rrset.ttl] = differences.get(rrset.ttl, 0) + 1

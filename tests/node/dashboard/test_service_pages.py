@@ -4,12 +4,16 @@ import re
 
 import pytest
 
+from node.api.waiting import all_servers
+from node.cluster.peers import PeerAnswer, Peers
 from node.health.check import Check
 from node.health.flap_damping import FlapLimit
 from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
 from node.probe.history import History
+from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService
+from node.state.model.command_types import EndpointKey, SetOverrides
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
@@ -253,3 +257,22 @@ def test_operator_sees_no_secret_of_the_check_and_cannot_edit(api: Api) -> None:
     for path, action in ((SERVICE, "add"), (SERVICE, "test"), (ENDPOINT, "save"), (ENDPOINT, "remove")):
         assert 403 == api.call("POST", path, data=form | {"action": action}, headers=bearer(SECRET)).status_code
     assert before == stored(api)
+
+
+def test_drained_endpoint_is_cached_and_then_safe(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def ask(*_arguments: object) -> dict[str, PeerAnswer]:
+        return {name: PeerAnswer({"name": name}) for name in ("ns2", "ns3")}
+
+    search = "/search?q=192.0.2.10"
+    assert "switch off" not in text(api.get(search).text)
+    api.cluster.do(SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain"))
+    assert all("cached until" in text(api.get(path).text) for path in (SERVICE, ENDPOINT, search))
+    api.cluster.now_ms += 60_000
+    assert f'<a href="{search}">Safe to switch off?' in api.get(SERVICE).text
+    monkeypatch.setattr(Peers, "ask", ask)
+    monkeypatch.setattr(all_servers, "WAIT_S", 0.0)
+    assert "Not confirmed by push target knot" in text(api.get(search).text)
+    api.cluster.do(TARGET.delete("knot"))
+    api.get(search)  # the TTL starts again, as the target may have had the address until now
+    api.cluster.now_ms += 60_000
+    assert "192.0.2.10 is safe to switch off" in text(api.get(search).text)

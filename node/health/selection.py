@@ -51,7 +51,8 @@ def select(
 
     - An undecided endpoint counts as good: nothing is withdrawn before the nodes have voted it down.
     - Endpoints that are drained or forced down are in no count.
-    - The endpoints in ``new`` have never been up. While another one is up, they are left out and in no count.
+    - The endpoints in ``new`` have never been up. While another one is up, or the fallback is in ``last``, they are
+      left out and in no count.
     - If fewer of the others are up than ``fail_open`` requires, all of them are kept.
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
@@ -124,9 +125,12 @@ def _select(
     empty_down = sum(verdicts.get(host) == "down" for host in empty if host in keys and host not in withdrawn)
     for host in empty:
         withdrawn.setdefault(host, "unresolved")
-    if new and any(
-        endpoint.key not in withdrawn and (endpoint.key in forced_up or verdicts.get(endpoint.key) == "up")
-        for endpoint in service.endpoints
+    if new and (
+        any(key in last for key in service.fallback_keys)
+        or any(
+            endpoint.key not in withdrawn and (endpoint.key in forced_up or verdicts.get(endpoint.key) == "up")
+            for endpoint in service.endpoints
+        )
     ):
         # If they counted, two new servers that answer 503 beside a healthy one would start fail-open.
         for address in new:

@@ -215,7 +215,7 @@ def evaluate_service(
         former_values = record_values(service_state)
     if former_ttl is None:
         former_ttl = service_state.ttl
-    if has_address_rows(service_state):
+    if service_state.hosts:
         after = _update_addresses(draft, service_state)
     else:
         after = _update_verdicts(draft, service_state)

@@ -170,7 +170,8 @@ def without_deleted_names(stored: ServiceState) -> ServiceState:
     up_families = {
         ":" in key
         for key, state in stored.endpoints
-        if key not in stored.hosts and state.host not in deleted and state.presence != "gone"
+        if key not in stored.hosts or service.answer == "cname"
+        if (state.host or key) not in deleted and state.presence != "gone"
         if (overrides[key].kind if key in overrides else state.verdict) == "up"
     }
     if up_families and not service.separate_families:

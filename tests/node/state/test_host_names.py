@@ -510,6 +510,15 @@ def test_a_cname_leaves_a_pool_whose_endpoints_are_all_drained(cluster):
     assert cluster.answer(WWW) == fra
 
 
+def test_a_cname_leaves_a_deleted_name_if_another_endpoint_is_up(cluster):
+    fra, nyc = "fra.example.org", "nyc.example.org"
+    cluster.do(record(fra, "A", "192.0.2.1"))
+    cluster.do(record(nyc, "A", "192.0.2.2"))
+    cluster.do(unchecked(WWW, fra, nyc, answer="cname"))
+    cluster.do(record(fra, "A"))
+    assert nyc == cluster.answer(WWW)
+
+
 def test_an_operator_can_change_between_cname_and_addresses(cluster):
     cluster.do(TARGET.put(Target("knot", "rfc2136", "192.0.2.53:53")))
     cluster.do(pool(WWW, LB))

@@ -140,6 +140,14 @@ class Model:
         _, published, is_up = self.service(target)
         return published, is_up
 
+    def is_empty(self, key: str) -> bool:
+        """Return whether an endpoint leads to a service or ALIAS that has no records."""
+        target = self.target(key)
+        if isinstance(target, set) or self.has_levels(key, 4):
+            return False
+        chosen, published, _ = self.service(target)
+        return not (chosen if get_publisher(self.state, target).definition.answer == "cname" else published)
+
     def service(self, fqdn: Name) -> tuple[list[str], set[str], bool]:
         """Return the published endpoints, their addresses, and whether any endpoint is up."""
         stored = get_publisher(self.state, fqdn)
@@ -150,7 +158,9 @@ class Model:
             ((key, endpoint_state),) = stored.endpoints
             return ([], set(), False) if endpoint_state.verdict == "down" else ([key], {key}, True)
         endpoints = {endpoint.key: self.endpoint(endpoint.key) for endpoint in service.endpoints}
-        usable = [key for key, (published, _) in endpoints.items() if published or service.answer == "cname"]
+        usable = [key for key, (published, _) in endpoints.items() if published]
+        if service.answer == "cname":
+            usable = [key for key in endpoints if not self.is_empty(key)]
         chosen = [key for key in usable if endpoints[key][1]] or usable
         if service.mode == "active-standby" or service.answer == "cname":
             chosen = chosen[:1]

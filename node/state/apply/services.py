@@ -122,9 +122,10 @@ def put_service(draft: Draft, command: PutService) -> Result:
 
 
 def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[str, EndpointState], ...]:
-    """Return the states of a definition's endpoints, and those of all addresses that its host names had so far."""
+    """Return the states of a definition's endpoints, and all former ones that its host names may need."""
     former = dict(old.endpoints) if old else {}
-    states = {key: state for key, state in former.items() if state.host}
+    # A deleted endpoint keeps its verdict if a host name has the same address.
+    states = dict(former) if host_names(service) else {}
     replaced = _replaced_family(service, old) if old else ()
     for endpoint in service.endpoints:
         state = former.get(endpoint.key)

@@ -120,7 +120,8 @@ def _compare(
     keys = [endpoint.key for endpoint in part.endpoints]
     # A host name that is looked up again for another ``family`` gets other addresses.
     former = dict(old.endpoints).keys() - {key for key in new.hosts if _is_looked_up_again(old, new, key)}
-    if keys and former.isdisjoint(keys) and not set(keys) & effective_overrides(new).keys():
+    is_replaced = former.isdisjoint(keys) and effective_overrides(new).keys().isdisjoint(keys)
+    if is_replaced and any(new_health.get(key, "down") != "down" for key in keys):
         return None  # all endpoints are replaced: they are published unchecked, and the response says so
     if was == now and (old.hosts is new.hosts or all(_has_addresses(new, key) for key in now)):
         return None  # such as the end of "force up" for the only endpoint, which fail-open keeps
@@ -164,8 +165,10 @@ def _health(service_state: ServiceState) -> dict[str, HealthVerdict]:
 
 def _has_addresses(service_state: ServiceState, key: str) -> bool:
     host = service_state.hosts.get(key)
-    if host is None or host.addresses or service_state.service.answer == "cname":
+    if host is None or host.addresses:
         return True
+    if service_state.service.answer == "cname":
+        return not host.is_empty
     return bool(host.lookup) and not host.unresolved_ms  # a dry run looks nothing up
 
 

@@ -167,6 +167,28 @@ def test_new_endpoint_is_published_if_no_other_is_up() -> None:
     assert (TWO,) == cluster.published
 
 
+def test_new_endpoint_does_not_replace_the_fallback() -> None:
+    cluster = make_cluster((), (ONE, TWO), fallback=(IpAddress(FIVE),), when_down="fallback")
+    cluster.do(PutEndpoint(WWW, *endpoints(THREE)))
+    assert (FIVE,) == cluster.published
+    cluster.cast(THREE, True)
+    assert THREE in cluster.published
+
+
+def test_endpoints_without_addresses_cannot_replace_all_others() -> None:
+    cluster = make_cluster((ONE,))
+    cluster.do(PutZone(ZONE, SETTINGS))
+    cluster.do_refused(redefined(cluster, endpoints=(Endpoint(HostName("missing.example.org")),)))
+
+
+def test_deleted_endpoint_keeps_its_verdict_as_the_address_of_a_host_name() -> None:
+    cluster, pool = make_cluster((ONE,)), from_text("pool.example.org")
+    cluster.do(PutZone(ZONE, SETTINGS, (make_rrset(pool, A, 5, [pack_address(ONE)]),)))
+    cluster.do(PutEndpoint(WWW, Endpoint(HostName("pool.example.org"))))
+    cluster.do(DeleteEndpoint(WWW, ONE))
+    assert "up" == dict(cluster.state.services[WWW].endpoints)[ONE].verdict
+
+
 def test_forced_and_unchecked_endpoints_are_not_new() -> None:
     cluster = make_cluster((ONE,))
     cluster.do(redefined(cluster, endpoints=endpoints(*ADDRESSES)))

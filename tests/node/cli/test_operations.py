@@ -30,7 +30,7 @@ def response(*endpoints: Any, **more: Any) -> Any:
 
 def test_drain(qdns: Qdns, serve: Serve) -> None:
     until = "2026-11-22T14:45:12.000Z"
-    reply = response(endpoint("192.0.2.10", until=until), endpoint("192.0.2.11", until=until))
+    reply = response(endpoint("192.0.2.10", until=until), endpoint("192.0.2.11", until=until), cached_s=5)
     node = serve({"POST /v1/overrides": reply})
     result = qdns(
         "endpoint", "drain", "www.example.com/192.0.2.1*", "--for", "30m", "--reason", "kernel update"

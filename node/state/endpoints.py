@@ -211,9 +211,16 @@ def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict
                 reasons[name] = "down"
             if not published.isdisjoint(addresses):
                 published.add(name)
+    # With ``separate_families``, only the IPv6 addresses of a fallback may have been selected.
+    fallbacks = [
+        name for key, name in _fallback_hosts(stored).items() if key in published and key not in reasons
+    ]
+    published.update(fallbacks)
     return replace(
         selection,
-        published=tuple(key for key in dict.fromkeys((*keys, *selection.published)) if key in published),
+        published=tuple(
+            key for key in dict.fromkeys((*keys, *fallbacks, *selection.published)) if key in published
+        ),
         reasons=tuple((key, reasons[key]) for key in keys),
     )
 

@@ -49,7 +49,8 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
         publisher = stored.hosts[name].publisher
         inner = None if publisher is None else draft.state.services.get(publisher)
         is_checked = is_checked_by_address(service, endpoint)
-        is_new = is_checked and not is_created and (inner is None or inner.service.check.kind == "none")
+        is_proven = inner is not None and inner.service.check.kind != "none" and not states[name].is_new
+        is_new = is_checked and not is_created and not is_proven
         current = [
             (address, _current_row(states.get(address), name, is_new=is_new))
             for address in owned[name]

@@ -151,7 +151,7 @@ def test_a_family_of_its_own_gets_only_that_family_of_a_fallback():
     cluster = site([ONE, SIX], separate_families=True, when_down="fallback", fallback=(HostName(NYC),))
     cluster.register(NYC, FOUR, STANDBY_SIX)
     cluster.votes(SIX, up=False)
-    assert [ONE, STANDBY_SIX] == cluster.www
+    assert ([ONE, STANDBY_SIX], True) == (cluster.www, NYC in cluster.stored.published)
 
 
 def test_an_address_that_no_node_can_check_does_not_stop_the_failover():
@@ -217,6 +217,15 @@ def test_a_drain_of_an_inner_service_takes_effect_at_once():
     cluster.votes(ONE, THREE, up=True)
     cluster.do(SetOverrides((EndpointKey(inner, ONE),), "drain"))
     assert [TWO] == cluster.www
+
+
+def test_an_added_inner_service_is_new_too():
+    cluster = site([ONE])
+    cluster.do(pool("pool.example.org", TWO))
+    cluster.do(pool(WWW, FRA, "pool.example.org"))
+    assert [ONE] == cluster.www
+    cluster.votes(TWO, up=True)
+    assert [ONE, TWO] == cluster.www
 
 
 def test_a_deleted_name_goes_at_once_if_another_endpoint_is_up():

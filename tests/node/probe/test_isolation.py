@@ -10,8 +10,10 @@ from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import NO_CHECK, Endpoint, HostName
 from node.probe.isolation import RECOVERY_S, IsolationDetector
 from node.probe.probed_endpoints import ProbedEndpoints, is_own_address
-from node.state.model.command import ClearVotes, PutZone
+from node.state.model.command import ChangeZone, ClearVotes, PutZone
+from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
+from node.zone.rrset import A, make_rrset, rdata_from_input
 from tests.node.probe.virtual_time import REFUSED, SILENT, ZONE, World, service, until
 from tests.node.state.conftest import SETTINGS
 from tests.support.ports import needs_ipv6
@@ -424,3 +426,23 @@ def test_lost_uplink_starts_no_hold_in_a_service_of_services():
         assert (("nyc.example.test",), ["fra.example.test"]) == published_and_holds(world)
 
     run_probers(world, script, *NODES)
+
+
+def test_lost_uplink_starts_no_hold_for_the_addresses_of_host_names():
+    world = World()
+    world.do(PutZone(ZONE, SETTINGS))
+    for label, address in (("fra", ACTIVE), ("nyc", STANDBY)):
+        rrset = make_rrset(from_text(label, ZONE), A, 60, [rdata_from_input(A, address, ZONE)])
+        world.do(ChangeZone(ZONE, (PutRRset(rrset),)))
+    names = (
+        Endpoint(HostName("fra.example.test"), priority=1),
+        Endpoint(HostName("nyc.example.test"), priority=2),
+    )
+    world.put(replace(service("www", mode="active-standby", failback=Failback("manual")), endpoints=names))
+
+    async def script(_):
+        await asyncio.sleep(20)
+        await lose_uplink(world, 30)
+
+    run_probers(world, script, *NODES)
+    assert (("fra.example.test", ACTIVE), []) == published_and_holds(world)

@@ -21,6 +21,7 @@ from node.state.model.command import (
     named_services,
 )
 from node.state.model.command_types import AddRdatas, ClearOverrides, EndpointKey, PutRRset, SetOverrides
+from node.state.preference import describe_idle_preference
 from node.state.service_explanation import describe_families
 from node.state.state import EndpointState, State, find_publisher, iter_events_after
 from node.state.wildcard_fallthrough import (
@@ -53,7 +54,7 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
     if not services:
         return
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
-    yield from _iter_family_warnings(state, steps)
+    yield from _iter_definition_warnings(state, steps)
     for step in steps:
         if isinstance(step, SetOverrides | ClearOverrides):
             yield from _iter_override_warnings(state, step)
@@ -118,7 +119,7 @@ def _iter_publishers_and_wildcards(state: State, step: Command) -> Iterator[tupl
             yield publisher.zone, fqdn
 
 
-def _iter_family_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
+def _iter_definition_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
     definitions = (step for step in steps if isinstance(step, PutService | PutEndpoint | DeleteEndpoint))
     for fqdn in dict.fromkeys(
         step.service.fqdn if isinstance(step, PutService) else step.fqdn for step in definitions
@@ -132,6 +133,8 @@ def _iter_family_warnings(state: State, steps: Sequence[Command]) -> Iterator[st
             )
             published = current_selection(replace(stored, endpoints=rows, overrides=())).published
             yield from (f"{plain(fqdn)}: {text}" for text in describe_families(stored, published))
+            if text := describe_idle_preference(state, stored.service):
+                yield f"{plain(fqdn)}: {text}"
 
 
 def _iter_rrset_warnings(state: State, zone: Name, rrset: RRset) -> Iterator[str]:

@@ -317,7 +317,7 @@ class ListedEndpoint:
 
 def listed_columns(rows: Sequence[ListedEndpoint]) -> tuple[Column[ListedEndpoint], ...]:
     """Return the columns of endpoints across services."""
-    has_hosts = any(row.endpoint.host for row in rows)
+    host_column: Column[ListedEndpoint] = Column("HOST NAME", lambda row: row.endpoint.host or "-")
     wide_columns: Sequence[Column[ListedEndpoint]] = _wide_columns(lambda row: row.endpoint)
     return (
         Column("SERVICE", lambda row: row.service),
@@ -328,7 +328,7 @@ def listed_columns(rows: Sequence[ListedEndpoint]) -> tuple[Column[ListedEndpoin
         age_column("SINCE", lambda row: row.endpoint.since_at),
         field_column("NAME", lambda row: row.endpoint.name, wide=True),
         *wide_columns,
-        Column("HOST NAME", lambda row: row.endpoint.host or "-", wide=not has_hosts),
+        *([host_column] if any(row.endpoint.host for row in rows) else []),
     )
 
 

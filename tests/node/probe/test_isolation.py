@@ -421,9 +421,9 @@ def test_lost_uplink_starts_no_hold_in_a_service_of_services():
     async def script(_):
         await asyncio.sleep(20)
         await lose_uplink(world, 30)
-        assert (("fra.example.test",), []) == published_and_holds(world)
+        assert (("fra.example.test", ACTIVE), []) == published_and_holds(world)
         await lose_uplink(world, 30, late_s=RECOVERY_S + 10)
-        assert (("nyc.example.test",), ["fra.example.test"]) == published_and_holds(world)
+        assert (("nyc.example.test", STANDBY), ["fra.example.test"]) == published_and_holds(world)
 
     run_probers(world, script, *NODES)
 

@@ -89,10 +89,10 @@ class Cluster(TimedState):
         check = fields.pop("check", Check("tcp", 80))
         self.do(PutService(Service(WWW, ZONE, check, tuple(map(Endpoint, ADDRESSES)), **fields)))
 
-    def try_(self, command: Command) -> Applied:
+    def try_(self, command: Command, *, allow_empty: bool = False) -> Applied:
         """Apply a command a second after the last one."""
         self.now_ms += 1000
-        return super().try_(command)
+        return super().try_(command, allow_empty=allow_empty)
 
     def text(self, name: str, type_: int = A) -> str:
         result = explain(self.state, from_text(name), type_)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from node.health.combinations import find_idle_settings
-from node.health.service import ENDPOINTS_MAX, Endpoint, Service
+from node.health.service import Endpoint, Service
 from node.health.verdict import evaluate_votes
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
@@ -20,7 +20,6 @@ from node.state.wildcard_fallthrough import (
     iter_fallthroughs,
 )
 from node.util.cancellation import until_cancelled
-from node.util.text import pluralize
 from node.util.times import is_in_future
 from node.zone.name import plain
 from node.zone.zone import sort_names
@@ -44,7 +43,6 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
         if stored.maintenance is not None
         or stored.overrides
         or stored.is_down
-        or stored.omitted
         or any(
             endpoint.verdict != "up" or endpoint.hold is not None or endpoint.withdrawn_votes
             for _, endpoint in stored.endpoints
@@ -71,13 +69,6 @@ def find_service_problems(
         yield from _endpoint_notes(fqdn, endpoint_row, is_manual=stored.service.failback.kind == "manual")
     for text in _iter_idle_settings(state, stored.service):
         yield problem_row("setting_without_effect", "warning", f"{fqdn}: {text}", "qdns service edit", fqdn)
-    if stored.omitted:
-        count = pluralize(stored.omitted, "address", "addresses")
-        text = (
-            f"{fqdn}: {count} of its host names {'is' if stored.omitted == 1 else 'are'} left out: "
-            f"a service has at most {ENDPOINTS_MAX} endpoints, and its zone has a quota of endpoints"
-        )
-        yield problem_row("addresses_omitted", "warning", text, "qdns service show", fqdn)
     if maintenance is not None and maintenance.active:
         return  # endpoints are expected to fail during maintenance
     judged = [endpoint for endpoint in row.counted_endpoints if endpoint.override is None]

@@ -188,4 +188,4 @@ def test_find_says_whether_the_address_itself_is_in_dns(run_commands: RunCommand
 
 def test_addresses_beyond_the_limit_are_a_problem(run_commands: RunCommands, cluster: FakeCluster) -> None:
     run_commands(f"record set {FRA} A {' '.join(f'203.0.113.{number}' for number in range(256))}")
-    assert [problem for problem in problems(cluster) if "1 address of its host names is left out" in problem]
+    assert 1 == sum("1 address of its host names" in problem for problem in problems(cluster))

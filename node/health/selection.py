@@ -126,7 +126,7 @@ def _select(
     for host in empty:
         withdrawn.setdefault(host, "unresolved")
     if new and (
-        any(key in last for key in service.fallback_keys)
+        _has_fallen_back(service, last, hosts)
         or any(
             endpoint.key not in withdrawn and (endpoint.key in forced_up or verdicts.get(endpoint.key) == "up")
             for endpoint in service.endpoints
@@ -172,6 +172,13 @@ def _select(
         for endpoint in service.endpoints
     )
     return Selection(published, fail_open, reasons, counted, counted_down)
+
+
+def _has_fallen_back(service: Service, last: Collection[str], hosts: Mapping[str, str]) -> bool:
+    """Return whether ``last`` has a fallback. One that is also an endpoint may be there as that."""
+    keys = {endpoint.key for endpoint in service.endpoints}
+    keys.update([hosts[key] for key in keys if key in hosts])
+    return any(key in last and key not in keys for key in service.fallback_keys)
 
 
 def _in_dead_families(

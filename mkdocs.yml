@@ -62,8 +62,12 @@ nav:
           - secondaries.md
           - push.md
           - integrations.md
+          - kubernetes.md
+          - opentofu.md
       - Operate:
           - operations.md
+          - patch-server.md
+          - move-server.md
           - dashboard.md
           - upgrade.md
           - monitoring.md

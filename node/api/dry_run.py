@@ -4,6 +4,7 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.first_addresses import effect_warnings
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.v1.bulk import change_row, try_commands
 from node.api.write_warnings import iter_service_warnings
@@ -24,10 +25,10 @@ def preview(context: ApiContext, request: Request, proposal: Proposal) -> Respon
     """
     visible = context.state()
     trial = try_commands((*proposal.staging, proposal.command), request, context)
-    assert trial is not None
     applied = trial.applied
     after = applied.state
     request.warnings += iter_service_warnings(after, proposal.command, after.index)
+    request.warnings += effect_warnings(after, request.identity, after.index)
     if isinstance(visible, ZoneView):
         after = msgspec.structs.replace(visible, source=after)
     body = DryRun(changed=getattr(applied.result, "changed", False), answers=trial.answers)

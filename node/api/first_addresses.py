@@ -20,16 +20,17 @@ from node.responses.writes import MissingAddresses
 from node.state.apply.aliases import LIMITED_ALIASES_MAX, iter_written_aliases, read_alias
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
-from node.state.model.token_scopes import whole_zones
+from node.state.model.token_scopes import whole_zones, zones_of
 from node.state.state import State, find_publisher, published_addresses
 from node.state.texts.events import event_text
-from node.zone.name import Name, from_text, iter_ancestors, plain
+from node.zone.name import Name, from_text, iter_ancestors, plain, to_text
 from node.zone.rrset import AAAA, CNAME, A
 
 TIMEOUT_S = 1.8
 """Seconds for one name."""
 DEADLINE_S = 2.0
 """Seconds for all names of a command. They are part of the time that a write waits for its commit."""
+_WARNING_EVENTS = ("endpoint.unresolved", "service.down", "service.fail_open_started")
 
 
 class _NewNames(NamedTuple):
@@ -92,25 +93,29 @@ async def add_first_addresses(
     return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], missing
 
 
-def unresolved_warnings(state: State, identity: Identity, index: int) -> list[str]:
-    """Return a warning for each host name of our own zones that the write at ``index`` left without addresses.
+def effect_warnings(state: State, identity: Identity, index: int) -> list[str]:
+    """Return warnings about what the write at ``index`` did to services and ALIAS records, also through host names.
 
-    Writes of records are never refused for their effect on services, so a service that is down now gets one, too.
-
-    A client that is limited to zones gets none: it must not learn who else points at its names.
+    Writes of records are never refused for that. A client that is limited to zones must not learn who else points at
+    its names, so it hears only of services that it may read.
     """
-    if whole_zones(identity.scopes) is not None or not identity.has_scope("read"):
-        return []
     warnings = []
     for number in reversed(range(state.events_next)):
         event = state.events.get(number)
         if event is None or event.index < index:
             break
-        if event.index == index and event.kind == "endpoint.unresolved":
-            service = event.data["service"].removesuffix(".")
+        if event.index != index or event.kind not in _WARNING_EVENTS:
+            continue
+        readable = zones_of(identity.scopes, "read")
+        if readable is not None and event.zone not in map(to_text, readable):
+            continue
+        service = event.data["service"].removesuffix(".")
+        if event.kind == "service.down":
+            warnings.append(f"{service} has no healthy endpoint now")
+        elif event.kind == "service.fail_open_started":
+            warnings.append(f"{service} fails open now, and publishes endpoints that are down")
+        elif whole_zones(identity.scopes) is None:
             warnings.append(f"{service} points to {event.data['endpoint']}: {event_text(event)}")
-        elif event.index == index and event.kind == "service.down":
-            warnings.append(f"{event.data['service'].removesuffix('.')} has no healthy endpoint now")
     return warnings[::-1]
 
 

@@ -58,6 +58,11 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
     for step in steps:
         if isinstance(step, SetOverrides | ClearOverrides):
             yield from _iter_override_warnings(state, step)
+        if isinstance(step, SetOverrides) and step.kind != "up":
+            # It is allowed to drain the last IPv4 endpoint while an IPv6 one is healthy, but most clients then fail.
+            for stored in filter(None, map(state.services.get, dict.fromkeys(step.own_services()))):
+                texts = describe_families(stored, stored.published)
+                yield from (f"{plain(stored.service.fqdn)}: {text}" for text in texts)
     unchecked, drained = [], []
     for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
         service = event.data.get("service", "")

@@ -90,6 +90,7 @@ EXIT_CODES = {
     "not_found": ExitCode.NOT_FOUND,
     "gone": ExitCode.NOT_FOUND,
     "conflict": ExitCode.CONFLICT,
+    "worse_answer": ExitCode.CONFLICT,
     "precondition": ExitCode.CONFLICT,
     "key_reused": ExitCode.CONFLICT,
     "no_leader": ExitCode.NO_QUORUM,

@@ -57,7 +57,7 @@ def _as_write(function: Callable[..., Any]) -> Callable[..., Any]:
             return _report_dry_run(session, result.reply)
         except RefusedDryRun as refused:
             if session.settings.dry_run:
-                _show_refused(session.out, refused.problem)
+                show_refused(session.out, refused.problem)
             raise
         finally:  # also after an error: a command can fail after its write, such as the transfer of a new zone
             _show_undo(session)
@@ -75,7 +75,8 @@ def _report_dry_run(session: Session, reply: Json) -> ExitCode:
     return ExitCode.DIFFERENT if dry_run.changed else ExitCode.DONE
 
 
-def _show_refused(out: Printer, problem: Json) -> None:
+def show_refused(out: Printer, problem: Json) -> None:
+    """Print the answers of a dry run that was refused; for programs also the refusals."""
     from node.cli.decoding import decode
     from node.responses.plans import AnswerChange
 

@@ -13,6 +13,7 @@ from node.cli.decoding import decode, decode_result
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.output import Json, report, write_stderr
 from node.cli.session import Session
+from node.cli.writes import show_answers
 from node.responses.imports import ImportReport
 from node.util.progress import show_progress
 from node.util.text import pluralize
@@ -181,6 +182,7 @@ def _show(session: Session, zone: str, plan: ImportReport) -> None:
         session.out.line(line)
     if len(lines) > DIFF_SHOWN_MAX or plan.diff_is_cut:
         session.out.line(f"... and more: -o json shows {len(lines)} lines")
+    show_answers(session.out, plan.answers or [])
     for finding in plan.findings:
         session.out.line(f"# {finding}")
     state = "new" if plan.is_new else f"serial {plan.base_serial}"

@@ -14,6 +14,7 @@ from node.health.selection import SERVICE_TYPES
 from node.imports.errors import ImportRefused
 from node.imports.keys import without_signatures
 from node.responses.imports import ImportReport
+from node.responses.plans import AnswerChange
 from node.state.apply.quotas import find_excess, zone_size
 from node.state.apply.signing import find_own_rrset, is_kept
 from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
@@ -70,6 +71,8 @@ class ImportPlan:
     """The RRsets of the file that are left out, because services have their names."""
     keeps_serial: bool = False
     """Whether ``commit`` gives the zone the file's serial, whatever its policy."""
+    answers: tuple[AnswerChange, ...] = ()
+    """The derived answers that a dry run has changed."""
 
     def row(self, lines_max: int = DIFF_LINES_MAX) -> ImportReport:
         """Show what would change."""
@@ -88,6 +91,7 @@ class ImportPlan:
             diff=lines[:lines_max],
             diff_is_cut=len(lines) > lines_max,
             findings=list(self.findings),
+            answers=list(self.answers) or msgspec.UNSET,
         )
 
     def as_untried(self) -> "ImportPlan":

@@ -6,6 +6,7 @@ from dataclasses import asdict
 from node.cli.output import Column, Json, field_column
 from node.cli.session import Session
 from node.cli.times import grouped
+from node.cli.writes import show_answers
 from node.cli.zone_files import DIFF_SHOWN_MAX, describe_counts
 from node.migrate.import_preview import Preview
 from node.responses.imports import ImportReport
@@ -58,6 +59,8 @@ def show_preview(session: Session, preview: Preview) -> None:
         out.line(f"  {line}")
     if len(lines) > DIFF_SHOWN_MAX:
         out.line(f"  ... {len(lines) - DIFF_SHOWN_MAX} more: -o json")
+    if session.settings.dry_run:
+        show_answers(out, [answer for row in preview.rows for answer in row.answers or ()])
     by_reason: dict[str, list[str]] = {}
     for zone in skipped:
         sign = "!" if zone.is_error else "-"

@@ -11,9 +11,11 @@ import click
 from node.cli.decoding import decode, decode_result
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
+from node.cli.options import allow_empty_option
 from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.writes import write_options
+from node.health.terms import ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER
 from node.migrate.import_preview import Preview, add_shadowed, read_zones, routing_of
 from node.migrate.import_report import change_of, show_preview
 from node.migrate.sources import detect, geography
@@ -61,6 +63,7 @@ qdns import 192.0.2.53 --zone example.org --key transfer.key"""
     help="File with the Route 53 health checks.",
 )
 @click.option("--accept-loss", is_flag=True, help="Also import zones that cannot be imported exactly.")
+@allow_empty_option
 @write_options
 def import_(
     session: Session,
@@ -182,7 +185,7 @@ def _compare(session: Session, preview: Preview, *, accept_loss: bool) -> None:
         reply = _send(session, preview, {"dry_run": "true"}, None)
         preview.rows = reply.zones
         for zone, reason in reply.refused.items():
-            preview.skipped.append(Skipped(zone, reason))
+            preview.skipped.append(Skipped(zone, reason.replace(ALLOW_EMPTY_PARAMETER, ALLOW_EMPTY_OPTION)))
         preview.files = {row.zone: preview.files[row.zone] for row in preview.rows}
         if not accept_loss:
             _add_conflicts(preview)

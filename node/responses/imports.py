@@ -3,6 +3,7 @@
 from msgspec import UNSET, Struct, UnsetType
 
 from node.responses.field_types import Index
+from node.responses.plans import AnswerChange
 from node.responses.writes import MissingAddresses
 
 
@@ -19,6 +20,8 @@ class ImportReport(Struct):
     diff: list[str]
     diff_is_cut: bool
     findings: list[str]
+    answers: list[AnswerChange] | UnsetType = UNSET
+    """Of a dry run: the answers of services, ALIAS records and automatic hints that would change, if there are any."""
     service_diff: list[str] | UnsetType = UNSET
     """Of several zone files: the changes of services, client classes and their records."""
     shadowed: list[str] | UnsetType = UNSET

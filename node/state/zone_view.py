@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import find_entry
+from node.state.host_targets import with_watchers
 from node.state.state import AnyPublisher, AuditEntry, AuditLog, Event, State, ZoneView, with_hosts
 from node.zone.name import Name, to_text
 
@@ -72,6 +73,13 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         events_next=events_next,
         **objects,
     )
+
+
+def with_followers(view: ZoneView) -> State:
+    """Return a view in which services and ALIAS records follow changes. It is for trials, and must not be shown."""
+    services = Map({fqdn: view.source.services[fqdn] for fqdn in view.services})
+    aliases = Map({fqdn: view.source.aliases[fqdn] for fqdn in view.aliases})
+    return with_watchers(replace(view, services=services, aliases=aliases))
 
 
 def _select_publishers(table: "Map[Name, AnyPublisher]", zones: frozenset[Name]) -> "Map[Name, AnyPublisher]":

@@ -23,6 +23,7 @@ _STATUS = {
     "too_slow": 408,
     "conflict": 409,
     "exists": 409,
+    "worse_answer": 409,
     "gone": 410,
     "precondition": 412,
     "too_large": 413,
@@ -86,17 +87,10 @@ def problem_response(problem: Problem) -> Response:
     return Response(encode(value | problem.members), problem.status, headers, PROBLEM)
 
 
-class NeedsAllowEmpty(Problem):
-    """A write would make the answer of a service worse."""
-
-
 def refusal_problem(refused: Refused) -> Problem:
     """Return the problem for a refused command."""
-    if refused.hint.endswith((ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER)):
-        return NeedsAllowEmpty(
-            "conflict", refused.detail, refused.hint.replace(ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER)
-        )
-    return Problem(refused.code.replace("-", "_"), refused.detail, refused.hint)
+    hint = refused.hint.replace(ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER)
+    return Problem(refused.code.replace("-", "_"), refused.detail, hint)
 
 
 def outcome_problem(outcome: NotCommitted | Unknown) -> Problem:

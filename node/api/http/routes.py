@@ -146,6 +146,7 @@ _REFUSAL_CODES = {
     "invalid": "invalid",
     "not_found": "not-found",
     "conflict": "conflict",
+    "worse_answer": "worse-answer",
     "precondition": "precondition",
 }
 _CONDITIONS = ("if-match", "if-none-match")

@@ -39,15 +39,16 @@ from node.state.changes import plan as wire
 from node.state.changes.plan import Plan, TooManyDifferences, make_plan
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.staging import split_steps
-from node.state.host_targets import with_watchers
 from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Purpose, Step, ZoneSettings
 from node.state.model.command_types import (
+    ApplySchedule,
     Delete,
     Put,
 )
 from node.state.model.token_scopes import whole_zones
-from node.state.state import Accepted, Applied, Refused, State, ZoneView, find_publisher
+from node.state.state import Accepted, Applied, Changed, Refused, State, ZoneView, find_publisher
+from node.state.zone_view import with_followers
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.fields import Spec, hide_secrets, to_data
 from node.zone.budget import describe_excess, steps_max
@@ -56,6 +57,8 @@ from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
 """The limit is enough for a file with 100,000 records. Its differences must fit into one log entry."""
+FOLLOW_ENTRIES_MAX = 10
+"""Further entries that a dry run applies, for the services and ALIAS records that follow a change later."""
 
 
 @Route("GET", "/v1/backup", "cluster:admin")
@@ -208,19 +211,40 @@ def _find_answers(
     visible, after = context.state(), applied.state
     if isinstance(after, ZoneView):  # its source is still the State before the command
         after = msgspec.structs.replace(after, source=after)
-    answers = find_changed_answers(visible, state, after, applied.changed)
-    postponed = (fqdn for fqdn, index in after.stale_publishers.items() if index == after.index)
-    if any(find_publisher(visible, fqdn) is not None for fqdn in postponed):
-        request.warnings.append("more answers would change a moment later; they are too many to list")
+    settled, changed = _follow_postponed(after, applied.changed, request, context)
+    answers = find_changed_answers(visible, state, settled, changed)
     entry = _make_entry(command, request, context)
     worse = (
         [] if request.allows_empty else find_worse_answers(state, after, entry, set(applied.changed.publishers))
     )
     if worse:
-        problem = refusal_problem(make_refusal(after.index, worse[:1]))
+        problem = refusal_problem(make_refusal(after.index, worse))
         problem.members |= {"answers": answers, "refusals": [refusal.detail for refusal in worse]}
         raise problem
     return answers
+
+
+def _follow_postponed(
+    state: State, changed: Changed, request: Request, context: ApiContext
+) -> tuple[State, Changed]:
+    """Update the services and ALIAS records that the last entry has left to ``ApplySchedule``, as the leader would."""
+    visible, index = context.state(), state.index
+    while any(
+        since >= index and find_publisher(visible, fqdn) is not None
+        for fqdn, since in state.stale_publishers.items()
+    ):
+        raise_if_cancelled()
+        if state.index >= index + FOLLOW_ENTRIES_MAX:
+            request.warnings.append("more answers would change a moment later; they are too many to list")
+            break
+        applied = _try_command(state, ApplySchedule(context.cluster.now_ms()), request, context)
+        state = applied.state
+        changed = Changed(
+            names=tuple({*changed.names, *applied.changed.names}),
+            services=changed.services + applied.changed.services,
+            aliases=changed.aliases + applied.changed.aliases,
+        )
+    return state, changed
 
 
 def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) -> TriedPlan:
@@ -229,7 +253,7 @@ def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) ->
     if not plan.steps:
         return row
     if isinstance(state, ZoneView):
-        state = with_watchers(state)  # so that the client's ALIAS records and services follow
+        state = with_followers(state)
     staging, last = split_steps(state, plan.steps, uuid4().hex)
     for command in until_cancelled(staging):
         state = state_after(state, command, request, context)
@@ -237,8 +261,8 @@ def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) ->
     return row
 
 
-def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> Trial | None:
-    """Authorize and run commands on a copy of the State; None if there are none.
+def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> Trial:
+    """Authorize and run commands on a copy of the State. There must be at least one.
 
     Raises ``Problem`` if the commit would be refused.
     """
@@ -249,6 +273,7 @@ def try_commands(commands: Iterable[Command], request: Request, context: ApiCont
         applied = _try_command(state, command, request, context)
         trial = Trial(applied, _find_answers(state, command, applied, request, context))
         state = applied.state
+    assert trial is not None
     return trial
 
 

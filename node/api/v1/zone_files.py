@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from itertools import chain, islice
 
 import msgspec
@@ -243,7 +244,8 @@ def try_import(plan: ImportPlan, request: Request, context: ApiContext) -> Impor
     if len(plan.differences) > TRIED_CHANGES_MAX:
         return plan.as_untried()
     if plan.differences or plan.create:
-        try_commands(plan.iter_commands(context.state()), request, context)
+        trial = try_commands(plan.iter_commands(context.state()), request, context)
+        return replace(plan, answers=tuple(trial.answers))
     return plan
 
 

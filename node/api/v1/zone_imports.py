@@ -18,7 +18,7 @@ from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, refusal_problem, translate_import_refusal
 from node.api.http.query_params import read_flag
-from node.api.http.routes import FLAG, Route
+from node.api.http.routes import ALLOW_EMPTY, FLAG, Route
 from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
 from node.imports.host_addresses import awaits_addresses, list_missing_addresses
@@ -53,7 +53,7 @@ _POLL_S = 0.1
     "/v1/zone-files",
     "records:write",
     returns=ImportReports,
-    query=(Parameter("dry_run", FLAG, "true: only return what would change"),),
+    query=(Parameter("dry_run", FLAG, "true: only return what would change"), ALLOW_EMPTY),
     body_bytes_max=zone_files.FILE_BYTES_MAX,
     accepts_zone_scopes=True,
 )
@@ -149,10 +149,13 @@ def _try_all(
             continue
         try:
             if select_changed([plan]):
-                try_commands(_iter_commands(context.state(), [plan]), request, context)
-            passed.append(plan)
+                trial = try_commands(_iter_commands(context.state(), [plan]), request, context)
+                passed.append(replace(plan, records=replace(plan.records, answers=tuple(trial.answers))))
+            else:
+                passed.append(plan)
         except Problem as problem:
-            refused[plain(plan.records.zone)] = problem.detail
+            hint = f" ({problem.hint})" if problem.code == "worse_answer" else ""
+            refused[plain(plan.records.zone)] = problem.detail + hint
     changed = select_changed(passed)
     if len(changed) > 1 and sum(len(plan.records.differences) for plan in changed) <= TRIED_CHANGES_MAX:
         try_commands(_iter_commands(context.state(), changed), request, context)

@@ -9,14 +9,14 @@ import click
 
 from node.cli.api_address import load_config
 from node.cli.decoding import as_sent, decode
-from node.cli.errors import ExitCode, usage
+from node.cli.errors import ExitCode, RefusedDryRun, usage
 from node.cli.main import Command
 from node.cli.options import allow_empty_option, client_options
 from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.times import grouped
-from node.cli.writes import change_line, show_answers, write_options
+from node.cli.writes import change_line, show_answers, show_refused, write_options
 from node.responses.plans import TriedPlan
 from node.util.text import pluralize
 
@@ -50,7 +50,11 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
     challenges. Objects that are not in the file are kept, unless you use --prune.
     """
     config = _load(session, file)
-    planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
+    try:
+        planned = decode(TriedPlan, session.client.preview("POST", "/v1/plan", _body(config, prune=prune)))
+    except RefusedDryRun as refused:
+        show_refused(session.out, refused.problem)
+        raise
     _show(session, config, planned)
     if not _has_changes(planned):
         return ExitCode.DONE

@@ -42,7 +42,9 @@ def render_powerdns_problem(problem: Problem, _state: State) -> Response:
     """Return a problem as PowerDNS does: plain text for 401, else JSON with ``error``."""
     if problem.code == "unauthorized":
         return PlainTextResponse("Unauthorized", 401, problem.headers)
-    status = 422 if problem.code in ("conflict", "precondition", "too_large") else problem.status
+    status = (
+        422 if problem.code in ("conflict", "worse_answer", "precondition", "too_large") else problem.status
+    )
     text = f"{problem.detail} ({problem.hint})" if problem.hint else problem.detail
     return json_response({"error": text}, status=status, headers=problem.headers)
 

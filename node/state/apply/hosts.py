@@ -438,7 +438,7 @@ def _refresh_publishers(draft: Draft, fqdns: set[Name]) -> set[Name]:
     queue = sorted(_queue_item(draft, fqdn) for fqdn in waiting)
     write_steps = 0
     while queue and can_afford(write_steps):
-        _, _, fqdn = heapq.heappop(queue)
+        *_, fqdn = heapq.heappop(queue)
         waiting.remove(fqdn)
         if fqdn in draft.state.stale_publishers:
             draft.update(stale_publishers=draft.state.stale_publishers.delete(fqdn))
@@ -463,13 +463,16 @@ def _refresh_publishers(draft: Draft, fqdns: set[Name]) -> set[Name]:
     return waiting
 
 
-def _queue_item(draft: Draft, fqdn: Name) -> tuple[int, int, Name]:
-    """Those that have waited longest come first: a target that keeps changing must not hold up others."""
+def _queue_item(draft: Draft, fqdn: Name) -> tuple[int, int, bool, Name]:
+    """Those that have waited longest come first: a target that keeps changing must not hold up others.
+
+    Services come before the ALIAS records of their level, as ``worse_answers`` cannot check one that is left over.
+    """
     state = draft.state
     publisher = find_publisher(state, fqdn)
     hosts = {} if publisher is None else publisher.hosts
     levels = max((host.levels for host in hosts.values()), default=0)
-    return state.stale_publishers.get(fqdn, draft.index), levels, fqdn
+    return state.stale_publishers.get(fqdn, draft.index), levels, isinstance(publisher, AliasState), fqdn
 
 
 def _shares_answers(publisher: Publisher) -> bool:

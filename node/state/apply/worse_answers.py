@@ -44,7 +44,7 @@ def make_refusal(index: int, worse: list[WorseAnswer]) -> Refused:
     detail, hint = worse[0]
     if len(worse) > 1:
         detail += f" (1 of {len(worse)} problems; a dry run lists all)"
-    return Refused(index, "conflict", detail, hint)
+    return Refused(index, "worse-answer", detail, hint)
 
 
 def find_worse_answers(
@@ -54,11 +54,22 @@ def find_worse_answers(
     worse: list[WorseAnswer] = []
     for fqdn in sorted(_checked_publishers(after, entry, changed), key=plain):
         old, new = before.services.get(fqdn), after.services.get(fqdn)
-        if old is not None and new is not None and not old.is_down:
+        if old is not None and new is not None and not _is_down(old):
             # The evaluation has cost more, and is paid for. Services that follow must not exhaust the budget.
             try_charge(5 + len(new.endpoints))
             worse += dict.fromkeys(_iter_worse(old, new))
     return worse
+
+
+def _is_down(service_state: ServiceState) -> bool:
+    if service_state.is_down and _is_frozen(service_state):
+        selection = current_selection(service_state)  # a maintenance freezes ``is_down``, but endpoints recover
+        return selection.down == selection.counted
+    return service_state.is_down
+
+
+def _is_frozen(service_state: ServiceState) -> bool:
+    return service_state.maintenance is not None and service_state.maintenance.active
 
 
 def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -> set[Name]:
@@ -86,7 +97,14 @@ def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -
 
 def _iter_worse(old: ServiceState, new: ServiceState) -> Iterator[WorseAnswer]:
     answers = [(old.published, new.published)]
-    if new.maintenance is not None and new.maintenance.active:
+    if _is_frozen(new):
+        for family in _family_names(new.service):
+            # If all endpoints are replaced, the old ones leave the frozen records, and the new ones do not enter them.
+            if _answered(old, old.published, family) and not _answered(new, new.published, family):
+                records = f"{family} records" if family else "records"
+                detail = f"this would leave {plain(new.service.fqdn)} without {records} during its maintenance"
+                yield WorseAnswer(detail, f"end the maintenance first, or add {ALLOW_EMPTY_OPTION}")
+                return
         # The records are frozen now. But a maintenance can end by its timer, and that is never refused.
         answers.append((current_selection(old).published, current_selection(new).published))
     for before, after in answers:

@@ -442,7 +442,7 @@ class RecordRefusal(BaseCommand, frozen=True):
     is_automatic = True
     works_during_restore = True
 
-    code: Literal["invalid", "not-found", "conflict", "precondition"]
+    code: Literal["invalid", "not-found", "conflict", "worse-answer", "precondition"]
     detail: str
     hint: str = ""
 

@@ -81,3 +81,52 @@ def test_client_of_one_zone_learns_nothing_of_another(api: Api) -> None:
         response = api.put(path + query, headers=bearer(TOKEN))
         assert response.is_success, response.text
         assert "rival" not in f"{response.text} {response.headers}"
+
+
+def customer(api: Api) -> dict[str, str]:
+    """Return the headers of a client that may change the zone example.org."""
+    scopes = tuple(f"{scope} zone=example.org" for scope in ("read", "records:write", "services:write"))
+    api.cluster.do(tokens.TOKEN.put(ApiToken("customer", bytes.fromhex(digest_of(TOKEN)), scopes), force=True))
+    return bearer(TOKEN)
+
+
+def test_refusal_has_its_own_code_also_for_a_retry(api: Api) -> None:
+    api.put(f"{PATH}/endpoints/192.0.2.13")
+    undo = f"/v1/audit/{api.cluster.state.index}/undo"
+    for address in (ONE, TWO, "2001:db8::12", "192.0.2.13"):
+        api.cluster.vote(address, address == "192.0.2.13")
+    for _ in range(2):
+        refused = api.call("POST", undo, json={}, headers={"Idempotency-Key": "k"})
+        assert (409, "worse_answer") == (refused.status_code, refused.json()["code"])
+
+
+def test_plan_of_a_customer_follows_what_an_administrator_defined(api: Api) -> None:
+    api.put("/v1/zones/example.org/rrsets/pool.example.org/A", json={"rdatas": ["192.0.2.1"]})
+    api.put("/v1/zones/example.org/rrsets/example.org/ALIAS", json={"rdatas": ["pool.example.org."]})
+    body = {"data": "192.0.2.1", "new_data": "192.0.2.2"}
+    plan = api.call("POST", "/v1/records/plan", json=body, headers=customer(api)).json()
+    assert [("example.org", ["192.0.2.2"])] == [(answer["name"], answer["after"]) for answer in plan["answers"]]
+
+
+def test_dry_run_lists_answers_that_follow_later(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    names = {f"a{number}.example.org" for number in range(20)}
+    for name in names:
+        api.put(f"/v1/zones/example.org/rrsets/{name}/ALIAS", json={"rdatas": ["www.example.org."]})
+    monkeypatch.setattr("node.state.apply.hosts.FOLLOW_STEPS_MAX", 2_000)
+    response = api.put(f"{PATH}/endpoints/{ONE}/drain?dry_run=true")
+    assert {"www.example.org", *names} == {answer["name"] for answer in response.json()["answers"]}
+    assert "Qdns-Warning" not in response.headers
+
+
+@pytest.mark.parametrize("query", ["", "?dry_run=true"])
+def test_customer_is_warned_of_its_own_services_only(api: Api, query: str) -> None:
+    pool = "/v1/zones/example.org/rrsets/pool.example.org/A"
+    api.put(pool, json={"rdatas": [ONE, TWO]})
+    api.cluster.do(PutZone(from_text("rival.test"), SETTINGS))
+    for name in ("app.example.org", "app.rival.test"):
+        api.put(f"/v1/services/{name}", json={"healthcheck": "tcp://{}:80", "endpoints": ["pool.example.org"]})
+        for address in (ONE, TWO):
+            api.cluster.vote(address, address == ONE, fqdn=from_text(name))
+    response = api.put(pool + query, json={"rdatas": [TWO]}, headers=customer(api))
+    assert "app.example.org has no healthy endpoint" in response.headers["Qdns-Warning"]
+    assert "rival" not in f"{response.text} {response.headers}"

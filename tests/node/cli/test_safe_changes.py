@@ -1,6 +1,7 @@
 """Refusals, ``--allow-empty`` and the answers of a dry run, against a real API."""
 
 import json
+from pathlib import Path
 
 import pytest
 
@@ -8,6 +9,7 @@ from node.cli.errors import ExitCode
 from node.zone.name import from_text
 from tests.node.api.conftest import WWW, FakeCluster
 from tests.node.cli.conftest import RunCommands
+from tests.support.import_sources import HEAD, write
 
 ONE, TWO, SIX = "192.0.2.10", "192.0.2.11", "2001:db8::12"
 SITES = (
@@ -131,3 +133,38 @@ def test_unchecked_endpoints_warn(run_commands: RunCommands, cluster: FakeCluste
     assert "" == added.err == unchecked.err
     assert "www.example.org: endpoints are published unchecked" in replaced.err
     assert "a.example.org: endpoints are published unchecked" in created.err
+
+
+def test_drain_warns_if_a_family_gets_no_address(run_commands: RunCommands) -> None:
+    first, last = run_commands(*(f"endpoint drain www.example.org/{address}" for address in (ONE, TWO)))
+    assert "no address" not in first.err
+    assert "www.example.org: A queries get no address" in last.err
+
+
+@pytest.mark.parametrize("command", ["zone import", "import"])
+def test_dry_run_of_an_import_lists_answers(run_commands: RunCommands, tmp_path: Path, command: str) -> None:
+    path = tmp_path / "a.test.zone"
+    path.write_text(f"$ORIGIN a.test.\n{HEAD}pool A 192.0.2.1\n")
+    prepare(run_commands, f"zone import {path} -y", "service create app.example.org pool.a.test --check none")
+    path.write_text(f"$ORIGIN a.test.\n{HEAD}pool A 192.0.2.2\n")
+    [result] = run_commands(f"{command} {path} --dry-run")
+    assert "\n  app.example.org A   192.0.2.1 -> 192.0.2.2\n" in result.out, result
+
+
+def test_import_can_allow_an_empty_service(
+    run_commands: RunCommands, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write_gdnsd(endpoints: str) -> None:
+        monitors = "service_types => { t => { plugin => tcp_connect, port => 80 } }"
+        plugins = f"plugins => {{ multifo => {{ r => {{ service_types => t, {endpoints} }} }} }}"
+        write({"old/config": f"{monitors}\n{plugins}", "old/zones/a.test": f"{HEAD}www DYNA multifo!r\n"})
+
+    monkeypatch.chdir(tmp_path)
+    write_gdnsd(f"a => {ONE}, b => {TWO}")
+    prepare(run_commands, "import old -y --accept-loss")
+    for address in (ONE, TWO):
+        cluster.vote(address, address == ONE, fqdn=from_text("www.a.test"))
+    write_gdnsd(f"b => {TWO}")
+    refused, allowed = run_commands("import old -y --accept-loss", "import old -y --accept-loss --allow-empty")
+    assert (ExitCode.CONFIG, ExitCode.DONE) == (refused.code, allowed.code), (refused, allowed)
+    assert "repair it first, or add --allow-empty" in refused.out

@@ -27,6 +27,7 @@ from node.state.state import Accepted, Refused
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.state.strategies import WWW, ZONE, endpoint_keys
+from tests.support.state.hosts import put_alias
 from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceCluster
 
 SETTINGS = ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com"))
@@ -219,3 +220,33 @@ def test_endpoint_that_joins_a_drained_site_is_drained(sites: tuple[str, ...]) -
     assert ((TWO, FOUR) if sites else (TWO, THREE, FOUR)) == cluster.published
     cluster.do(ApplySchedule(cluster.now_ms + 1_000))
     assert (*ADDRESSES, FOUR) == cluster.published
+
+
+def test_replacing_all_endpoints_during_maintenance_is_refused() -> None:
+    """The frozen answer would lose the old endpoints, and not get the new ones."""
+    cluster = make_cluster((ONE,))
+    cluster.do(SetMaintenance(WWW, True))
+    refused = cluster.do_refused(redefined(cluster, endpoints=endpoints(TWO)))
+    assert refused.hint.startswith("end the maintenance first")
+
+
+def test_service_that_recovers_during_maintenance_is_protected() -> None:
+    cluster = make_cluster((), (ONE, TWO))
+    cluster.do(SetMaintenance(WWW, True))
+    cluster.cast(ONE, True)
+    assert "worse-answer" == cluster.do_refused(drain(ONE)).code
+
+
+def test_many_aliases_do_not_hide_an_outer_service(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.state.apply.hosts.FOLLOW_STEPS_MAX", 2_000)
+    cluster = make_cluster((ONE, SIX))
+    cluster.do(PutZone(ZONE, SETTINGS))
+    for number in range(20):
+        cluster.do(put_alias(from_text(f"a{number}.example.org"), ZONE, "www.example.org"))
+    inner = (Endpoint(HostName("www.example.org")),)
+    cluster.do(
+        PutService(Service(from_text("outer.example.org"), ZONE, Check("none", 0), inner, family="ipv4"))
+    )
+    assert "outer.example.org without a healthy endpoint" in cluster.do_refused(drain(ONE)).detail
+    cluster.do(drain(ONE), allow_empty=True)
+    assert cluster.state.stale_publishers

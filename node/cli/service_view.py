@@ -25,7 +25,7 @@ from node.responses.node_status import NodeStatus
 from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged
 from node.responses.services import EndpointRow, HoldRow, MaintenanceRow, OverrideRow, ServiceKeys, ServiceRow
 from node.responses.status import ClusterStatus
-from node.util.text import format_duration, pluralize
+from node.util.text import format_duration, format_wait, pluralize
 
 T = TypeVar("T")
 
@@ -41,8 +41,8 @@ def show_overrides(out: Printer, word: str, reply: OverridesChanged) -> None:
     for position, (name, endpoint) in enumerate(zip(names, endpoints, strict=True)):
         dns_state = "in DNS" if endpoint.published else "out of DNS"
         line = f"Endpoint {name} {verb}: {dns_state}"
-        if position == 0 and endpoint.ttl is not None:
-            line += f"; clients notice within about {endpoint.ttl} s (TTL)"
+        if position == 0 and reply.cached_s:
+            line += f"; clients notice within about {format_wait(reply.cached_s)} (TTL)"
         out.line(line)
     until = _override_end(endpoints)
     if until:
@@ -317,7 +317,7 @@ class ListedEndpoint:
 
 def listed_columns(rows: Sequence[ListedEndpoint]) -> tuple[Column[ListedEndpoint], ...]:
     """Return the columns of endpoints across services."""
-    has_hosts = any(row.endpoint.host for row in rows)
+    host_column: Column[ListedEndpoint] = Column("HOST NAME", lambda row: row.endpoint.host or "-")
     wide_columns: Sequence[Column[ListedEndpoint]] = _wide_columns(lambda row: row.endpoint)
     return (
         Column("SERVICE", lambda row: row.service),
@@ -328,7 +328,7 @@ def listed_columns(rows: Sequence[ListedEndpoint]) -> tuple[Column[ListedEndpoin
         age_column("SINCE", lambda row: row.endpoint.since_at),
         field_column("NAME", lambda row: row.endpoint.name, wide=True),
         *wide_columns,
-        Column("HOST NAME", lambda row: row.endpoint.host or "-", wide=not has_hosts),
+        *([host_column] if any(row.endpoint.host for row in rows) else []),
     )
 
 

@@ -9,7 +9,7 @@ from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
-from node.state.apply.health_evaluation import verdict_without_votes
+from node.state.apply.health_evaluation import format_some, verdict_without_votes
 from node.state.endpoints import effective_overrides, iter_endpoints
 from node.state.preference import describe_idle_preference
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers
@@ -100,15 +100,43 @@ def find_service_problems(
                 "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
             )
     yield from _frozen_problems(state, stored, fqdn)
-    undecided = [endpoint.address for endpoint in judged if endpoint.verdict == "undecided"]
-    if not undecided:
-        return
+    yield from _undecided_problems(state, stored, fqdn, judged, now_ms)
+
+
+def _undecided_problems(
+    state: State, stored: ServiceState, fqdn: str, judged: list[EndpointRow], now_ms: int
+) -> Iterator[StatusProblem]:
+    """Report the endpoints that should have a verdict by now."""
     patience_ms = UNDECIDED_INTERVALS * max(stored.service.interval_ms, stored.service.timeout_ms)
-    defined_ms = entry_time_ms(state, stored.index)
-    if now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms):
-        text = f"{fqdn}: no majority yet for {', '.join(undecided)}; until then, no health check withdraws them"
-        since_at = format_time(defined_ms)
-        yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
+    defined_ms, states = entry_time_ms(state, stored.index), dict(stored.endpoints)
+    overdue: list[EndpointRow] = []
+    since_ms = now_ms
+    for endpoint in judged:
+        # A host name can gain an address long after the service was defined.
+        added_ms = max(defined_ms, states[endpoint.address].at_ms)
+        if endpoint.verdict == "undecided" and (
+            now_ms - added_ms >= patience_ms or is_in_future(added_ms, now_ms)
+        ):
+            overdue.append(endpoint)
+            since_ms = min(since_ms, added_ms)
+    if not overdue:
+        return
+    waiting = [endpoint.address for endpoint in overdue if endpoint.reason == "new"]
+    unchecked = [endpoint.address for endpoint in overdue if endpoint.reason != "new"]
+    parts = [
+        f"no majority yet for {format_some(addresses)}; until then, {effect}"
+        for addresses, effect in (
+            (unchecked, "no health check withdraws them"),
+            (waiting, "they stay out of DNS"),
+        )
+        if addresses
+    ]
+    text = f"{fqdn}: {'; '.join(parts)}"
+    withdrawals = [row for endpoint in overdue for row in states[endpoint.address].withdrawn_votes]
+    if withdrawals:
+        node, withdrawal = withdrawals[0]
+        text += f" ({node}: {withdrawal.evidence})"
+    yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=format_time(since_ms))
 
 
 def _without_addresses_of_dead_hosts(row: ServiceSummary, down: list[EndpointRow]) -> list[EndpointRow]:

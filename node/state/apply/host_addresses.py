@@ -52,7 +52,7 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
         is_proven = inner is not None and inner.service.check.kind != "none" and not states[name].is_new
         is_new = is_checked and not is_created and not is_proven
         current = [
-            (address, _current_row(states.get(address), name, is_new=is_new))
+            (address, _current_row(states.get(address), name, draft.entry.at_ms, is_new=is_new))
             for address in owned[name]
             if address in admitted
         ]
@@ -125,9 +125,9 @@ def _take_turns(queues: Iterable[list[str]]) -> list[str]:
     return [address for turn in zip_longest(*queues) for address in turn if address is not None]
 
 
-def _current_row(state: EndpointState | None, name: str, *, is_new: bool) -> EndpointState:
+def _current_row(state: EndpointState | None, name: str, now_ms: int, *, is_new: bool) -> EndpointState:
     if state is None or state.presence == "gone":
-        return EndpointState(host=name, is_new=is_new)
+        return EndpointState(at_ms=now_ms if is_new else 0, host=name, is_new=is_new)
     if (state.host, state.presence) == (name, "current"):
         return state  # the prober compares rows by identity
     return replace(state, host=name, presence="current")

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from node.probe.history import History
+from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import published_addresses
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
@@ -189,3 +190,16 @@ def test_find_says_whether_the_address_itself_is_in_dns(run_commands: RunCommand
 def test_addresses_beyond_the_limit_are_a_problem(run_commands: RunCommands, cluster: FakeCluster) -> None:
     run_commands(f"record set {FRA} A {' '.join(f'203.0.113.{number}' for number in range(256))}")
     assert 1 == sum("1 address of its host names" in problem for problem in problems(cluster))
+
+
+def test_new_address_that_no_node_checks_is_a_problem_with_the_reason(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    cluster.now_ms += 60_000
+    before = problems(cluster)
+    run_commands(f"record add {FRA} A 10.0.0.1")
+    assert before == problems(cluster)
+    cluster.do(WithdrawVotes("ns1", (WithdrawnVote(FQDN, "10.0.0.1", "it is forbidden"),)))
+    cluster.now_ms += 60_000
+    expected = f"{NAME}: no majority yet for 10.0.0.1; until then, they stay out of DNS (ns1: it is forbidden)"
+    assert [*before, expected] == problems(cluster)

@@ -67,7 +67,7 @@ class EndpointProbe:
     host_name: str = ""
     """The host name that the endpoint is, or is an address of. Checks send it to the target, also to a ``probe_address``."""
     is_registered: bool = False
-    """Whether the address comes from our own zones, where limited clients can write."""
+    """Whether the records of our own zones, where limited clients can write, decide the addresses of ``target``."""
     addresses: tuple[str, ...] = ()
     """The IP addresses of ``target``. Those of a host name are set before each probe."""
     lookup_problem: str = ""

@@ -141,7 +141,9 @@ class ProbedEndpoints:
                 if state.host and state.is_new and service.fqdn in self._probes:
                     changes.gained.append(probe)
             probe.limited_zone = service.zone if (state.host or endpoint.key) in limited else None
-            probe.is_registered = bool(state.host) and not stored.hosts[state.host].lookup
+            probe.is_registered = (
+                bool(host_name) and not endpoint.probe_address and bool(stored.hosts[host_name].names)
+            )
             new[endpoint.key] = probe
         self._probes[service.fqdn] = new
         self._remove(old, changes)  # those that were kept have been taken out
@@ -158,7 +160,7 @@ def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:
     addresses = [
         (key, state.host) for key, state in stored.endpoints if state.host and state.presence != "gone"
     ]
-    return stored.service, stored.limited, addresses, [host.lookup for host in stored.hosts.values()]
+    return stored.service, stored.limited, addresses, [host.names for host in stored.hosts.values()]
 
 
 def is_own_address(address: str) -> bool:

@@ -69,6 +69,8 @@ _SHARES_S = 0.02
 """Seconds between two attempts to start probes that wait for the share of their zone."""
 _REFRESH_S = 0.05
 """Minimum seconds between two updates of the probed endpoints from the State."""
+_GAINED_S = 0.5
+"""Seconds between two rounds of first probes of the addresses that host names have gained."""
 _RESPONSIVE_MAX = 16
 """Maximum number of endpoints that are probed at once to learn whether the network works."""
 _REASONS_MAX = 3
@@ -275,7 +277,8 @@ class Prober:
         config = config_of(service)._replace(timeout_s=trial.timeout_s)
         probe = EndpointProbe.of(service.fqdn, endpoint, config, host)
         probe.limited_zone = service.zone if is_limited else None
-        probe.is_registered = bool(host) and not trial.hosts[host].lookup
+        if probe.host_name and not endpoint.probe_address:
+            probe.is_registered = trial.hosts[probe.host_name].is_registered
         if probe.needs_addresses:
             addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
             probe.addresses = addresses_to_try(addresses)
@@ -304,7 +307,7 @@ class Prober:
             service.fqdn,
             family=service.family,
             is_limited=is_limited,
-            is_redirected=host.lookup != name,
+            is_redirected=host.is_registered,
         )
         if is_limited and not result.addresses:
             # An internal name is answered sooner than one that does not exist. The client must not see that.
@@ -398,9 +401,10 @@ class Prober:
         for probe in changes.new:
             self._schedule_first(probe)
         for probe in changes.gained:
-            # They are probed now and in step, without the first regular probe, so that their votes share a log entry.
+            # They are probed soon and in step, without the first regular probe, so that their votes share a log entry.
+            # But not at once: a client that replaces 200 addresses 20 times a second would cause 4,000 probes a second.
             probe.next_regular_s += probe.config.interval_s
-            self._schedule.put(probe, now_s)
+            self._schedule.put(probe, (now_s // _GAINED_S + 1) * _GAINED_S)
         for probe in changes.reconfigured:
             probe.next_regular_s = now_s + self._until_regular_s(probe)
             if probe in self._schedule:

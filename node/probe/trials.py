@@ -16,6 +16,8 @@ class TrialHost(Struct, frozen=True):
     """Where the addresses of a host name come from; see ``HostState``."""
 
     lookup: str
+    is_registered: bool
+    """Whether the name is in our own zones, also if it leads elsewhere from there."""
     addresses: tuple[str, ...]
     checked: tuple[str, ...]
     """The addresses that belong to this name in the service; none before its first lookup."""
@@ -37,7 +39,7 @@ class Trial(Struct, frozen=True):
             rows = tuple(
                 key for key, state in stored.endpoints if state.host == name and state.presence != "gone"
             )
-            hosts[name] = TrialHost(host.lookup, host.addresses, rows)
+            hosts[name] = TrialHost(host.lookup, bool(host.names), host.addresses, rows)
         return cls(stored.service, stored.limited, hosts)
 
     @property

@@ -14,7 +14,7 @@ from node.probe.isolation import IsolationDetector
 from node.state.auto_hints import count_followers, key_weight
 from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
-from node.state.state import Accepted, State, Vote
+from node.state.state import Accepted, EndpointState, State, Vote
 from node.zone.name import Name, to_text
 from raft.proposal import Committed, Outcome
 
@@ -63,15 +63,29 @@ def new_withdrawals(state: State, node: str, probes: Iterable[EndpointProbe]) ->
     return [
         WithdrawnVote(probe.fqdn, probe.address, why_stale(probe))
         for probe in probes
-        if probe.is_stale and not probe.is_removed and not _is_withdrawn(state, node, probe)
+        if _needs_withdrawal(state, node, probe)
     ]
 
 
-def _is_withdrawn(state: State, node: str, probe: EndpointProbe) -> bool:
-    """Return whether the State has this node's withdrawal, or no such endpoint."""
-    service = state.services.get(probe.fqdn)
-    endpoint = None if service is None else dict(service.endpoints).get(probe.address)
-    return endpoint is None or any(name == node for name, _ in endpoint.withdrawn_votes)
+def _needs_withdrawal(state: State, node: str, probe: EndpointProbe) -> bool:
+    """Return whether this node cannot check an endpoint, and the State does not say so yet."""
+    if not probe.is_stale or probe.is_removed:
+        return False
+    endpoint = _find_endpoint(state, probe.fqdn, probe.address)
+    return endpoint is not None and all(name != node for name, _ in endpoint.withdrawn_votes)
+
+
+def _find_endpoint(state: State, fqdn: Name, address: str) -> EndpointState | None:
+    service = state.services.get(fqdn)
+    endpoint = None if service is None else dict(service.endpoints).get(address)
+    return None if endpoint is None or endpoint.presence == "gone" else endpoint
+
+
+def _is_obsolete(state: State, command: Command) -> bool:
+    """Return whether all endpoints of these votes are gone, as when a host name has lost its addresses meanwhile."""
+    if not isinstance(command, CastVotes | WithdrawVotes):
+        return False
+    return all(_find_endpoint(state, vote.fqdn, vote.address) is None for vote in command.votes)
 
 
 def why_stale(probe: EndpointProbe) -> str:
@@ -132,6 +146,8 @@ class Voter:
         self._pending: dict[EndpointProbe, None] = {}
         self._wake = asyncio.Event()
         self._backoff_s = 0.0
+        self._has_just_withdrawn = False
+        """Whether the last proposal withdrew votes."""
 
     def compare(self, probes: Iterable[EndpointProbe]) -> None:
         """Compare these votes with the State soon, and propose those that differ."""
@@ -161,11 +177,14 @@ class Voter:
         command = self.next_command()
         if command is None:
             return
+        self._has_just_withdrawn = isinstance(command, WithdrawVotes)
         outcome = await self._propose(command)
         result = outcome.result if isinstance(outcome, Committed) else None
         if isinstance(result, Accepted) and result.changed:
             self._backoff_s = 0.0
             _log_cast(command)
+        elif isinstance(result, Accepted) and _is_obsolete(self._state(), command):
+            self._backoff_s = 0.0  # or whoever writes a host name could delay the votes on all services
         else:
             logger.info("vote.outcome_unknown", outcome=str(outcome))
             self._back_off()
@@ -187,10 +206,10 @@ class Voter:
         epoch = state.vote_epochs.get(self._node, 0)
         limit = _EntryLimit(state)
         stale = [vote for vote in new_withdrawals(state, self._node, self._pending) if limit.take(vote.fqdn)]
-        if stale:
-            return WithdrawVotes(self._node, tuple(stale), epoch)
-        votes = self._health_votes(state)
-        return CastVotes(self._node, tuple(votes), epoch) if votes else None
+        # The two kinds take turns, so that a stream of addresses that cannot be checked holds up no failover.
+        if (not stale or self._has_just_withdrawn) and (votes := self._health_votes(state)):
+            return CastVotes(self._node, tuple(votes), epoch)
+        return WithdrawVotes(self._node, tuple(stale), epoch) if stale else None
 
     def _drop_votes(self, state: State) -> Command | None:
         if any(replicated_votes(state, self._node, fqdn) for fqdn in self._services()):
@@ -203,6 +222,8 @@ class Voter:
         is_any_held, limit = False, _EntryLimit(state)
         replicated = {fqdn: replicated_votes(state, self._node, fqdn) for fqdn in self._services()}
         for probe in list(self._pending):
+            if _needs_withdrawal(state, self._node, probe):
+                continue
             if _is_replicated(probe, replicated[probe.fqdn]):
                 probe.is_replicated = True
                 del self._pending[probe]

@@ -90,7 +90,7 @@ class EgressPolicy:
         """
         for address in _destinations(host):
             rule = self._find_rule(address)
-            if rule == _DENIED or (rule and not address.is_loopback):
+            if rule == _DENIED or (rule and not read_plain(host).is_loopback):  # not that of a NAT64 gateway
                 return f"{host} is {rule}; {_HINT}"
         return None
 

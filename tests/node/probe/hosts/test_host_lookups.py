@@ -16,6 +16,7 @@ from node.probe.hosts.host_lookups import LOOKUPS_MAX
 from node.probe.hosts.host_probe import with_host
 from node.probe.hosts.resolver import AddressAnswer
 from node.probe.prober import Prober
+from node.probe.trials import Trial
 from node.state.model.command import AddressReport, ClearVotes, DeleteService, PutZone, ReportAddresses
 from node.state.model.zone_settings import ZoneSettings
 from node.state.state import addresses_of, published_addresses
@@ -432,6 +433,89 @@ def test_registered_address_is_not_probed_where_the_egress_policy_forbids_it():
     stored = world.state.services[WWW]
     assert ("127.0.0.1", "192.0.2.1") == published_addresses(stored)
     assert "[egress] deny" in dict(stored.endpoints)["10.0.0.1"].withdrawn_votes[0][1].evidence
+
+
+METADATA, INNER = "100.100.100.200", "in.example.test"
+
+
+def registering(*services):
+    world = World(*services, nodes=ONE)
+    world.do(PutZone(ZONE, SETTINGS))
+    return world
+
+
+@pytest.mark.parametrize("answer", ["addresses", "cname"])
+@pytest.mark.parametrize("records", [("A", "192.0.2.1", METADATA), ("CNAME", f"{LB}.")])
+def test_no_record_of_our_zones_leads_a_probe_or_trial_to_a_forbidden_address(answer, records):
+    world = registering(service("www", INNER, answer=answer))
+    world.do(record(INNER, *records))
+
+    async def script(prober):
+        await asyncio.sleep(30)
+        await prober.run_trial(Trial.of(world.state.services[WWW]))
+
+    run_probers(world, script, resolver=resolving("192.0.2.1", METADATA))
+    assert {"192.0.2.1"} == {address for *_, address in world.probed}
+
+
+def test_forbidden_address_stays_so_while_a_cname_keeps_it():
+    world, resolver = registering(service("www", INNER)), StubResolver()
+    resolver.fail(LB, SERVFAIL)
+    world.do(record(INNER, "A", "169.254.169.254"))
+    world.do(record(INNER, "A"))
+    world.do(record(INNER, "CNAME", f"{LB}."))
+    run_for(30, world, resolver)
+    assert (("169.254.169.254",), []) == (addresses(world, target=INNER), world.probed)
+
+
+def test_writer_of_a_name_cannot_raise_the_rate_of_probes_at_will():
+    world = registering(service("www", INNER))
+
+    async def script(_):
+        for number in range(100):
+            world.do(record(INNER, "A", *(f"10.0.{number}.{host}" for host in range(4))))
+            await asyncio.sleep(0.1)
+
+    run_probers(world, script, resolver=StubResolver())
+    assert len(world.probed) <= 4 * 21  # twice a second, and not after each of the 100 writes
+
+
+def test_votes_on_vanished_addresses_delay_no_failover():
+    world = registering(service("www", INNER), service("shop", "192.0.2.1"))
+    propose = world.propose
+
+    async def move_and_propose(command):
+        world.do(record(INNER, "A", f"10.0.0.{len(world.proposed)}"))
+        return await propose(command)
+
+    async def script(_):
+        await asyncio.sleep(30)
+        world.answers["192.0.2.1"] = REFUSED
+        await until(lambda: any(probe.streak.vote is False for probe in world.slots()))
+        await until(lambda: world.votes("shop") == {"192.0.2.1": False}, limit_s=0.2)
+
+    world.propose = move_and_propose
+    run_probers(world, script, resolver=StubResolver())
+
+
+def test_stream_of_forbidden_addresses_delays_no_failover():
+    world = registering(service("www", INNER, interval_ms=500, timeout_ms=400), service("shop", "192.0.2.1"))
+    propose = world.propose
+
+    async def propose_slowly(command):
+        await asyncio.sleep(0.6)
+        return await propose(command)
+
+    async def script(_):
+        for number in range(100):
+            world.do(record(INNER, "A", *(f"169.254.0.{host}" for host in range(number, number + 8))))
+            await asyncio.sleep(0.25)
+            if number == 40:
+                world.answers["192.0.2.1"] = REFUSED
+        assert {"192.0.2.1": False} == world.votes("shop")
+
+    world.propose = propose_slowly
+    run_probers(world, script, resolver=StubResolver())
 
 
 def test_addresses_of_a_limited_host_name_use_the_share_of_the_zone():

@@ -14,7 +14,7 @@ an HTTP 503 proves that the network works; a timeout or a missing route does not
 5. Without references, isolation also ends after ``hold_s`` if no other node votes up on any of the endpoints. So a real
    outage of all endpoints is voted down, even in a cluster of one node.
 6. Such a down vote may still be the fault of the node, so it is marked as *blind*. It withdraws the endpoint, but starts
-   no hold. This needs only two remote addresses; see ``is_blind``.
+   no hold. This needs only two remote addresses that answered lately; see ``is_blind``.
 """
 
 from collections.abc import Callable
@@ -24,6 +24,8 @@ from node.probe.endpoint_probe import EndpointProbe
 
 RECOVERY_S = 60.0
 """Seconds after a blackout in which endpoints may still be unreachable, because routes return one after the other."""
+_WITNESS_S = 60.0
+"""An address that fell silent this many seconds before the last answer is dead, and says nothing about the network."""
 
 
 class IsolationDetector:
@@ -42,10 +44,12 @@ class IsolationDetector:
         """Number of silent endpoints and references."""
         self._applies: bool | None = None
         """The cached result of ``applies``; None after the endpoints have changed."""
-        self._can_compare = False
-        """Whether there are references or two remote addresses; ``applies`` updates it."""
+        self._can_compare: bool | None = None
+        """The cached result of ``_has_witness``; None after an answer, and after the endpoints have changed."""
         self._blackout_from_s = self._blackout_until_s = float("-inf")
         """The latest time in which all was silent: from the last answer before, to ``RECOVERY_S`` after the next."""
+        self._blackout_seen_s = float("-inf")
+        """When all last fell silent."""
 
     def watch(self, probe: EndpointProbe, *, is_reference: bool = False) -> None:
         """Count a probe as evidence about the network, unless its address is local."""
@@ -53,21 +57,20 @@ class IsolationDetector:
             watched = self._references if is_reference else self._endpoints
             watched.add(probe)
             self._silent_count += probe.is_silent
-            self._applies = None
+            self._applies = self._can_compare = None
 
     def forget(self, probe: EndpointProbe) -> None:
         if probe in self._endpoints or probe in self._references:
             self._endpoints.discard(probe)
             self._references.discard(probe)
             self._silent_count -= probe.is_silent
-            self._applies = None
+            self._applies = self._can_compare = None
 
     def applies(self) -> bool:
         """Return whether there are enough endpoints (rule 1)."""
         if self._applies is None:
             services = {probe.fqdn for probe in self._endpoints}
             addresses = {probe.addresses for probe in self._endpoints}
-            self._can_compare = bool(self._references) or len(addresses) > 1
             self._applies = bool(self._references) or (len(services) > 1 and len(addresses) > 1)
         return self._applies
 
@@ -82,20 +85,21 @@ class IsolationDetector:
         if is_cut_off:
             self.is_isolated = True
             self._since_s = now_s
-        if is_cut_off or (self._is_all_silent() and self._has_witness()):
-            if now_s >= self._blackout_until_s:
-                self._blackout_from_s = self._last_answer_s
-            self._blackout_until_s = float("inf")
+        if is_cut_off or self._is_all_silent():
+            self._note_blackout(now_s)
         return is_cut_off
 
     def is_blind(self, probe: EndpointProbe, now_s: float) -> bool:
         """Return whether the failure of an endpoint may be a fault of this node's network (rule 6).
 
-        That is so if it fell silent in a blackout, or if nothing has answered since it fell silent.
+        That is so if it fell silent when a blackout began, or if nothing has answered since it fell silent.
         """
         if probe.silent_since_s is None:
             return False
-        if self._blackout_from_s <= probe.silent_since_s and now_s < self._blackout_until_s:
+        # A blackout shows in an endpoint's next probe, or at the end of its lease. A later failure has another cause.
+        check = probe.config.check
+        latest_s = self._blackout_seen_s + probe.config.vote_s + (check.lease_s if check.kind == "push" else 0)
+        if self._blackout_from_s <= probe.silent_since_s <= latest_s and now_s < self._blackout_until_s:
             return True
         return probe in self._endpoints and self._last_answer_s <= probe.silent_since_s and self._has_witness()
 
@@ -125,7 +129,7 @@ class IsolationDetector:
         return list(islice(idle, count_max))
 
     def _note_answer(self, probe: EndpointProbe, now_s: float) -> bool:
-        self._last_answer_s = now_s
+        self._last_answer_s, self._can_compare = now_s, None
         self._trusts_silence = False
         if self.is_isolated and self._references and probe not in self._references:
             return False
@@ -133,9 +137,26 @@ class IsolationDetector:
         was_isolated, self.is_isolated = self.is_isolated, False
         return was_isolated
 
+    def _note_blackout(self, now_s: float) -> None:
+        """Begin a blackout, or resume the last one if the network has returned only for a moment."""
+        if now_s >= self._blackout_until_s:
+            if not self._has_witness():
+                return
+            self._blackout_from_s = self._last_answer_s
+        if self._blackout_until_s != float("inf"):
+            self._blackout_seen_s, self._blackout_until_s = now_s, float("inf")
+
     def _has_witness(self) -> bool:
         """Return whether another address can show that the network works while one is silent."""
-        self.applies()
+        if self._can_compare is None:
+            dead_s = self._last_answer_s - _WITNESS_S
+            alive = (
+                probe.addresses
+                for probe in self._endpoints
+                if probe.is_answering or probe.silent_since_s is None or probe.silent_since_s >= dead_s
+            )
+            first = next(alive, None)
+            self._can_compare = bool(self._references) or any(addresses != first for addresses in alive)
         return self._can_compare
 
     def _is_all_silent(self) -> bool:

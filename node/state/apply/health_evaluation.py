@@ -417,7 +417,9 @@ def _is_blind(
     if not state.is_blind and not any(vote.is_blind for _, vote in state.votes):
         return False
     votes = {name: vote.up or vote.is_blind for name, vote in state.votes}
-    return evaluate_votes(service_state.service.rule, votes, sites, "up") != "down"
+    # Only the node that got an endpoint's heartbeats knows why they have stopped, so its blind vote is enough.
+    service = service_state.service
+    return evaluate_votes(service.rule, votes, sites, "up", is_push=service.check.kind == "push") != "down"
 
 
 def _report_verdict(

@@ -6,15 +6,17 @@ import pytest
 from msgspec.structs import replace
 
 from node.config.schema import ChecksTable
+from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import NO_CHECK, Endpoint, HostName
 from node.probe.isolation import RECOVERY_S, IsolationDetector
 from node.probe.probed_endpoints import ProbedEndpoints, is_own_address
+from node.probe.result import ProbeResult
 from node.state.model.command import ChangeZone, ClearVotes, PutZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_input
-from tests.node.probe.virtual_time import REFUSED, SILENT, ZONE, World, service, until
+from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, service, until
 from tests.node.state.conftest import SETTINGS
 from tests.support.ports import needs_ipv6
 from tests.support.probe.probers import run_probers, vote_commands
@@ -446,3 +448,91 @@ def test_lost_uplink_starts_no_hold_for_the_addresses_of_host_names():
 
     run_probers(world, script, *NODES)
     assert (("fra.example.test", ACTIVE), []) == published_and_holds(world)
+
+
+async def fail_for_a_while(world, failure=SILENT):
+    world.answers[ACTIVE] = failure
+    await asyncio.sleep(15)
+    del world.answers[ACTIVE]
+    await asyncio.sleep(10)
+
+
+def test_outage_soon_after_a_lost_uplink_starts_a_hold():
+    world = with_standby()
+
+    async def script(_):
+        await asyncio.sleep(20)
+        await lose_uplink(world, 30, late_s=0)
+        await fail_for_a_while(world)
+
+    run_probers(world, script, *NODES)
+    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+
+
+@pytest.mark.parametrize("other", [SILENT, UNTRIED], ids=["dead", "uncheckable"])
+@pytest.mark.parametrize("local", [(STANDBY,), (ACTIVE, STANDBY)])
+def test_addresses_that_never_respond_do_not_prevent_a_hold(other, local):
+    world = with_standby(service("b", "198.51.100.1", "198.51.100.2"))
+    world.answers = {"198.51.100.1": other, "198.51.100.2": other}
+
+    async def script(_):
+        await asyncio.sleep(RECOVERY_S + 20)
+        world.answers[ACTIVE] = SILENT
+        await asyncio.sleep(40)
+        await fail_for_a_while(world)
+
+    run_probers(world, script, *NODES, is_local=local.__contains__)
+    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+
+
+def test_standby_that_fails_its_exec_check_until_it_takes_over_does_not_prevent_a_hold():
+    world = with_standby(check=Check("exec", 0, command="is-writable"))
+    world.answers[STANDBY] = exit_1 = ProbeResult(False, 3, "exit 1")
+
+    async def script(_):
+        await asyncio.sleep(RECOVERY_S + 20)
+        world.answers[ACTIVE] = exit_1
+        await asyncio.sleep(10)
+        del world.answers[STANDBY]
+        await fail_for_a_while(world, exit_1)
+
+    run_probers(world, script, *NODES)
+    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+
+
+@pytest.mark.parametrize("is_uplink_lost", [True, False])
+def test_missing_heartbeats_start_a_hold_unless_the_uplink_was_lost(is_uplink_lost):
+    world = with_standby(service("b", "198.51.100.1", "198.51.100.2"), check=Check("push", 0, lease_s=20))
+
+    async def send_heartbeats(seconds, *addresses):
+        for _ in range(seconds):
+            for address in addresses:
+                world.probers["ns1"].record_heartbeat(from_text("www", ZONE), address)
+            await asyncio.sleep(1)
+
+    async def script(_):
+        await send_heartbeats(30, ACTIVE, STANDBY)
+        world.answers = dict.fromkeys(NODES, SILENT) if is_uplink_lost else {}
+        await send_heartbeats(50, *([] if is_uplink_lost else [STANDBY]))
+        world.answers = {}
+        await send_heartbeats(8, STANDBY)
+        await send_heartbeats(10, ACTIVE, STANDBY)
+
+    run_probers(world, script, *NODES)
+    assert (((ACTIVE,), []) if is_uplink_lost else ((STANDBY,), [ACTIVE])) == published_and_holds(world)
+
+
+def test_uplink_that_returns_for_a_moment_starts_no_hold():
+    world = with_standby()
+
+    async def script(_):
+        await asyncio.sleep(20)
+        world.answers = dict.fromkeys(NODES, SILENT)
+        await asyncio.sleep(120)
+        world.answers[STANDBY] = REFUSED
+        await asyncio.sleep(3)
+        del world.answers[STANDBY]
+        await lose_uplink(world, 120)
+
+    run_probers(world, script, *NODES)
+    assert ((ACTIVE,), []) == published_and_holds(world)

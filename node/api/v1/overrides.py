@@ -321,6 +321,10 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     # Of a host name with a chosen address, the other addresses are forced down. A chosen host name gets back those that
     # an earlier failover has forced down.
     partly_chosen = {rows[key].host for key in chosen} - chosen - {""}
+    for key, override in stored.overrides:
+        if key in partly_chosen and override.kind == "drain":  # ending it would bring back all its addresses
+            detail = f"{body.to} is an address of {key}, which is drained as a whole"
+            raise Problem("conflict", detail, f"qdns endpoint undrain {plain(service.fqdn)}/{key}")
     forced_down = (key for key, override in stored.overrides if override.kind == "down" and key in rows)
     chosen |= {key for key in forced_down if rows[key].host in chosen} | partly_chosen
     chosen_keys = tuple(EndpointKey(service.fqdn, key) for key in rows if key in chosen)

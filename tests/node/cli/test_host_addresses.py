@@ -146,6 +146,14 @@ def test_failover_to_an_address_and_to_its_host_name(run_commands: RunCommands, 
     assert (set(), {ONE, TWO, FAR}) == (overridden(cluster), answer(cluster))
 
 
+def test_failover_to_an_address_does_not_undrain_its_host_name(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    _, refused = run_commands(f"endpoint drain {NAME}/{FRA}", f"service failover {NAME} --to {ONE}")
+    assert (7, {FRA}, {FAR}) == (refused.code, overridden(cluster), answer(cluster))
+    assert f"endpoint undrain {NAME}/{FRA}" in refused.err
+
+
 @pytest.mark.parametrize("command", [f"delete {NAME}/{ONE}", f"set {NAME}/{ONE} --site ams"])
 def test_address_has_no_definition_to_change(run_commands: RunCommands, command: str) -> None:
     (refused,) = run_commands(f"endpoint {command}")

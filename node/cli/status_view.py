@@ -134,13 +134,16 @@ def verdict_summary(service: ServiceSummary) -> str:
     """Count the endpoints of a service by state: ``● 2 up  ✕ 1 down  ◌ 1 standby``."""
     # An unresolved name keeps its last addresses for an hour, and the reason of its endpoint does not tell.
     unresolved = {host.name for host in service.hosts if host.state == "unresolved"}
+    # Such a name counts once, in place of these addresses.
+    rows = [row for row in service.counted_endpoints if row.host not in unresolved]
+    rows += [row for row in service.endpoints if row.address in unresolved and service.addresses_of(row)]
     counts = Counter(
         shown_state(
             endpoint.verdict,
-            "unresolved" if (endpoint.host or endpoint.address) in unresolved else endpoint.reason,
+            "unresolved" if endpoint.address in unresolved else endpoint.reason,
             endpoint.override.kind if endpoint.override else None,
         )
-        for endpoint in service.counted_endpoints
+        for endpoint in rows
     )
     # States of a newer node come last.
     states = [state for state in dict.fromkeys((*STATES, *counts)) if counts[state]]

@@ -67,7 +67,7 @@ def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: Fak
 
 @pytest.mark.usefixtures("created")
 def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    report(cluster, ns1="192.0.2.7", ns2="192.0.2.7")
+    report(cluster, ns1="192.0.2.7 192.0.2.8", ns2="192.0.2.7 192.0.2.8")
     report(cluster, ns1="", ns2="")
     assert [("host_unresolved", "warning", NAME)] == problems(cluster)
     status, shown = run_commands("status -v", f"service show {NAME}")
@@ -78,7 +78,7 @@ def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> Non
     assert f'qdns_host_unresolved{{host="{LB}",service="{NAME}"}} 1' in api.get("/metrics").text
     assert f"{LB} does not resolve" in text(api.get("/services").text)
     home = text(api.get("/").text)
-    assert ("1 degraded" in home, "2 of 2 up, 1 unresolved" in home) == (True, True)
+    assert ("1 degraded" in home, "3 of 3 up, 1 unresolved" in home) == (True, True)
 
 
 @pytest.mark.parametrize("others", ["", "192.0.2.10"])

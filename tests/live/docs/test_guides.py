@@ -229,6 +229,11 @@ def test_services_from_opentofu(guide: Guide, tmp_path: Path) -> None:
     assert "1 changed" in tofu("tofu apply")
     assert {8} == guide.hosts("www.example.com")
 
+    # A refused change must stay in the plan, and must not be taken for done.
+    (tmp_path / "main.tf").write_text(changed.replace(f'"{guide.servers[8].address}"', ""))
+    assert "409" in tofu(f"tofu apply && exit 1; {empty_plan} && exit 1; test $? = 2")
+    (tmp_path / "main.tf").write_text(changed)
+
     drift = tofu(f"qdns service set www.example.com --ttl 7 --fall 9; tofu apply; {empty_plan}")
     assert re.search(r"ttl += 7 -> 5", drift), drift
     assert re.search(r"- fall += 9", drift), drift

@@ -6,7 +6,7 @@ a change of leader extends leases and never shortens them.
 
 Near the end of a lease its records are answered with a shorter TTL, halved in steps so that changes are rare. After the
 end their TTL is 1 until the leader removes them; a node without contact to a leader stops answering them. Transfers and
-updates use the replicated zones, which are unchanged.
+updates use the replicated zones, which are unchanged. Records that repeat leased addresses get the same limit.
 
 The name of a service exists also while nothing is published there: the answer is NODATA.
 """
@@ -21,6 +21,7 @@ import msgspec
 import structlog
 
 from node.cluster.cluster import Cluster
+from node.cluster.lease_followers import FollowerLimits, find_follower_limits
 from node.state.apply.leases import names_below
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.state.state import Changed, State, find_publisher, has_publisher, record_values
@@ -74,6 +75,9 @@ class LeaseAwareZones:
         """The leases on each name, without those on directories above it."""
         self._limited: dict[Name, set[LeaseKey]] = {}
         """Leases with a limit, by zone."""
+        self._followers: FollowerLimits = {}
+        self._followed_index = -1
+        """The index of the State in which ``_followers`` were found."""
         self._empty: dict[Name, Name] = {}
         """Services that publish nothing, with their zones."""
         self._cache: dict[Name, tuple[Zone, Signer | None, Zone]] = {}
@@ -96,7 +100,7 @@ class LeaseAwareZones:
             or shown[0].signing is not state.signing
             or shown[0].secondary_zones is not state.secondary_zones
         ):
-            affected = {*self._limited, *self._empty.values()}
+            affected = {*self._limited, *self._followers, *self._empty.values()}
             changed = {name: self._served(state, state.zones[name]) for name in affected if name in state.zones}
             changed |= self._empty_zones(state, shown[0] if shown else None)
             shown = self._shown = (state, state.zones.update(changed) if changed else state.zones)
@@ -153,6 +157,9 @@ class LeaseAwareZones:
             self._mark_old()
             self._has_caught_up = status.ready
         places = self._limit(self._leases)
+        # Not at each change of the State: that would slow down writes, and SLACK_S covers the delay.
+        if places or self._followed_index != self._cluster.state.index:
+            places += self._limit_followers(self._cluster.state)
         if places:
             self._notify(Changed(), places)
         if status.role == "leader" and status.has_quorum:
@@ -320,6 +327,27 @@ class LeaseAwareZones:
         self._forget_served(key.zone)
         return [(key.zone, name) for name in lease.names]
 
+    def _limit_followers(self, state: State) -> list[tuple[Name, Name]]:
+        """Pass the TTL limits on to the records that follow leased names; return (zone, name) of changed answers."""
+        limits: dict[tuple[Name, Name], int] = {}
+        for apex, keys in self._limited.items():
+            zone = state.zones.get(apex)
+            if zone is None or not (zone.hint_followers or (apex, "below") in state.watchers):
+                continue
+            for key in keys:
+                lease = self._leases[key]
+                limit = lease.limit or 1  # only the log takes an address from a follower
+                for name in lease.names if key.type in (A, AAAA, CNAME, SUBTREE) else ():
+                    limits[apex, name] = min(limit, limits.get((apex, name), limit))
+        before, self._followers = self._followers, find_follower_limits(state, limits)
+        self._followed_index = state.index
+        places = []
+        for apex in before.keys() | self._followers.keys():
+            if changes := before.get(apex, {}).items() ^ self._followers.get(apex, {}).items():
+                self._forget_served(apex)
+                places += [(apex, name) for name in {name for (name, _), _ in changes}]
+        return places
+
     def _ttl_limit(self, lease: _Lease, left_s: float) -> int | None:
         """Return the highest TTL allowed for the remaining time; None if no limit is needed."""
         # Without a leader nobody removes the records, so stop answering with them. With one, they stay until
@@ -332,8 +360,8 @@ class LeaseAwareZones:
         if sure_s >= lease.ttl:
             return None
         # Each new limit rebuilds the answers, so a limit is half of the remaining time and stays until that is used
-        # up. With 60 s left the TTL is 30; with less than 30 s left it is halved again.
-        if lease.limit and sure_s >= lease.limit:
+        # up. With 60 s left the TTL is 30; with less than 30 s left it is halved again. A renewal may raise it.
+        if lease.limit and lease.limit <= sure_s < 4 * lease.limit:
             return lease.limit
         return max(1, int(sure_s / 2))
 
@@ -373,6 +401,9 @@ class LeaseAwareZones:
 
     def _replacements(self, state: State, zone: Zone) -> list[Replacement]:
         shown: dict[tuple[Name, int], RRset | None] = {}
+        for place, limit in self._followers.get(zone.name, {}).items():
+            if follower := zone.get(*place):
+                shown[place] = with_ttl_limit(follower, limit)
         for key in self._limited.get(zone.name, ()):
             for rrset in self._iter_rrsets(state, key):
                 place = (rrset.name, rrset.type)

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -10,11 +11,12 @@ from node.state.model.command import ChangeZone, DeleteZone, ExpireLeases
 from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset
 from node.state.state import Accepted, Changed
 from node.zone.lease import LeaseKey
-from node.zone.name import from_text
-from node.zone.rrset import A
+from node.zone.name import Name, from_text
+from node.zone.rrset import A, served_ttl
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset
 from tests.support.cluster.fake_log import LEADER
 from tests.support.cluster.leases import HOST, Node
+from tests.support.state.hosts import unchecked
 
 BELOW = from_text("a.host.example.org")
 
@@ -226,3 +228,40 @@ def test_ttl_does_not_exceed_remaining_lease(steps: list[Step]) -> None:
             else:
                 assert ttl == (1 if node.role is FOLLOWER else None)
             assert zones.get(HOST) == node.served.zones[ZONE].get(HOST, A)
+
+
+@pytest.mark.parametrize(
+    ("label", "key"),
+    [
+        ("a.host", LeaseKey(ZONE, BELOW, A)),
+        ("a.host", LeaseKey(ZONE, HOST)),
+        ("*.host", LeaseKey(ZONE, from_text("*.host.example.org"), A)),
+    ],
+    ids=["records", "directory", "wildcard"],
+)
+def test_followers_count_down_with_the_lease(label: str, key: LeaseKey) -> None:
+    node = Node()
+    register = ChangeZone(
+        ZONE, (PutRRset(rrset(label, "A", "192.0.2.7", ttl=600)),), leases=(LeaseRequest(key, 20),)
+    )
+    node.do(register)
+    node.do(unchecked("shop.example.org", "a.host.example.org", ttl=600))
+    records = [("apex", "ALIAS", "shop"), ("apex", "HTTPS", "1 . ipv4hint=auto")]
+    records += [("b.host", "A", "192.0.2.8"), ("other", "ALIAS", "b.host")]
+    node.do(ChangeZone(ZONE, tuple(PutRRset(rrset(*row, ttl=600)) for row in records)))
+    apex, shop, other = (from_text(f"{name}.example.org") for name in ("apex", "shop", "other"))
+
+    def ttl(name: Name, type_: int = A) -> int:
+        answer = node.served.zones[ZONE].get(name, type_)
+        assert answer is not None
+        return served_ttl(answer)
+
+    leased = from_text(f"{label}.example.org")
+    for _ in range(19):
+        node.pass_time(1)
+        assert {ttl(leased)} == {ttl(shop), ttl(apex), ttl(apex, 65)}
+    assert (1, 1 if key.type != A else 600) == (ttl(apex), ttl(other))
+    assert {(ZONE, shop), (ZONE, apex)} <= {place for told in node.told[-1:] if told for place in told.names}
+    node.do(register)
+    node.pass_time(PERIOD_S)
+    assert 1 < ttl(apex) == ttl(leased)

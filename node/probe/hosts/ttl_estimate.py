@@ -37,8 +37,8 @@ _STEADY_VALUES_MAX = 6
 
 
 def _round_ttl(ttl_s: int) -> int:
-    """Round down to a usual TTL, but 59 to 60: a busy resolver has fetched the record a moment before we ask."""
-    return max((usual for usual in _USUAL_TTLS if usual <= ttl_s + 1), default=LOOKUP_TTL_MIN)
+    """Round down to a usual TTL."""
+    return max((usual for usual in _USUAL_TTLS if usual <= ttl_s), default=LOOKUP_TTL_MIN)
 
 
 class TtlEstimate:
@@ -56,13 +56,12 @@ class TtlEstimate:
         if not self._samples or abs(now_s + ttl_s - self._expiry_s) > _JITTER_S:
             self._samples.append(min(ttl_s, LOOKUP_TTL_MAX))
         self._expiry_s = now_s + ttl_s
+        steady = self._steady_samples()
+        if steady and max(steady) + _JITTER_S < max(self._samples):
+            self._samples = deque(steady, maxlen=_SAMPLES_MAX)  # the others are from before the TTL fell
 
-    def ttl(self, former: int | None = None) -> int:
-        """Return the TTL in seconds; call ``update`` first.
-
-        ``former`` is what this node reported last, perhaps before a restart. A larger TTL replaces it at once. A smaller
-        one may only be counted down, so it needs three equal answers, or very many if the answers vary.
-        """
+    def _steady_samples(self) -> list[int]:
+        """Return the latest samples if they are equal, and from a resolver with one cache; else none."""
         samples = list(self._samples)
         latest = samples[-_STEADY_SAMPLES:]
         is_steady = (
@@ -70,9 +69,21 @@ class TtlEstimate:
             and max(latest) - min(latest) < _JITTER_S
             and len(set(samples[-_SAMPLES_MAX // 4 :])) <= _STEADY_VALUES_MAX
         )
-        largest = max(latest if is_steady else samples)
+        return latest if is_steady else []
+
+    def ttl(self, former: int | None = None) -> int:
+        """Return the TTL in seconds; call ``update`` first.
+
+        ``former`` is what this node reported last, perhaps before a restart. A clearly larger TTL replaces it at once. A
+        smaller one may only be counted down, so it needs three equal answers, or very many if they vary or are close to it.
+        """
+        steady, largest = self._steady_samples(), max(self._samples)
         if former is None:
             return _round_ttl(largest)
-        # A little less is no change: a busy node may ask a few seconds after each fetch of a shared resolver.
-        has_fallen = (is_steady or len(samples) == _SAMPLES_MAX) and largest <= former * 3 // 4
-        return _round_ttl(largest) if has_fallen else max(former, _round_ttl(largest))
+        has_fallen = (bool(steady) and largest + _JITTER_S < former) or (
+            len(self._samples) == _SAMPLES_MAX and largest < former
+        )
+        # A busy resolver answers a TTL of 60 with 59 or less, and rarely with 60. To follow each of those would
+        # alternate between 45 and 60. So one answer raises the TTL only if it is a tenth above the next usual one.
+        certain = min(steady, default=largest * 9 // 10)
+        return _round_ttl(largest) if has_fallen or _round_ttl(certain) > former else former

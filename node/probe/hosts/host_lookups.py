@@ -104,7 +104,8 @@ class HostLookup:
     def update(self, ipv4: AddressAnswer, ipv6: AddressAnswer, now_s: float) -> None:
         """Process a lookup. A family that fails keeps its addresses."""
         for type_, answer, other in ((A, ipv4, ipv6), (AAAA, ipv6, ipv4)):
-            if answer.error:
+            # A host that has lost its IPv6 prefix may register fe80::1. If it still has IPv4, the old address must go.
+            if answer.error and not (answer.is_link_local and other.addresses):
                 continue
             if answer.addresses:
                 self.ttls.setdefault(type_, TtlEstimate()).update(answer.ttl_s, now_s)

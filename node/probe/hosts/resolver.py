@@ -55,10 +55,16 @@ class AddressAnswer(NamedTuple):
     """Whether the CNAME records form a loop, or are more than ``CNAMES_MAX``."""
     error: str = ""
     """Why there is no result, such as a timeout or SERVFAIL."""
+    is_link_local: bool = False
+    """Whether the ``error`` is that a resolver had only link-local addresses."""
 
 
 class _NoResult(Exception):
     """A resolver gave no usable response; the message says why."""
+
+
+class _LinkLocal(_NoResult):
+    """The response has only link-local addresses."""
 
 
 class Resolver:
@@ -82,7 +88,7 @@ class Resolver:
         """Return the records of type A or AAAA within ``timeout_s``. Never raises for a fault of a resolver."""
         if is_within(name, _LOCALHOST):  # resolvers are not asked for these names (RFC 6761 section 6.3)
             return AddressAnswer((_LOOPBACK[type_],), _NO_TTL)
-        errors = []
+        errors, is_link_local = [], False
         servers = await self._servers()
         if not servers:
             return AddressAnswer(error="the system has no resolver")
@@ -98,11 +104,12 @@ class Resolver:
                 reason = os.strerror(error.errno).lower() if error.errno else str(error)
             except (BadResponse, _NoResult) as error:
                 reason = str(error)
+                is_link_local |= isinstance(error, _LinkLocal)
             else:
                 self._last_good = server
                 return answer
             errors.append(f"{join(*server)}: {reason}")
-        return AddressAnswer(error="; ".join(dict.fromkeys(errors)))
+        return AddressAnswer(error="; ".join(dict.fromkeys(errors)), is_link_local=is_link_local)
 
     async def _servers(self) -> list[ServerAddress]:
         """Return the resolvers, first the one that answered last: a dead one must not delay every lookup."""
@@ -171,7 +178,8 @@ def _read_addresses(records: list[ResponseRecord]) -> tuple[str, ...]:
     addresses = list(map(ip_address, rdatas))
     usable = tuple(str(address) for address in addresses if _is_usable(address))
     if addresses and not usable:
-        raise _NoResult(f"the answer {addresses[0]} is not the address of a server")
+        failure = _LinkLocal if all(address.is_link_local for address in addresses) else _NoResult
+        raise failure(f"the answer {addresses[0]} is not the address of a server")
     return usable
 
 

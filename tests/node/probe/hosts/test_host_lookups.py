@@ -549,3 +549,15 @@ def test_only_a_real_change_of_the_ttl_is_reported():
     resolver.put(LB, "192.0.2.1", ttl_s=20)
     run_for(70, world, resolver)
     assert (2, 20) == (len(report_commands(world)), world.state.services[WWW].ttl)
+
+
+def test_family_that_becomes_link_local_loses_its_addresses_while_the_other_has_some():
+    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
+    link_local = AddressAnswer(error="not the address of a server", is_link_local=True)
+    run_for(5, world, resolver)
+    resolver.answers[LB, AAAA] = link_local
+    run_for(30, world, resolver)
+    assert ("192.0.2.1",) == addresses(world)
+    resolver.answers[LB, A] = link_local
+    run_for(30, world, resolver)
+    assert [("192.0.2.1", "2001:db8::1"), ("192.0.2.1",)] == reports(world)

@@ -170,4 +170,5 @@ def test_address_that_no_server_has_is_a_failed_lookup(address):
     type_, word, usable = (AAAA, "AAAA", "2001:db8::1") if ":" in address else (A, "A", "192.0.2.1")
     line = f"lb.example.net. 60 {word} "
     assert f"{address} is not the address of a server" in answered(line + address, type_=type_).error
+    assert answered(line + address, type_=type_).is_link_local == (address in ("169.254.0.1", "fe80::1"))
     assert AddressAnswer((usable,), 60) == answered(line + address, line + usable, type_=type_)

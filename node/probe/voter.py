@@ -184,7 +184,7 @@ class Voter:
             self._backoff_s = 0.0
             _log_cast(command)
         elif isinstance(result, Accepted) and _is_obsolete(self._state(), command):
-            self._backoff_s = 0.0  # or whoever writes a host name could delay the votes on all services
+            self._backoff_s = 0.0  # or the writer of a host name could delay the votes on all services
         else:
             logger.info("vote.outcome_unknown", outcome=str(outcome))
             self._back_off()

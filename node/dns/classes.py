@@ -276,7 +276,8 @@ class ClassViews:
         if before.classes is not state.classes or before.class_maps is not state.class_maps:
             view = replace(
                 view,
-                stack=compile_stack(state.classes, state.class_maps),
+                # The State of a client that is limited to zones hides the networks of classes.
+                stack=compile_stack(state.whole.classes, state.whole.class_maps),
                 numbers={name: class_state.number for name, class_state in state.classes.items()},
                 orders={
                     class_state.number: class_state.spec.sites

@@ -14,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from node.probe.pattern_worker import RESPONSE, SEARCH_LIMIT_S, Finding, find
+from node.probe.pattern_worker import RESPONSE, SEARCH_LIMIT_S, SearchOutcome, find
 from node.probe.shares import EXHAUSTED, current_share
 from node.util.programs import Program, python_environment
 
@@ -143,11 +143,11 @@ def _search(pattern: str, text: str) -> bool:
     return _is_found(find(pattern, text))
 
 
-def _is_found(finding: int) -> bool:
+def _is_found(outcome: int) -> bool:
     # The node that accepted the pattern may have a newer Python than this one.
-    if finding == Finding.INVALID:
+    if outcome == SearchOutcome.INVALID:
         raise NotSearched("this node cannot compile expect_body")
-    return finding == Finding.FOUND
+    return outcome == SearchOutcome.FOUND
 
 
 async def _exchange(worker: Program, pattern: str, text: str) -> bool:
@@ -157,9 +157,9 @@ async def _exchange(worker: Program, pattern: str, text: str) -> bool:
     response = await worker.read(RESPONSE.size)
     if len(response) < RESPONSE.size:  # a pipe never splits a write of a few bytes
         raise EOFError("it has ended")
-    finding, processor_s = RESPONSE.unpack(response)
+    outcome, processor_s = RESPONSE.unpack(response)
     _charge(processor_s)
-    return _is_found(finding)
+    return _is_found(outcome)
 
 
 def _charge(processor_s: float) -> None:

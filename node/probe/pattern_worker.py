@@ -11,10 +11,10 @@ from typing import BinaryIO
 SEARCH_LIMIT_S = 0.25
 """Processor seconds for one search; then the kernel ends the process with SIGVTALRM."""
 RESPONSE = struct.Struct(">Bf")
-"""The ``Finding``, and the processor seconds of the search."""
+"""The ``SearchOutcome``, and the processor seconds of the search."""
 
 
-class Finding(IntEnum):
+class SearchOutcome(IntEnum):
     """The result of a search."""
 
     MISSING = 0
@@ -30,18 +30,18 @@ def main(requests: BinaryIO, responses: BinaryIO) -> None:
         pattern = requests.read(pattern_bytes).decode()
         text = requests.read(text_bytes).decode()
         signal.setitimer(signal.ITIMER_VIRTUAL, SEARCH_LIMIT_S)
-        finding = find(pattern, text)
+        outcome = find(pattern, text)
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        responses.write(RESPONSE.pack(finding, time.process_time() - begun_s))
+        responses.write(RESPONSE.pack(outcome, time.process_time() - begun_s))
         responses.flush()
 
 
-def find(pattern: str, text: str) -> Finding:
+def find(pattern: str, text: str) -> SearchOutcome:
     """Search the pattern anywhere in the text."""
     try:
-        return Finding.FOUND if re.search(pattern, text) else Finding.MISSING
+        return SearchOutcome.FOUND if re.search(pattern, text) else SearchOutcome.MISSING
     except (re.error, RecursionError, OverflowError):
-        return Finding.INVALID
+        return SearchOutcome.INVALID
 
 
 if __name__ == "__main__":

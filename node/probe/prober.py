@@ -260,12 +260,12 @@ class Prober:
             addresses = await self._look_up_for_trial(trial, name, is_limited=name in trial.limited)
             if not addresses:
                 return {name: ProbeResult(False, 0, f"{name} has no address")}
-            room = max(1, ENDPOINTS_MAX // len(trial.service.endpoints))
-            if len(addresses) > room:
+            limit = max(1, ENDPOINTS_MAX // len(trial.service.endpoints))
+            if len(addresses) > limit:
                 untested[name] = ProbeResult(
-                    False, 0, f"only {room} of its {len(addresses)} addresses were tested", tried=False
+                    False, 0, f"only {limit} of its {len(addresses)} addresses were tested", tried=False
                 )
-            addresses = addresses[:room]
+            addresses = addresses[:limit]
         probed = (msgspec.structs.replace(endpoint, address=IpAddress(address)) for address in addresses)
         results = await asyncio.gather(*(self._try_once(trial, address, name) for address in probed))
         return {

@@ -68,7 +68,7 @@ def hosts_by_address(stored: ServiceState) -> dict[str, str]:
 
 
 def _fallback_hosts(stored: ServiceState) -> dict[str, str]:
-    """Return the host name of each address of the fallbacks. They divide the room of a service equally."""
+    """Return the host name of each address of the fallbacks. They get equal parts of the limit of a service."""
     names = [key for key in stored.service.fallback_keys if key in stored.hosts]
     hosts: dict[str, str] = {}
     for name in names:

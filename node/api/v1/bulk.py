@@ -166,7 +166,7 @@ def _step(context: ApiContext, request: Request, operation: BatchOperation) -> S
     return reply.command
 
 
-class Trial(NamedTuple):
+class DryRunOutcome(NamedTuple):
     """The outcome of commands on a copy of the State."""
 
     applied: Applied
@@ -261,7 +261,7 @@ def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) ->
     return row
 
 
-def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> Trial:
+def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> DryRunOutcome:
     """Authorize and run commands on a copy of the State. There must be at least one.
 
     Raises ``Problem`` if the commit would be refused.
@@ -271,7 +271,7 @@ def try_commands(commands: Iterable[Command], request: Request, context: ApiCont
         require_allowed(request.identity, command, state)
         require_permitted_checks(context, request.identity, command, state)
         applied = _try_command(state, command, request, context)
-        trial = Trial(applied, _find_answers(state, command, applied, request, context))
+        trial = DryRunOutcome(applied, _find_answers(state, command, applied, request, context))
         state = applied.state
     assert trial is not None
     return trial

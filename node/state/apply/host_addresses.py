@@ -34,7 +34,7 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
     service, states, overrides = stored.service, dict(stored.endpoints), dict(stored.overrides)
     charge(3 * len(states) + 3 * sum(len(host.addresses) for host in stored.hosts.values()))
     owned = _assign_addresses(stored) if has_address_rows(stored) else {}
-    admitted = _admit(owned, states, _room(draft, stored) - len(service.endpoints) + len(owned))
+    admitted = _admit(owned, states, _endpoint_limit(draft, stored) - len(service.endpoints) + len(owned))
     left: dict[str, list[Row]] = {}
     for key, state in stored.endpoints:
         if state.host in owned and key not in admitted:
@@ -95,7 +95,7 @@ def _assign_addresses(stored: ServiceState) -> dict[str, list[str]]:
     return owned
 
 
-def _room(draft: Draft, stored: ServiceState) -> int:
+def _endpoint_limit(draft: Draft, stored: ServiceState) -> int:
     """Return the highest ``count_endpoints`` that the service may have. A lower quota takes no address away."""
     zone = stored.zone
     used = draft.base.usage.get((zone, "endpoints"), 0) + draft.added_addresses[zone]
@@ -105,10 +105,10 @@ def _room(draft: Draft, stored: ServiceState) -> int:
     return min(ENDPOINTS_MAX, count_endpoints(stored) + max(0, free))
 
 
-def _admit(owned: Mapping[str, list[str]], states: Mapping[str, EndpointState], room: int) -> set[str]:
-    """Return the addresses that get a row. Names and families take turns, so that a large pool leaves room for its standby."""
-    room -= sum(not addresses for addresses in owned.values())
-    if sum(map(len, owned.values())) <= room:
+def _admit(owned: Mapping[str, list[str]], states: Mapping[str, EndpointState], limit: int) -> set[str]:
+    """Return the addresses that get a row. Names and families take turns, so that a large pool cannot displace its standby."""
+    limit -= sum(not addresses for addresses in owned.values())
+    if sum(map(len, owned.values())) <= limit:
         return set(chain.from_iterable(owned.values()))
 
     def has_no_row(address: str) -> bool:
@@ -118,7 +118,7 @@ def _admit(owned: Mapping[str, list[str]], states: Mapping[str, EndpointState], 
         _take_turns(sorted(family, key=has_no_row) for family in split_by_family(tuple(addresses)))
         for addresses in owned.values()
     )
-    return set(_take_turns(queues)[:room])
+    return set(_take_turns(queues)[:limit])
 
 
 def _take_turns(queues: Iterable[list[str]]) -> list[str]:

@@ -69,7 +69,7 @@ def _apply(draft: Draft, edit: Edit[Quota]) -> None:
     if edit.after is not None and not edit.after.limits:
         edit = Edit(QUOTA, edit.key, edit.before, None)
     store(draft, edit)
-    # A higher quota may have room for addresses of host names that were left out.
+    # A higher quota may admit addresses of host names that were left out.
     draft.stale_publishers.update(fqdn for fqdn, stored in draft.state.services.items() if stored.omitted)
 
 

@@ -1,14 +1,18 @@
 """Sleeps until resolvers have forgotten former answers, for ``--wait expired`` and ``qdns wait``."""
 
 import time
+from collections.abc import Sequence
 
+from node.cli.api_address import segment
 from node.cli.client import CHECK_TIMEOUT_S
 from node.cli.confirmation import confirm_changes
 from node.cli.decoding import decode
+from node.cli.errors import ExitCode, Failure
 from node.cli.session import Session
 from node.cli.times import clock
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
 from node.responses.confirmations import Confirmation
+from node.responses.services import ServiceRow
 from node.util.text import format_wait, pluralize
 
 _RECORDS_SHOWN_MAX = 3
@@ -23,18 +27,78 @@ def read_use(session: Session, server: str, after_index: int = 0) -> ServerUse:
     )
 
 
-def read_confirmed_use(
-    session: Session, first: ServerUse, after_index: int = 0
-) -> tuple[ServerUse, Confirmation]:
-    """Wait until all servers have the changes that ``first`` knows, and read again. Raises ``Failure``.
+def _read_confirmed_uses(
+    session: Session, firsts: Sequence[ServerUse], after_index: int = 0
+) -> tuple[list[ServerUse], Confirmation]:
+    """Wait until all servers have the changes that ``firsts`` know, and read again. Raises ``Failure``.
 
     The time that was left at first counts from the confirmation, as a server may have been behind until then.
     """
-    confirmation = confirm_changes(session, first.index, first.zones)
-    use = read_use(session, first.server, after_index)
-    if first.cached.left_s > use.cached.left_s:
-        use.cached.left_s, use.cached.records = first.cached.left_s, first.cached.records
-    return use, confirmation
+    zones = {zone for use in firsts for zone in use.zones} if all(use.zones for use in firsts) else set()
+    confirmation = confirm_changes(session, max(use.index for use in firsts), zones)
+    uses = [read_use(session, first.server, after_index) for first in firsts]
+    for first, use in zip(firsts, uses, strict=True):
+        if first.cached.left_s > use.cached.left_s:
+            use.cached.left_s, use.cached.records = first.cached.left_s, first.cached.records
+    return uses, confirmation
+
+
+def wait_until_unused(
+    session: Session, servers: Sequence[str], published_code: ExitCode, *, is_dry_run: bool = False
+) -> tuple[ServerUse, bool]:
+    """Sleep until no answer and no cache has these servers. Return the last use of one, and whether it slept.
+
+    A dry run returns the longest wait in place of sleeping. Raises ``Failure``, with ``published_code`` if one of the
+    servers is published.
+    """
+    slept_index, names = 0, ", ".join(servers)
+    uses = [read_use(session, server) for server in servers]
+    while True:
+        # Confirm also while it is published: an ALIAS may have yet to follow the change.
+        uses, confirmation = _read_confirmed_uses(session, uses, slept_index)
+        _require_withdrawn(uses, published_code)
+        _require_confirmed(session, names)
+        if not slept_index:
+            verb = "is" if len(servers) == 1 else "are"
+            session.remark(f"{names} {verb} out of DNS on {describe_servers(confirmation)}.")
+        longest = max(uses, key=lambda use: use.cached.left_s)
+        if is_dry_run or not longest.cached.left_s:
+            return longest, bool(slept_index)
+        sleep(session, longest.cached, "it" if len(servers) == 1 else longest.server)
+        # A health check may have published one again in the meantime.
+        slept_index = min(confirmation.index, *(use.index for use in uses))
+        uses = [read_use(session, server, slept_index) for server in servers]
+        _require_withdrawn(uses, published_code)
+        # Only rows that name a server count now. A busy zone always has a newer row for "any record".
+        if not any(use.is_remembered for use in uses):
+            uses[0].cached = CacheWait(0, longest.cached.until_at, [])
+            return uses[0], True
+
+
+def _require_withdrawn(uses: Sequence[ServerUse], code: ExitCode) -> None:
+    use = next((use for use in uses if use.published), None)
+    if use is None:
+        return
+    facts = [f"{record.name} {record.type} (TTL {record.ttl})" for record in use.published]
+    if use.published_count > len(facts):
+        facts.append(f"and {use.published_count - len(facts)} more")
+    raise Failure(f"{use.server} is still published", code, facts=facts, hint=f"qdns find {use.server}")
+
+
+def _require_confirmed(session: Session, names: str) -> None:
+    if session.unconfirmed:
+        facts = [f"{name}: {reason}" for name, reason in sorted(session.unconfirmed.items())]
+        message = f"these servers may still answer with {names}"
+        raise Failure(message, ExitCode.UNCONFIRMED, facts=facts, hint="qdns status")
+
+
+def _require_still_drained(session: Session) -> None:
+    """The override may have ended during the sleep, as with a short ``--for``."""
+    for fqdn, addresses in session.writes.drained.items():
+        for row in session.client.read(ServiceRow, f"/v1/services/{segment(fqdn)}").endpoints:
+            if row.address in addresses and (row.published or row.override is None):
+                message = f"{fqdn}/{row.address} was put back during the wait"
+                raise Failure(message, ExitCode.UNCONFIRMED, hint=f"qdns service show {fqdn}")
 
 
 def describe_record(record: ServedRecord) -> str:
@@ -92,10 +156,13 @@ def finish_write(session: Session) -> None:
     if not writes.has_written and writes.wait == "all":
         confirm_changes(session, 0)
     elif not writes.has_written:
-        waits = [read_confirmed_use(session, read_use(session, writes.server))[0].cached]
+        waits = [use.cached for use in _read_confirmed_uses(session, [read_use(session, writes.server)])[0]]
     longest = max(waits, key=lambda cached: cached.left_s, default=None)
     if longest is None or session.unconfirmed:
         return
     if longest.left_s:
         sleep(session, longest, "former answers")
+    if writes.is_drain_of_servers:
+        wait_until_unused(session, sorted(set().union(*writes.drained.values())), ExitCode.UNCONFIRMED)
+    _require_still_drained(session)
     session.remark("Caches have forgotten the former answers.")

@@ -15,6 +15,10 @@ class Writes:
     """The value of ``--wait``."""
     server: str = ""
     """The address or host name that the command is about, for a wait without a write."""
+    drained: dict[str, set[str]] = field(default_factory=dict)
+    """The endpoints that the command has drained or forced down, by service."""
+    is_drain_of_servers: bool = False
+    """Whether it has done so in all services, as with ``*/192.0.2.7``. Then no other record may have them either."""
     has_written: bool = False
     """Whether a node has waited for all servers after a write."""
     cache_waits: list[Any] = field(default_factory=list)

@@ -9,7 +9,7 @@ from node.health.service import HostName, parse_endpoint
 from node.state.former_records import HOST_TYPES, servers_in, servers_outside_zone
 from node.state.state import FormerRecord, State, iter_publishers
 from node.util.cancellation import until_cancelled
-from node.zone.name import Name
+from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, ANY, A, RRset, served_rrset
 
 
@@ -38,12 +38,30 @@ class Exposure(NamedTuple):
 def find_exposure(state: State, server: str) -> Exposure:
     """Return where an IP address or host name is published, and where it was. This reads all records.
 
-    A host name counts where records or services lead to it; its own records do not. Raises ``ValueError``.
+    A host name counts where records or services lead to it, and where other names have one of its addresses. Its own
+    records do not count. Raises ``ValueError``.
     """
     wanted = server_bytes(server)
-    former = [row for row in iter_former_records(state) if row.server == wanted or row.type == ANY]
+    host = Name(wanted) if isinstance(parse_endpoint(server), HostName) else None
+    addresses = {
+        rdata for rrset in (find_address_rrsets(state, host) if host else ()) for rdata in rrset.rdatas
+    }
+
+    def counts(name: Name, data: bytes) -> bool:
+        return data == wanted or (data in addresses and name != host)
+
+    former = [row for row in iter_former_records(state) if row.type == ANY or counts(row.name, row.server)]
     former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
-    return Exposure(sorted(find_publications(state, {wanted}).get(wanted, ())), former)
+    publications = find_publications(state, {wanted, *addresses})
+    published = {row for data, rows in publications.items() for row in rows if counts(row.name, data)}
+    return Exposure(sorted(published), former)
+
+
+def find_address_rrsets(state: State, host: Name) -> list[RRset]:
+    """Return the A and AAAA RRsets that our zones serve for a host name."""
+    zone = next((state.zones[above] for above in iter_ancestors(host) if above in state.zones), None)
+    rrsets = () if zone is None else filter(None, (zone.get(host, A), zone.get(host, AAAA)))
+    return [rrset for rrset in rrsets if rrset.is_served]
 
 
 def server_bytes(text: str) -> bytes:

@@ -12,12 +12,19 @@ from node.health.service import HostName, parse_endpoint
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
 from node.responses.confirmations import Confirmation
 from node.responses.times import format_time
-from node.state.exposure import find_exposure, find_publications, iter_former_records, server_bytes
+from node.state.exposure import (
+    find_address_rrsets,
+    find_exposure,
+    find_publications,
+    iter_former_records,
+    server_bytes,
+)
 from node.state.model.command import Command
 from node.state.state import FormerRecord, ServiceState, State, iter_publishers
 from node.state.write_caches import WriteScope, find_scope, find_write_records
 from node.zone.name import Name, from_text, iter_ancestors, plain
-from node.zone.rrset import AAAA, ANY, A, rdata_to_text, type_to_text
+from node.zone.rrset import ANY, rdata_to_text, type_to_text
+from raft.consensus.clocks import AGREEMENT_S, OFFSET_S_MAX
 
 RECORDS_MAX = 20
 """Records in a response."""
@@ -51,14 +58,19 @@ def _measure(
     margin_ms: int = MARGIN_MS,
 ) -> CacheWait:
     """Return how long resolvers may keep these rows. Those from ``own_index`` on count with their whole TTL."""
-    now_ms, is_agreed = context.cluster.now_ms(), context.cluster.status().clock.is_agreed
+    now_ms, clock = context.cluster.now_ms(), context.cluster.status().clock
+    # A node whose clock is 4 s behind dates its entries 4 s early. One that is far off uses the time of the majority.
+    lags_s = [-offset_s for offset_s in clock.offsets_s.values() if -offset_s <= AGREEMENT_S + OFFSET_S_MAX]
+    lag_ms = int(1000 * max([0, *lags_s]))
     ends_ms: dict[tuple[Name, int], tuple[int, int]] = {}
     for row in rows:
         # No row lasts longer than its TTL from now, whatever a clock said.
         end_ms = now_ms + 1000 * row.ttl
-        if is_agreed and not 0 < own_index <= row.index:
+        if clock.is_agreed and not 0 < own_index <= row.index:
             delays = [delay for delay in (*outages, *context.delays.of_name(row.name)) if delay.covers(row)]
-            end_ms = min(end_ms, max([row.until_ms, *(delay.to_ms + 1000 * row.ttl for delay in delays)]))
+            end_ms = min(
+                end_ms, lag_ms + max([row.until_ms, *(delay.to_ms + 1000 * row.ttl for delay in delays)])
+            )
         key = row.name, row.type
         ends_ms[key] = max((end_ms + margin_ms, row.ttl), ends_ms.get(key, (0, 0)))
     until_ms = max((end_ms for end_ms, _ in ends_ms.values()), default=0)
@@ -132,9 +144,8 @@ def measure_endpoint(context: ApiContext, stored: ServiceState, key: str) -> Cac
 
 
 def _own_addresses(state: State, host: Name) -> list[str]:
-    zone = next((state.zones[above] for above in iter_ancestors(host) if above in state.zones), None)
-    rrsets = () if zone is None else filter(None, (zone.get(host, A), zone.get(host, AAAA)))
-    return [rdata_to_text(rrset.type, rdata) for rrset in rrsets if rrset.is_served for rdata in rrset.rdatas]
+    rrsets = find_address_rrsets(state, host)
+    return [rdata_to_text(rrset.type, rdata) for rrset in rrsets for rdata in rrset.rdatas]
 
 
 def _zones_to_confirm(state: State, names: set[Name]) -> list[str]:

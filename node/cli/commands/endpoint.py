@@ -1,5 +1,6 @@
 """The command ``qdns endpoint``."""
 
+import ipaddress
 import shlex
 from functools import partial
 
@@ -209,6 +210,7 @@ def drain(session: Session, /, places: tuple[str, ...], for_s: float | None) -> 
     ENDPOINT is an address, a name, a network, tag:TAG, site:SITE or a pattern. Either all or none are drained.
     A host name is drained with all its addresses, also later ones. You can also drain one of them.
     With --dry-run, it lists all answers that would change, and all services that would have no healthy endpoint.
+    With */ENDPOINT and --wait expired, it exits with 0 only when the server is safe to switch off, like qdns wait.
     """
     reply = _override(session, places, "drain", for_s)
     service_view.show_overrides(session.out, "drained", reply)
@@ -286,7 +288,21 @@ def _override(session: Session, places: tuple[str, ...], action: str, for_s: flo
     body: Json = {"endpoints": list(places), "action": action}
     if for_s is not None:
         body["for_s"] = for_s
-    return decode_result(OverridesChanged, session.client.write("POST", "/v1/overrides", body))
+    reply = decode_result(OverridesChanged, session.client.write("POST", "/v1/overrides", body))
+    if action in ("drain", "force-down"):
+        for row in reply.endpoints:
+            session.writes.drained.setdefault(row.service, set()).add(row.address)
+        session.writes.is_drain_of_servers = bool(reply.endpoints) and any(map(_is_in_all_services, places))
+    return reply
+
+
+def _is_in_all_services(place: str) -> bool:
+    """An address or a network alone stands for ``*/ADDRESS``."""
+    try:
+        ipaddress.ip_network(place.strip("[]"), strict=False)
+    except ValueError:
+        return place.startswith("*/")
+    return True
 
 
 def _path(fqdn: str, address: str) -> str:

@@ -122,6 +122,37 @@ def test_own_addresses_of_a_host_name_get_a_warning(run_commands: RunCommands) -
     )
 
 
+def test_host_name_counts_where_other_names_have_its_address(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    put(cluster, "web1", SERVER, 3600)
+    put(cluster, "mail", SERVER, 60)
+    (published,) = run_commands("wait web1.example.org")
+    assert (7, True) == (published.code, "mail.example.org A (TTL 60)" in published.err)
+    move_mail(cluster, 0)
+    assert (0, [61]) == (run_commands("wait web1.example.org")[0].code, sleeper.sleeps)
+
+
+def test_wait_ends_in_a_busy_zone(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
+    def replace_many() -> None:
+        for data in ("192.0.2.1", "192.0.2.2"):
+            changes = tuple(PutRRset(rrset(f"n{number}", "A", data, ttl=60)) for number in range(320))
+            assert isinstance(cluster.do(ChangeZone(ZONE, changes)), Accepted)
+
+    move_mail(cluster, 0)
+    sleeper.meanwhile.append(replace_many)
+    assert (0, [61]) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
+
+
+def test_clock_that_is_behind_prolongs_the_wait(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    move_mail(cluster, 10)
+    clock = ClockStatus(offsets_s={"ns1": 0.0, "ns2": -4.0, "ns3": -900.0})
+    cluster.replica = replace(cluster.replica, clock=clock)
+    assert (0, [55]) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
+
+
 def test_server_that_returns_during_the_wait(
     run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
 ) -> None:
@@ -200,6 +231,42 @@ def test_drain_says_where_the_address_stays(
     assert (13, []) == (result.code, sleeper.sleeps)
     assert f"{ENDPOINT} is still published at mail.example.org" in result.err
     assert f"service www.example.org: it still publishes {ENDPOINT}" in result.err
+
+
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [
+        (f"drain */{ENDPOINT}", 13),
+        (f"drain {ENDPOINT}", 13),
+        (f"drain {ENDPOINT}/32", 13),
+        (f"force */{ENDPOINT} down", 13),
+        (f"drain www.example.org/{ENDPOINT}", 0),
+    ],
+)
+def test_drain_of_a_server_fails_if_another_name_has_it(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, words: str, code: int
+) -> None:
+    put(cluster, "mail", ENDPOINT, 60)
+    (result,) = run_commands(f"endpoint {words} --wait expired")
+    assert (code, [31], True) == (result.code, sleeper.sleeps, "mail.example.org" in result.err)
+
+
+def test_drain_of_a_server_waits_for_a_record_that_left_meanwhile(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    put(cluster, "mail", ENDPOINT, 60)
+    sleeper.meanwhile.append(lambda: put(cluster, "mail", SERVER, 60))
+    (result,) = run_commands(f"endpoint drain */{ENDPOINT} --wait expired --json")
+    assert (0, [31, 61], True) == (result.code, sleeper.sleeps, json.loads(result.out)["changed"])
+
+
+@pytest.mark.parametrize("service_pattern", ["*", "www.example.org"])
+def test_drain_that_ends_during_the_wait_fails(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, service_pattern: str
+) -> None:
+    sleeper.meanwhile.append(lambda: cluster.do(ClearOverrides(WITHDRAW.endpoints)))
+    (result,) = run_commands(f"endpoint drain {service_pattern}/{ENDPOINT} --wait expired")
+    assert (13, False) == (result.code, "have forgotten" in result.out)
 
 
 @pytest.mark.parametrize(

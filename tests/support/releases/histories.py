@@ -26,6 +26,7 @@ from node.state.model.command import (
     DeleteService,
     DeleteZone,
     Entry,
+    ExpireFormerRecords,
     HealthVote,
     Member,
     PutZone,
@@ -175,6 +176,9 @@ def record_examples() -> Recorder:
         spec = EXAMPLES[name].spec
         log.do(kind.put(spec, force=True), kind.put(EXAMPLES[name].other_spec, force=True))
         log.do(kind.delete(kind.key(spec), force=True))
+    # The first corrects rows from the future, and the second drops them.
+    zones = tuple(sorted(log.state.former_records))
+    log.do(ExpireFormerRecords(0, zones), ExpireFormerRecords(log.now_ms, zones))
     valid = encode(ENTRIES[0])
     for unreadable in (b"", valid[:-3], b"\x00" + valid[1:], b"\xff" + valid[1:], valid[:1] + b"\x91" * 900):
         log.add(REGULAR + unreadable)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from math import lcm
 from typing import NamedTuple
 
-from node.dns.slots import Choice, SignRRset, Weights
+from node.dns.slots import Choice, SignRRset, Weights, count_slots
 from node.health.selection import record_of
 from node.health.service import ENDPOINTS_MAX, HostName, SelectionMode
 from node.state.apply.classes import healthy_sites
@@ -61,15 +61,13 @@ class SelectionRule:
         answered = self.published.get(type_, []) if site is None else self.healthy[type_, site]
         if self.selection == "all" or len(answered) < 2:
             return None
-        answered = answered[
-            :ENDPOINTS_MAX
-        ]  # the limit of the slots; replaced and shared addresses can exceed it
+        answered = _fit_to_slots(answered)
         configured = [candidate for candidate in self.configured[type_] if site in (None, candidate.site)]
         return Choice(
             rrset,
             tuple(candidate.rdatas for candidate in answered),
             divide_weights(answered),
-            divide_weights(configured),
+            divide_weights(_fit_to_slots(configured)),
             self.selection == "sticky",
             sign,
         )
@@ -132,6 +130,23 @@ def _candidates(service_state: ServiceState, members: Iterable[_Member]) -> dict
         others = candidates[name].rdatas if name in candidates else ()
         candidates[name] = Candidate(name, weight, site, tuple(sorted((*others, rdata))), endpoint)
     return {type_: list(candidates.values()) for type_, candidates in by_type.items()}
+
+
+def _fit_to_slots(candidates: Sequence[Candidate]) -> list[Candidate]:
+    """Keep as many addresses of each host name as it has slots, and at most ``ENDPOINTS_MAX`` in all.
+
+    Each address gets at least one slot. So a pool of 200 with 1 % of the weight would get 20 % of the answers.
+    """
+    slots = count_slots(tuple({candidate.host: candidate.weight for candidate in candidates}.items()))
+    counts: Counter[str] = Counter()
+    turns: dict[str, int] = {}
+    for candidate in candidates:
+        if counts[candidate.host] < slots.get(candidate.host, ENDPOINTS_MAX):
+            turns[candidate.address] = counts[candidate.host]
+            counts[candidate.host] += 1
+    # Addresses that several names share can exceed the limit. The names take turns, so that each keeps some.
+    kept = set(sorted(turns, key=turns.__getitem__)[:ENDPOINTS_MAX])
+    return [candidate for candidate in candidates if candidate.address in kept]
 
 
 def divide_weights(candidates: Sequence[Candidate]) -> Weights:

@@ -11,7 +11,7 @@ import structlog
 
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.isolation import IsolationDetector
-from node.state.auto_hints import count_followers, key_weight
+from node.state.auto_hints import count_followers, key_weight, size_cost
 from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, State, Vote
@@ -31,6 +31,7 @@ class _EntryLimit:
     def __init__(self, state: State) -> None:
         self._state = state
         self._names = self._slow_names = 0
+        self._services: set[Name] = set()
 
     def take(self, fqdn: Name) -> bool:
         """Count a vote on this service and return True, unless the entry is full."""
@@ -41,6 +42,9 @@ class _EntryLimit:
             return False
         names = 1 + count_followers(self._state, fqdn)  # each follower may cost as much as a vote
         self._names += names
+        if fqdn not in self._services:
+            self._services.add(fqdn)
+            self._names += size_cost(self._state, fqdn)
         self._slow_names += names * (weight - 1)
         return True
 

@@ -92,11 +92,20 @@ def key_weight(state: State, fqdn: Name) -> int:
     return 1 if signing is None else signing.name_weight
 
 
+def size_cost(state: State, fqdn: Name) -> int:
+    """Return how many further publishers a large service counts as, because an evaluation reads all its addresses."""
+    stored = state.services.get(fqdn)
+    if stored is None:
+        return 0
+    addresses = sum(len(host.addresses) for host in stored.hosts.values())
+    return len(stored.endpoints) // 32 + addresses // 160  # each of these takes about 500 steps
+
+
 def evaluation_cost(state: State, fqdn: Name, index: int) -> int:
     """Return how many publishers this one counts as after the entry at ``index`` has evaluated it."""
     if get_publisher(state, fqdn).published_index != index:
-        return 1
-    return (1 + count_followers(state, fqdn)) * key_weight(state, fqdn)
+        return 1 + size_cost(state, fqdn)
+    return (1 + count_followers(state, fqdn)) * key_weight(state, fqdn) + size_cost(state, fqdn)
 
 
 def crowded_target(zone: Zone, replacements: list[Replacement]) -> Name | None:

@@ -51,7 +51,7 @@ def select(
 
     - An undecided endpoint counts as good: nothing is withdrawn before the nodes have voted it down.
     - Endpoints that are drained or forced down are in no count.
-    - The endpoints in ``new`` have never been up. While another one is up, or the fallback is in ``last``, they are
+    - The endpoints in ``new`` have never been up. While another one is up, or a fallback can answer, they are
       left out and in no count.
     - If fewer of the others are up than ``fail_open`` requires, all of them are kept.
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
@@ -127,6 +127,7 @@ def _select(
         withdrawn.setdefault(host, "unresolved")
     if new and (
         _has_fallen_back(service, last, hosts)
+        or _can_wait_for_new(service, last, new)
         or any(
             endpoint.key not in withdrawn and (endpoint.key in forced_up or verdicts.get(endpoint.key) == "up")
             for endpoint in service.endpoints
@@ -179,6 +180,19 @@ def _has_fallen_back(service: Service, last: Collection[str], hosts: Mapping[str
     keys = {endpoint.key for endpoint in service.endpoints}
     keys.update([hosts[key] for key in keys if key in hosts])
     return any(key in last and key not in keys for key in service.fallback_keys)
+
+
+def _can_wait_for_new(service: Service, last: Collection[str], new: Collection[str]) -> bool:
+    """Return whether a fallback can answer until a new endpoint is up.
+
+    Endpoints that replace all others do not wait, and those that are published already stay.
+    """
+    if service.when_down != "fallback":
+        return False
+    # A host name among the fallbacks is followed by its addresses, if it has any.
+    has_records = service.answer == "cname" or not all(isinstance(key, HostName) for key in service.fallback)
+    keys = {endpoint.key for endpoint in service.endpoints}
+    return has_records and not keys.issubset(new) and keys.intersection(new).isdisjoint(last)
 
 
 def _in_dead_families(

@@ -118,8 +118,8 @@ class Draft:
         """For each zone the names at which its RRsets may differ; None for any."""
         self.grown_zones: set[Name] = set()
         """Zones whose ``State.usage`` grew; known after the command."""
-        self.added_addresses: Counter[Name] = Counter()
-        """By zone, how much the addresses of host names have added to the endpoints in ``State.usage`` so far."""
+        self.added_endpoints: Counter[Name] = Counter()
+        """By zone, how much new services and the addresses of host names have added to the endpoints in ``State.usage`` so far."""
         self.defined_publishers: dict[Name, None] = {}
         """Services and ALIAS records that this entry created or changed, if any has host names."""
         self.stale_publishers: set[Name] = set()

@@ -54,6 +54,7 @@ def test_every_event_is_listed_with_its_severity() -> None:
     ends = {
         "endpoint.up",
         "endpoint.resolved",
+        "endpoint.left",
         "service.up",
         "service.fail_open_ended",
         "push.released",

@@ -32,6 +32,8 @@ from node.state.endpoints import (
     is_checked_by_address,
     is_uncheckable,
     iter_endpoints,
+    iter_shared_addresses,
+    iter_voted_endpoints,
 )
 from node.state.state import (
     AliasState,
@@ -248,13 +250,25 @@ def evaluate_service(
 
 def _update_addresses(draft: Draft, before: ServiceState) -> ServiceState:
     """Return the service with the present addresses of its host names, and with all verdicts."""
-    after = _update_verdicts(draft, with_address_rows(draft, before))
+    after = _update_verdicts(draft, _update_rows(draft, before))
     # The new verdicts may end the time of addresses that stayed because nothing else was up.
     trimmed = without_deleted_names(after)
     if trimmed is not after or any(state.presence == "replaced" for _, state in after.endpoints):
-        after = _update_verdicts(draft, with_address_rows(draft, trimmed))
+        after = _update_verdicts(draft, _update_rows(draft, trimmed))
     has_same_rows = dict(before.endpoints).keys() == dict(after.endpoints).keys()
     return after if has_same_rows and after.hosts is before.hosts else with_retired(draft, before, after)
+
+
+def _update_rows(draft: Draft, before: ServiceState) -> ServiceState:
+    """Return ``with_address_rows``, and end the problems of addresses that leave, so that receivers close them."""
+    after = with_address_rows(draft, before)
+    remaining = {key for key, state in after.endpoints if state.presence != "gone"}
+    # A row without an index has never had a verdict.
+    left = {key for key, state in before.endpoints if state.verdict != "up" and state.index} - remaining
+    for endpoint, state in iter_voted_endpoints(before) if left else ():
+        if endpoint.key in left:
+            endpoint_event(draft, "endpoint.left", before.service, endpoint.key, host=state.host)
+    return after
 
 
 def _frozen_answer(draft: Draft, service_state: ServiceState) -> tuple[str, ...]:
@@ -266,14 +280,20 @@ def _frozen_answer(draft: Draft, service_state: ServiceState) -> tuple[str, ...]
     if not hosts:
         return tuple(kept)
     former = dict(draft.base.services.get(service.fqdn, service_state).endpoints)
-    withdrawn = {key for key, override in effective_overrides(service_state).items() if override.kind != "up"}
-    with_address = {hosts[key] for key in kept if key in hosts}
+    # The drain of a host name waits for the end of the maintenance, but a drained address must not join.
+    drained = {key for key, override in service_state.overrides if override.kind != "up"}
+    forced_up = {key for key, override in effective_overrides(service_state).items() if override.kind == "up"}
+    new = {key for key in hosts if key in states and states[key].is_new} - forced_up
+    with_address = {hosts[key] for key in kept if key in hosts and key not in new}
+    with_address |= {endpoint.key for endpoint, key in iter_shared_addresses(service_state) if key in kept}
     for address, host in hosts.items():
-        is_waiting = address in states and states[address].is_new
-        has_joined = not is_waiting and (address not in former or former[address].is_new)
-        is_drained = address in withdrawn and host not in withdrawn
-        if host in kept and not is_drained and (has_joined or host not in with_address):
+        was_absent = address not in former or former[address].is_new or former[address].presence == "gone"
+        has_joined = was_absent and address not in new
+        if host in kept and address not in drained and (has_joined or host not in with_address):
             kept[address] = None
+    addresses = kept.keys() & states.keys() - service_state.hosts.keys()
+    if any(key in forced_up or states[key].verdict == "up" for key in addresses):
+        return tuple(key for key in kept if key not in new)
     return tuple(kept)
 
 

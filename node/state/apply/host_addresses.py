@@ -9,7 +9,7 @@ from itertools import chain, zip_longest
 from msgspec.structs import replace
 
 from node.health.hosts import NO_ADDRESS, HostState
-from node.health.service import ENDPOINTS_MAX, Endpoint
+from node.health.service import ENDPOINTS_MAX, Endpoint, Override
 from node.state.draft import Draft
 from node.state.endpoints import (
     count_endpoints,
@@ -33,6 +33,8 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
     """
     service, states, overrides = stored.service, dict(stored.endpoints), dict(stored.overrides)
     charge(3 * len(states) + 3 * sum(len(host.addresses) for host in stored.hosts.values()))
+    if is_created:
+        draft.added_endpoints[service.zone] += len(service.endpoints)
     owned = _assign_addresses(stored) if has_address_rows(stored) else {}
     admitted = _admit(owned, states, _room(draft, stored) - len(service.endpoints) + len(owned))
     left: dict[str, list[Row]] = {}
@@ -57,13 +59,13 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
             if address in admitted
         ]
         rows += current
-        waiting = _waiting_families(current) if is_checked and inner is None else ()
+        waiting = _waiting_families(current, overrides) if is_checked and inner is None else ()
         for address, state in left.get(name, ()):
             if state.verdict == "up" and (":" in address) in waiting:
                 rows.append((address, replace(state, presence="replaced")))
             elif address in overrides:  # a drained server that registers again after a reboot is still drained
                 rows.append((address, EndpointState(host=name, presence="gone")))
-    kept = _limit_former_rows(rows)
+    kept = _limit_former_rows(rows, overrides)
     keys = {key for key, _ in kept}
     after = replace(
         stored,
@@ -71,7 +73,7 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
         overrides=tuple(row for row in stored.overrides if row[0] in keys),
         omitted=sum(map(len, owned.values())) - len(admitted),
     )
-    draft.added_addresses[service.zone] += count_endpoints(after) - count_endpoints(stored)
+    draft.added_endpoints[service.zone] += count_endpoints(after) - count_endpoints(stored)
     return after
 
 
@@ -98,10 +100,8 @@ def _assign_addresses(stored: ServiceState) -> dict[str, list[str]]:
 def _room(draft: Draft, stored: ServiceState) -> int:
     """Return the highest ``count_endpoints`` that the service may have. A lower quota takes no address away."""
     zone = stored.zone
-    used = draft.base.usage.get((zone, "endpoints"), 0) + draft.added_addresses[zone]
+    used = draft.base.usage.get((zone, "endpoints"), 0) + draft.added_endpoints[zone]
     free = zone_limits(draft.state, zone)["endpoints"] - used
-    if stored.service.fqdn not in draft.base.services:
-        free -= len(stored.service.endpoints)
     return min(ENDPOINTS_MAX, count_endpoints(stored) + max(0, free))
 
 
@@ -133,27 +133,27 @@ def _current_row(state: EndpointState | None, name: str, *, is_new: bool) -> End
     return replace(state, host=name, presence="current")
 
 
-def _waiting_families(current: Sequence[Row]) -> list[bool]:
-    """Return the families (True for IPv6) in which a name has new addresses, and none that is up yet.
+def _waiting_families(current: Sequence[Row], overrides: Mapping[str, Override]) -> list[bool]:
+    """Return the families (True for IPv6) in which a name has new addresses, and none that is up and not drained.
 
     A family without addresses waits for the other one: the name may be moving from IPv4 to IPv6.
     """
     waiting = []
     for is_ipv6 in (False, True):
         rows = [row for row in current if (":" in row[0]) == is_ipv6] or current
-        if any(state.is_new for _, state in rows) and all(state.verdict != "up" for _, state in rows):
+        states = (overrides[key].kind if key in overrides else state.verdict for key, state in rows)
+        if any(state.is_new for _, state in rows) and "up" not in states:
             waiting.append(is_ipv6)
     return waiting
 
 
-def _limit_former_rows(rows: Iterable[Row]) -> tuple[Row, ...]:
-    """Keep at most ``ENDPOINTS_MAX`` rows of addresses that their names no longer have."""
-    kept, former = [], 0
-    for key, state in rows:
-        former += state.presence != "current"
-        if state.presence == "current" or former <= ENDPOINTS_MAX:
-            kept.append((key, state))
-    return tuple(kept)
+def _limit_former_rows(rows: Sequence[Row], overrides: Mapping[str, Override]) -> tuple[Row, ...]:
+    """Keep at most ``ENDPOINTS_MAX`` replaced addresses, and as many absent ones: those with the latest overrides."""
+    replaced = [key for key, state in rows if state.presence == "replaced"]
+    gone = [key for key, state in rows if state.presence == "gone"]
+    gone.sort(key=lambda key: -overrides[key].index)
+    dropped = {*replaced[ENDPOINTS_MAX:], *gone[ENDPOINTS_MAX:]}
+    return tuple(row for row in rows if row[0] not in dropped)
 
 
 def without_deleted_names(stored: ServiceState) -> ServiceState:

@@ -406,7 +406,7 @@ def follow_changes(draft: Draft) -> Refused | None:
             draft.update(stale_publishers=waiting.update(postponed))
         for fqdn, key, old, new in list(_iter_changed_hosts(draft)):
             _report_host(draft, get_publisher(draft.state, fqdn), key, old, new)
-        if draft.added_addresses:
+        if draft.added_endpoints:
             update_usage(draft)
     try_charge(budget.steps)
     return _refuse_longer_chains(draft)

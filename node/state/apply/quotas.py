@@ -11,7 +11,7 @@ from typing import NamedTuple
 from immutables import Map
 from msgspec.structs import replace
 
-from node.state.draft import Draft
+from node.state.draft import Draft, services_in
 from node.state.endpoints import count_endpoints
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command import BatchCommand
@@ -151,8 +151,18 @@ def update_usage(draft: Draft) -> None:
             usage = usage.set((zone, limit), total) if total else usage.delete((zone, limit))
         if amount > 0:
             draft.grown_zones.add(zone)
+        elif amount and limit == "endpoints" and before.usage[zone, limit] >= zone_limits(after, zone)[limit]:
+            _offer_room(draft, zone)
     if usage is not after.usage:
         draft.update(usage=usage)
+
+
+def _offer_room(draft: Draft, zone: Name) -> None:
+    """Let ``ApplySchedule`` evaluate the services that left out addresses while the zone's quota was full."""
+    services, stale = draft.state.services, draft.state.stale_publishers
+    fqdns = [fqdn for fqdn in services_in(draft, zone) if services[fqdn].omitted and fqdn not in stale]
+    if fqdns:
+        draft.update(stale_publishers=stale.update(dict.fromkeys(fqdns, draft.index)))
 
 
 def _iter_amounts(

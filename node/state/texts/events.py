@@ -361,6 +361,7 @@ TEXTS: dict[str, Template] = {
     "endpoint.hold_ended": _hold_ended,
     "endpoint.unresolved": _unresolved,
     "endpoint.resolved": _resolved,
+    "endpoint.left": lambda values: f"it is no longer an address of {values['host']}",
     "endpoint.addresses_changed": _host_addresses,
     "maintenance.scheduled": "maintenance scheduled",
     "maintenance.started": "maintenance started",

@@ -1,5 +1,6 @@
 """Each address of a host name is an endpoint with its own votes, verdict, hold and override."""
 
+from collections import Counter
 from typing import Any
 
 import pytest
@@ -8,8 +9,9 @@ from msgspec.structs import replace
 from node.dns.selection import divide_weights, make_rule
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
-from node.health.service import ENDPOINTS_MAX, Endpoint, HostName
+from node.health.service import ENDPOINTS_MAX, Endpoint, HostName, IpAddress
 from node.monitoring.host_problems import find_host_problems
+from node.probe.voter import _EntryLimit
 from node.state import backup, snapshot
 from node.state.apply.quotas import QUOTA, zone_usage
 from node.state.changes.audit import read_changes
@@ -17,6 +19,7 @@ from node.state.changes.audit_log import find_entry
 from node.state.changes.plan import DesiredState, make_plan
 from node.state.endpoints import current_selection, iter_endpoints
 from node.state.model.command import (
+    BatchCommand,
     CastVotes,
     DeleteService,
     HealthVote,
@@ -34,8 +37,10 @@ from node.state.model.command_types import (
     WithdrawVotes,
 )
 from node.state.model.quota_types import Quota
-from node.state.state import ServiceState, State, answering_publisher
-from node.zone.name import from_text
+from node.state.notification import Notification
+from node.state.state import ServiceState, State, answering_publisher, newest_events
+from node.zone.budget import LIMITED_STEPS_MAX
+from node.zone.name import from_text, plain
 from node.zone.rrset import A
 from tests.support.state.hosts import LB, NODES, ORG, HostCluster, pool, record, unchecked
 
@@ -209,6 +214,43 @@ def test_old_addresses_stay_in_each_family():
     assert [ONE, SIX] == cluster.www
 
 
+def test_old_addresses_stay_if_the_only_other_one_that_is_up_is_drained():
+    cluster = site([ONE, TWO])
+    cluster.do(SetOverrides(keys(TWO), "drain"))
+    cluster.register(FRA, TWO, THREE)
+    assert [ONE] == cluster.www
+
+
+def test_a_fallback_answers_until_a_new_address_is_up():
+    cluster = site([ONE], when_down="fallback", fallback=(IpAddress(FOUR),))
+    cluster.register(FRA, ONE, TWO)
+    cluster.votes(ONE, up=False)
+    assert [FOUR] == cluster.www
+    cluster.votes(TWO, up=True)
+    assert [TWO] == cluster.www
+
+
+def test_a_new_address_does_not_follow_an_undecided_one_out_of_the_fallback():
+    cluster = Site()
+    cluster.register(FRA, ONE)
+    cluster.do(pool(WWW, FRA, when_down="fallback", fallback=(IpAddress(FOUR),)))
+    cluster.do(SetOverrides(keys(ONE), "drain"))
+    cluster.register(FRA, ONE, TWO)
+    cluster.do(ClearOverrides(keys(ONE)), allow_empty=True)
+    assert (FRA, ONE) == cluster.stored.published == current_selection(cluster.stored).published
+
+
+def test_the_problem_of_an_address_ends_when_it_leaves():
+    cluster = site([ONE, TWO, THREE])
+    cluster.votes(TWO, up=False)
+    cluster.register(FRA, ONE, FOUR)
+    cluster.register(FRA, ONE)
+    notifications = [Notification("test", event) for event in newest_events(cluster.state)]
+    left, down = (row for row in notifications if row.name in ("endpoint.down", "endpoint.left"))
+    assert (down.incident, "resolved") == (left.incident, left.body()["phase"])
+    assert f"it is no longer an address of {FRA}" in left.title
+
+
 def test_a_drain_of_an_inner_service_takes_effect_at_once():
     cluster, inner = Site(), from_text(FRA)
     cluster.do(pool(FRA, ONE, TWO, mode="active-standby"))
@@ -257,6 +299,37 @@ def test_maintenance_ignores_verdicts_but_follows_the_name():
     assert [ONE, FOUR] == cluster.www
 
 
+@pytest.mark.parametrize("nyc", [[THREE], [ONE]])
+def test_maintenance_publishes_no_new_address_beside_one_that_is_up(nyc):
+    cluster = site([ONE], nyc)
+    cluster.votes(THREE, up=False)
+    cluster.do(SetOverrides(keys(NYC), "up"))
+    cluster.do(SetMaintenance(FQDN, True))
+    cluster.do(ClearOverrides(keys(NYC)))
+    cluster.register(NYC, TWO, FOUR)
+    assert [ONE] == cluster.www
+    cluster.votes(FOUR, up=True)
+    assert [ONE, FOUR] == cluster.www
+
+
+def test_maintenance_brings_back_no_dead_address_of_a_name_that_shares_its_other_one():
+    cluster = site([ONE], [ONE, TWO])
+    cluster.votes(TWO, up=False)
+    cluster.do(SetMaintenance(FQDN, True))
+    cluster.vote(WWW, ONE, up=False)
+    assert [ONE] == cluster.www
+
+
+def test_maintenance_withdraws_unchecked_addresses_when_one_is_up():
+    cluster = site([ONE])
+    cluster.do(SetMaintenance(FQDN, True))
+    cluster.votes(ONE, up=False)
+    cluster.register(FRA, TWO, THREE)
+    assert [TWO, THREE] == cluster.www
+    cluster.votes(TWO, up=True)
+    assert [TWO] == cluster.www
+
+
 def test_registration_changes_neither_the_definition_nor_the_audit_log_of_the_service():
     cluster = site([ONE, TWO])
     cluster.do(SetOverrides(keys(TWO), "up"))
@@ -281,6 +354,16 @@ def test_a_drained_address_is_still_drained_when_it_registers_again():
     cluster.register(FRA, ONE)
     cluster.do(ClearOverrides(keys(TWO)))
     assert [FRA, ONE] == list(dict(cluster.stored.endpoints))
+
+
+def test_overrides_of_absent_addresses_displace_only_the_oldest_of_them():
+    cluster = site([ONE], [TWO, THREE])
+    cluster.do(SetOverrides(keys(*many(ENDPOINTS_MAX)), "drain"))
+    cluster.do(SetOverrides(keys(TWO), "drain"))
+    cluster.register(NYC, FOUR)
+    assert [ONE, THREE] == cluster.www
+    cluster.votes(FOUR, up=True)
+    assert (ENDPOINTS_MAX, "drained") == (len(cluster.stored.overrides), cluster.reason(TWO))
 
 
 def test_a_drained_name_drains_later_addresses_too():
@@ -346,6 +429,28 @@ def test_an_address_of_two_names_has_one_verdict_and_counts_for_both():
     assert (NYC, ONE, TWO) == cluster.stored.published
 
 
+def slot_shares(cluster: Site) -> Counter[str]:
+    rrset = cluster.state.zones[ORG].get(FQDN, A)
+    choice = make_rule(cluster.stored, ()).make_choice(rrset, None, lambda _: ())
+    return Counter(choice.answered[slot][0].partition("/")[0] for slot in choice.slots)
+
+
+def test_a_large_pool_with_a_low_weight_gets_only_its_share():
+    cluster = site(many(200), [THREE])
+    endpoints = Endpoint(HostName(FRA)), Endpoint(HostName(NYC), weight=99)
+    cluster.do(with_endpoints(*endpoints, selection="weighted"))
+    assert slot_shares(cluster)[FRA] == 10
+    cluster.votes(*many(20), up=False)
+    assert slot_shares(cluster)[FRA] == 10
+
+
+def test_names_that_share_a_full_pool_keep_their_shares():
+    cluster = site(many(255), many(255), selection="weighted")
+    cluster.register("third.example.org", *many(255))
+    cluster.do(pool(WWW, FRA, NYC, "third.example.org", selection="weighted"))
+    assert list(slot_shares(cluster).values()) == pytest.approx([341] * 3, abs=5)
+
+
 # --- limits ---------------------------------------------------------------------------------------
 
 
@@ -371,6 +476,29 @@ def test_addresses_count_in_the_quota_of_the_zone():
     assert (6, []) == (zone_usage(cluster.state, ORG)["endpoints"], cluster.problems())
     cluster.do(DeleteService(FQDN))
     assert 3 == zone_usage(cluster.state, ORG)["endpoints"]
+
+
+def test_omitted_addresses_get_the_room_that_another_service_frees():
+    cluster = Site()
+    cluster.do(QUOTA.put(Quota("zone", "example.org", (("endpoints", 3),))))
+    cluster.register(FRA, ONE, TWO, THREE)
+    cluster.do(BatchCommand((pool("shop.example.org", ONE, TWO), pool(WWW, FRA))))
+    assert [ONE] == cluster.www
+    cluster.do(DeleteService(from_text("shop.example.org")))
+    cluster.wait(1)
+    assert ([ONE, TWO, THREE], []) == (cluster.www, cluster.problems())
+    assert not cluster.state.stale_publishers
+
+
+def test_an_entry_has_votes_on_few_large_services():
+    cluster = Site()
+    cluster.register(FRA, *many(ENDPOINTS_MAX))
+    fqdns = [from_text(f"s{number}.example.org") for number in range(40)]
+    for fqdn in fqdns:
+        cluster.do(pool(plain(fqdn), FRA))
+    limit = _EntryLimit(cluster.state)
+    votes = tuple(HealthVote(fqdn, "10.0.0.1", False) for fqdn in fqdns if limit.take(fqdn))
+    assert 0 < cluster.do(CastVotes("ns1", votes)).steps < LIMITED_STEPS_MAX * 3 // 4
 
 
 def test_snapshots_and_backups_have_the_addresses():

@@ -60,6 +60,11 @@ def record_rare_events() -> None:
     log.require(command_types.SetOverrides((command_types.EndpointKey(WWW, "lb.cloud.example"),), "drain"))
     report = AddressReport(WWW, "lb.cloud.example", ("192.0.2.7",))
     log.require(*(ReportAddresses(member.name, (report,)) for member in log.state.members))
+    # The address leaves while it is down.
+    vote = commands.HealthVote(WWW, "192.0.2.7", up=False)
+    log.require(*(commands.CastVotes(member.name, (vote,)) for member in log.state.members))
+    report = replace(report, addresses=("192.0.2.8",))
+    log.require(*(ReportAddresses(member.name, (report,)) for member in log.state.members))
     log.require(commands.DeleteService(WWW))
     now_s = log.now_ms // 1000
     log.require(command_types.SignZone(ZONE, KEYRING.new_key(ZONE), now_s))

@@ -152,12 +152,12 @@ def update_usage(draft: Draft) -> None:
         if amount > 0:
             draft.grown_zones.add(zone)
         elif amount and limit == "endpoints" and before.usage[zone, limit] >= zone_limits(after, zone)[limit]:
-            _offer_room(draft, zone)
+            _schedule_omitted(draft, zone)
     if usage is not after.usage:
         draft.update(usage=usage)
 
 
-def _offer_room(draft: Draft, zone: Name) -> None:
+def _schedule_omitted(draft: Draft, zone: Name) -> None:
     """Let ``ApplySchedule`` evaluate the services that left out addresses while the zone's quota was full."""
     services, stale = draft.state.services, draft.state.stale_publishers
     fqdns = [fqdn for fqdn in services_in(draft, zone) if services[fqdn].omitted and fqdn not in stale]

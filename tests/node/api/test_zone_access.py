@@ -176,6 +176,14 @@ def test_records_of_classes_need_the_scope_of_their_name(api: Api) -> None:
     assert "10.0.0.1" in api.get("/v1/explain?name=a.example.org&from=203.0.113.9", headers=OWN).text
 
 
+def test_only_clients_that_may_change_a_service_compare_it(api: Api) -> None:
+    """The response can have the secrets of the check."""
+    for label, status in (("www", 200), ("other", 403)):
+        grant(api.cluster, "read zone=example.org", f"services:write zone=example.org name={label}.example.org")
+        response = api.call("POST", "/v1/services/www.example.org/compare", json=CHECK, headers=OWN)
+        assert (status, status == 200) == (response.status_code, "192.0.2.11" in response.text)
+
+
 def test_a_template_must_be_readable(api: Api) -> None:
     for more, status in (((), 404), (("read zone=rival.test",), 200)):
         grant(api.cluster, "write zone=new.test", *more)

@@ -178,8 +178,8 @@ def test_records_of_classes_need_the_scope_of_their_name(api: Api) -> None:
 
 def test_only_clients_that_may_change_a_service_compare_it(api: Api) -> None:
     """The response can have the secrets of the check."""
-    for label, status in (("www", 200), ("other", 403)):
-        grant(api.cluster, "read zone=example.org", f"services:write zone=example.org name={label}.example.org")
+    for zone, status in (("example.org", 200), ("rival.test", 403)):
+        grant(api.cluster, "read zone=example.org", f"services:write zone={zone}")
         response = api.call("POST", "/v1/services/www.example.org/compare", json=CHECK, headers=OWN)
         assert (status, status == 200) == (response.status_code, "192.0.2.11" in response.text)
 

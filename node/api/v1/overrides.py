@@ -22,6 +22,7 @@ from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
 from node.responses.field_types import Row
 from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged, RefreshedTargets
+from node.state.apply.health_evaluation import format_some
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.own_write import services_after_write
 from node.state.endpoints import counted_states, effective_overrides, iter_endpoints
@@ -318,6 +319,9 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
         listing = ", ".join(f"{endpoint.key} {endpoint.name}".strip() for endpoint in service.endpoints)
         detail = f"{plain(service.fqdn)} has no endpoint {body.to}; it has {listing or 'none'}"
         raise Problem("not_found", detail, "qdns service show NAME")
+    # A drained server may be switched off, so its drain ends only if the failover has no other target.
+    drained = {key for key, override in effective_overrides(stored).items() if override.kind == "drain"}
+    chosen = chosen - drained or chosen
     # Of a host name with a chosen address, the other addresses are forced down. A chosen host name gets back those that
     # an earlier failover has forced down.
     partly_chosen = {rows[key].host for key in chosen} - chosen - {""}
@@ -328,11 +332,17 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     forced_down = (key for key, override in stored.overrides if override.kind == "down" and key in rows)
     chosen |= {key for key in forced_down if rows[key].host in chosen} | partly_chosen
     chosen_keys = tuple(EndpointKey(service.fqdn, key) for key in rows if key in chosen)
-    others = tuple(
-        EndpointKey(service.fqdn, key)
+    unchosen = [
+        key
         for key, health in rows.items()
         if key not in chosen and (not health.host or health.host in partly_chosen)
-    )
+    ]
+    # "Forced down" must not replace a drain: the end of the failover would bring the server back.
+    others = tuple(EndpointKey(service.fqdn, key) for key in unchosen if key not in drained)
+    if still_drained := [key for key in unchosen if key in drained]:
+        request.warnings.append(
+            f"still drained: {format_some(still_drained)}; when a drain ends, the failover does not keep its endpoint out of DNS"
+        )
     if not others:
         return _overrides_proposal(context, ClearOverrides(chosen_keys), chosen_keys)
     until_ms = body.until_ms(context.cluster.now_ms())

@@ -159,6 +159,17 @@ def test_failover(api: Api) -> None:
     assert (404, True) == (refused.status_code, ONE in refused.json()["detail"])
 
 
+@pytest.mark.parametrize("target", [TWO, "192.0.2.*"])
+def test_failover_keeps_drains(api: Api, target: str) -> None:
+    """A drained server may be switched off, so neither a failover nor its end brings it back."""
+    api.put(f"{WWW}/endpoints/{ONE}/drain")
+    said = api.put(f"{WWW}/failover", json={"to": target})
+    assert [TWO] == in_dns(api)
+    assert f"still drained: {ONE}" in f"{said.text} {said.headers}"
+    api.call("DELETE", f"{WWW}/failover")
+    assert [TWO, SIX] == in_dns(api)
+
+
 def test_failover_to_down_endpoint(api: Api) -> None:
     """Without fail-open nothing keeps it in DNS."""
     api.cluster.do(PutService(service(ONE, TWO, fail_open=FailOpen(0))))

@@ -8,7 +8,7 @@ A service is evaluated in three stages, each from the result of the one before:
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -260,15 +260,34 @@ def _update_addresses(draft: Draft, before: ServiceState) -> ServiceState:
 
 
 def _update_rows(draft: Draft, before: ServiceState) -> ServiceState:
-    """Return ``with_address_rows``, and end the problems of addresses that leave, so that receivers close them."""
     after = with_address_rows(draft, before)
-    remaining = {key for key, state in after.endpoints if state.presence != "gone"}
-    # A row without an index has never had a verdict.
-    left = {key for key, state in before.endpoints if state.verdict != "up" and state.index} - remaining
-    for endpoint, state in iter_voted_endpoints(before) if left else ():
-        if endpoint.key in left:
-            endpoint_event(draft, "endpoint.left", before.service, endpoint.key, host=state.host)
+    report_left_endpoints(draft, before, after.endpoints)
     return after
+
+
+def report_left_endpoints(
+    draft: Draft, before: ServiceState, rows: Iterable[tuple[str, EndpointState]]
+) -> None:
+    """End the problems of the endpoints and addresses that are not among these rows, so that receivers close them."""
+    # A row without an index has never had a verdict.
+    left = {key for key, state in before.endpoints if state.verdict != "up" and state.index}
+    if left:
+        left -= {key for key, state in rows if state.presence != "gone"}
+    voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(before)} if left else ()
+    for key, state in before.endpoints if left else ():
+        # Of a host name whose addresses are checked, only "down" is reported.
+        if key in left and (key in voted or (not state.host and state.verdict == "down")):
+            endpoint_event(draft, "endpoint.left", before.service, key, host=state.host)
+
+
+def report_deleted_service(draft: Draft, before: ServiceState) -> None:
+    """End the problems of a deleted service and of its endpoints."""
+    report_left_endpoints(draft, before, ())
+    text = to_text(before.service.fqdn)
+    if before.fail_open:
+        draft.add_event("service.fail_open_ended", text, service=text, cause="removed")
+    if before.is_down:
+        draft.add_event("service.up", text, service=text, cause="removed")
 
 
 def _frozen_answer(draft: Draft, service_state: ServiceState) -> tuple[str, ...]:

@@ -116,6 +116,7 @@ def put_service(draft: Draft, command: PutService) -> Result:
     else:
         changes = health_evaluation.service_change_values(old.service, service)
         draft.add_event("service.changed", text, service=text, **changes)
+        health_evaluation.report_left_endpoints(draft, old, after.endpoints)
     health_evaluation.evaluate_service(draft, service.fqdn, None if old is None else record_values(old))
     health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
     return draft.accepted()
@@ -193,12 +194,14 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
             service=text,
             **health_evaluation.list_values("kept", list(map(str, values))),
         )
+        health_evaluation.report_deleted_service(draft, old)
         # The records get the ordinary TTL, not ``ttl_min`` or that of a host name: nothing would raise it again.
         health_evaluation.write_rrsets(draft, old, old.service.ttl)
         gone = tuple(address for address in health_evaluation.owned_values(old) if address not in values)
         health_evaluation.remember_removed(draft, old.service, gone)
         return draft.accepted()
     draft.add_event("service.deleted", text, service=text)
+    health_evaluation.report_deleted_service(draft, old)
     nothing = msgspec.structs.replace(old.service, endpoints=())
     health_evaluation.report_published(
         draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=()), old.own_ttl

@@ -203,6 +203,20 @@ def _host_addresses(values: Values) -> str:
     return _listed(values, "addresses") or "no address"
 
 
+_DELETED = "the problem ended because the service was deleted"
+
+
+def unless_removed(text: str, removed_text: str) -> Template:
+    """Return the template for the end of a problem: ``removed_text`` if it ended because its service was deleted."""
+    return lambda values: fill(removed_text if values.get("cause") == "removed" else text, values)
+
+
+def _left(values: Values) -> str:
+    return (
+        f"it is no longer an address of {values['host']}" if values["host"] else "it is no longer an endpoint"
+    )
+
+
 def _resolved(values: Values) -> str:
     is_removed = values.get("cause") == "removed"
     return "it is no longer used" if is_removed else f"it resolves again: {_host_addresses(values)}"
@@ -350,9 +364,11 @@ TEXTS: dict[str, Template] = {
     "service.deleted": _service_deleted,
     "service.records_changed": _records_changed,
     "service.down": "every endpoint is down",
-    "service.up": "an endpoint is up again",
+    "service.up": unless_removed("an endpoint is up again", _DELETED),
     "service.fail_open_started": "too many endpoints are down: all stay published",
-    "service.fail_open_ended": "health checks decide again which endpoints are published",
+    "service.fail_open_ended": unless_removed(
+        "health checks decide again which endpoints are published", _DELETED
+    ),
     "endpoint.drained": OVERRIDE_TEXTS["drain"],
     "endpoint.forced_up": OVERRIDE_TEXTS["up"],
     "endpoint.forced_down": OVERRIDE_TEXTS["down"],
@@ -361,7 +377,7 @@ TEXTS: dict[str, Template] = {
     "endpoint.hold_ended": _hold_ended,
     "endpoint.unresolved": _unresolved,
     "endpoint.resolved": _resolved,
-    "endpoint.left": lambda values: f"it is no longer an address of {values['host']}",
+    "endpoint.left": _left,
     "endpoint.addresses_changed": _host_addresses,
     "maintenance.scheduled": "maintenance scheduled",
     "maintenance.started": "maintenance started",

@@ -6,7 +6,7 @@ from node.health.endpoint_texts import endpoint_label
 from node.state.all_kinds import KINDS
 from node.state.changes.audit import RecordPair, read_changes
 from node.state.state import AuditEntry, Event, EventValues
-from node.state.texts.events import BAD_VALUES, Template, Values, event_text, fill
+from node.state.texts.events import BAD_VALUES, Template, Values, event_text, fill, unless_removed
 from node.util.text import pluralize
 from node.zone.name import plain
 from node.zone.rrset import type_to_text
@@ -44,9 +44,9 @@ _SENTENCES: dict[str, Template] = {
     "node.role_changed": "{text}",
     "node.address_changed": "{text}",
     "service.down": "{name} has no healthy endpoint",
-    "service.up": "{name} has a healthy endpoint again",
+    "service.up": unless_removed("{name} has a healthy endpoint again", "{name}: {text}"),
     "service.fail_open_started": "{name} has too few healthy endpoints, so all stay in DNS",
-    "service.fail_open_ended": "{name} has enough healthy endpoints again",
+    "service.fail_open_ended": unless_removed("{name} has enough healthy endpoints again", "{name}: {text}"),
     "push.failed": "The push to {name} failed: {text}",
     "notification.failed": "A notification to {name} failed: {text}",
     "zone.imported": _import,

@@ -39,6 +39,7 @@ from node.state.model.command_types import (
 from node.state.model.quota_types import Quota
 from node.state.notification import Notification
 from node.state.state import ServiceState, State, answering_publisher, newest_events
+from node.state.texts.sentences import describe_event
 from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.name import from_text, plain
 from node.zone.rrset import A
@@ -249,6 +250,28 @@ def test_the_problem_of_an_address_ends_when_it_leaves():
     left, down = (row for row in notifications if row.name in ("endpoint.down", "endpoint.left"))
     assert (down.incident, "resolved") == (left.incident, left.body()["phase"])
     assert f"it is no longer an address of {FRA}" in left.title
+
+
+@pytest.mark.parametrize("keep_records", [False, True])
+def test_problems_end_when_their_endpoint_or_service_is_deleted(keep_records):
+    cluster = Site()
+    cluster.register(FRA, ONE)
+    cluster.do(pool(WWW, FRA, TWO, THREE))
+
+    def open_incidents() -> set[str]:
+        notifications = [Notification("test", event) for event in newest_events(cluster.state)]
+        phases = {row.incident: row.body()["phase"] for row in reversed(notifications)}
+        return {incident.split()[-1] for incident, phase in phases.items() if phase == "problem"}
+
+    for address in (ONE, TWO, THREE):
+        cluster.votes(address, up=False)
+    assert {ONE, TWO, THREE, FRA, f"{WWW}."} == open_incidents()
+    cluster.do(pool(WWW, THREE))
+    assert {THREE, f"{WWW}."} == open_incidents()
+    cluster.do(DeleteService(from_text(WWW), keep_records=keep_records))
+    assert not open_incidents()
+    ends = [event for event in newest_events(cluster.state) if event.kind == "service.up"]
+    assert describe_event(ends[0]).endswith("because the service was deleted")
 
 
 def test_a_drain_of_an_inner_service_takes_effect_at_once():

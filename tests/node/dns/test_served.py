@@ -1,5 +1,9 @@
 """Zones whose served records differ from the replicated ones."""
 
+import dns.dnssec
+import dns.message
+import dns.rdatatype
+import dns.rrset
 import pytest
 
 from node.dns.explain import explain
@@ -10,15 +14,17 @@ from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service
 from node.state.model.command import CastVotes, ChangeZone, DeleteService, HealthVote, PutService
-from node.state.model.command_types import DeleteRRset, PutRRset
+from node.state.model.command_types import DeleteRRset, PutRRset, SignZone
+from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
-from node.zone.rrset import SOA, A, make_rrset
+from node.zone.rrset import DNSKEY, SOA, A, make_rrset
 from node.zone.zone import Replacement, new_zone, with_served_rrsets
 from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import query
 from tests.node.state.conftest import ZONE as ORG
 from tests.node.state.conftest import rrset
 from tests.support.cluster.leases import Node
+from tests.support.state.hosts import unchecked
 
 ZONE = from_text("example")
 DOWN = "192.0.2.66"
@@ -80,3 +86,35 @@ def test_service_without_addresses_gets_nodata() -> None:
         node.do(DeleteService(from_text(name)))
     assert {"nxdomain"} == set(kinds(deep, "b.example.org", "wild.example.org", "down.example.org"))
     assert node.served.zones is node.state.zones
+
+
+@pytest.mark.usefixtures("reader")
+@pytest.mark.parametrize("nsec3", [False, True])
+def test_followers_of_a_lease_are_signed_in_the_table(nsec3: bool) -> None:
+    """The workers answer with the falling TTL, and the signatures match it."""
+    keyring, now_s = Keyring(b"0123456789abcdef0123456789abcdef"), 1_900_000_000
+    node = Node(keyring=keyring)
+    node.do(SignZone(ORG, keyring.new_key(ORG), now_s, nsec3=nsec3))
+    table = AnswerTable(node.served.zones)
+    node.served.subscribe(table.change)
+    node.put(20, ttl=600)
+    node.do(unchecked("shop.example.org", "host.example.org", ttl=600))
+    records = [("apex", "ALIAS", "shop"), ("apex", "HTTPS", "1 . ipv4hint=auto")]
+    node.do(ChangeZone(ORG, tuple(PutRRset(rrset(*row, ttl=600)) for row in records)))
+
+    def ask(name: str, type_: int) -> list[dns.rrset.RRset]:
+        response = table.answer(packet(from_text(name), type_, edns=1232, dnssec=True))
+        assert response is not None
+        return dns.message.from_wire(response).answer
+
+    ttls = []
+    for step in range(6):
+        node.pass_time(3)
+        node.do(ChangeZone(ORG, (PutRRset(rrset("other", "TXT", f"step{step}")),)))
+        keys = ask("example.org", DNSKEY)[0]
+        ttls.append(ask("host.example.org", A)[0].ttl)
+        for label, type_ in (("shop", A), ("apex", A), ("apex", dns.rdatatype.HTTPS)):
+            answer, signatures = ask(f"{label}.example.org", type_)
+            assert ttls[-1] == answer.ttl == signatures.ttl
+            dns.dnssec.validate(answer, signatures, {keys.name: keys}, now=now_s)
+    assert 1 == ttls[-1] < ttls[0]

@@ -212,9 +212,8 @@ def unless_removed(text: str, removed_text: str) -> Template:
 
 
 def _left(values: Values) -> str:
-    return (
-        f"it is no longer an address of {values['host']}" if values["host"] else "it is no longer an endpoint"
-    )
+    host = values.get("host")
+    return f"it is no longer an address of {host}" if host else "it is no longer an endpoint"
 
 
 def _resolved(values: Values) -> str:

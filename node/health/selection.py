@@ -74,11 +74,12 @@ def select(
     for selection in selections:
         published.update(selection.published)
         reasons.update(selection.reasons)
-    addresses = (*(endpoint.key for endpoint in service.endpoints), *service.fallback_keys)
+    keys = [endpoint.key for endpoint in service.endpoints]
+    addresses = (*keys, *service.fallback_keys)
     return Selection(
         published=tuple(dict.fromkeys(address for address in addresses if address in published)),
         fail_open=any(selection.fail_open for selection in selections),
-        reasons=tuple((endpoint.key, reasons[endpoint.key]) for endpoint in service.endpoints),
+        reasons=tuple((key, reasons[key]) for key in keys),
         counted=sum(selection.counted for selection in selections),
         down=sum(selection.down for selection in selections),
     )

@@ -7,7 +7,7 @@ from node.api.context import ApiContext
 from node.api.first_addresses import effect_warnings
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.v1.bulk import change_row, try_commands
-from node.api.write_warnings import iter_service_warnings
+from node.api.write_warnings import iter_drill_warnings, iter_service_warnings
 from node.responses.plans import DryRun, ExpectedEvent
 from node.state.changes.audit import is_undoable
 from node.state.changes.audit_log import find_entry
@@ -28,6 +28,7 @@ def preview(context: ApiContext, request: Request, proposal: Proposal) -> Respon
     applied = trial.applied
     after = applied.state
     request.warnings += iter_service_warnings(after, proposal.command, after.index)
+    request.warnings += iter_drill_warnings(after, proposal.command)
     request.warnings += effect_warnings(after, request.identity, after.index)
     if isinstance(visible, ZoneView):
         after = msgspec.structs.replace(visible, source=after)

@@ -6,6 +6,7 @@ from itertools import takewhile
 from msgspec.structs import replace
 
 from node.health.endpoint_texts import OVERRIDE_TEXTS
+from node.health.fail_open import write_fail_open
 from node.state.apply.health_evaluation import format_some
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
@@ -23,13 +24,21 @@ from node.state.model.command import (
 from node.state.model.command_types import AddRdatas, ClearOverrides, EndpointKey, PutRRset, SetOverrides
 from node.state.preference import describe_idle_preference
 from node.state.service_explanation import describe_families
-from node.state.state import EndpointState, State, find_publisher, iter_events_after, iter_publishers
+from node.state.state import (
+    EndpointState,
+    ServiceState,
+    State,
+    find_publisher,
+    iter_events_after,
+    iter_publishers,
+)
 from node.state.wildcard_fallthrough import (
     HasSecondaries,
     describe_fallthrough,
     is_served_elsewhere,
     iter_fallthroughs,
 )
+from node.util.cancellation import until_cancelled
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import AAAA, ALIAS, CNAME, KEY_TYPES, A, RRset, type_to_text
@@ -90,6 +99,42 @@ def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides
             is_wanted = isinstance(command, SetOverrides) and override is not None and override.kind == "up"
             if override is not None and not is_wanted and EndpointKey(fqdn, address) in named:
                 yield f"{plain(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, as its host name {health.host} is"
+
+
+def iter_drill_warnings(state: State, command: Command) -> Iterator[str]:
+    """Warn of services in which fail-open would keep the endpoints of an applied drain if they failed instead.
+
+    A drain takes endpoints out of the count for ``fail_open``, so its dry run can look better than a real outage.
+    """
+    drained: dict[Name, set[str]] = {}
+    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+        if isinstance(step, SetOverrides) and step.kind == "drain":
+            for key in step.endpoints:
+                drained.setdefault(key.fqdn, set()).add(key.address)
+    names_by_setting: dict[str | int, list[str]] = {}
+    for fqdn, keys in until_cancelled(drained.items()):
+        stored = state.services.get(fqdn)
+        if stored is not None and _would_fail_open(stored, keys):
+            names_by_setting.setdefault(write_fail_open(stored.service.fail_open), []).append(plain(fqdn))
+    for setting, names in names_by_setting.items():
+        yield (
+            f"{format_some(names)}: if these endpoints fail instead of being drained, fail-open keeps them in DNS, "
+            f"because fail_open is {setting}; to withdraw them, lower it with qdns service set --fail-open"
+        )
+
+
+def _would_fail_open(stored: ServiceState, keys: set[str]) -> bool:
+    """Return whether fail-open would publish any of these endpoints if they were down and had no override."""
+    if stored.service.check.kind == "none":
+        return False
+    failed = keys | {key for key, row in stored.endpoints if row.host in keys}
+    rows = tuple(
+        (key, replace(row, verdict="down", hold=None) if key in failed else row)
+        for key, row in stored.endpoints
+    )
+    overrides = tuple((key, override) for key, override in stored.overrides if key not in keys)
+    selection = current_selection(replace(stored, endpoints=rows, overrides=overrides))
+    return selection.fail_open and not failed.isdisjoint(selection.published)
 
 
 def iter_wildcard_warnings(state: State, command: Command, has_secondaries: HasSecondaries) -> Iterator[str]:

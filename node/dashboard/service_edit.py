@@ -29,7 +29,7 @@ from node.state.preference import describe_missing_sites
 from node.state.state import ServiceState, State, current_ttl
 from node.util.fields import form_fields, keys_of, to_data
 from node.zone.name import Name, plain
-from node.zone.rrset import CNAME, RRset
+from node.zone.rrset import RRset
 
 POLICIES: dict[str, dict[str, str]] = {
     "all": {},
@@ -95,7 +95,7 @@ def _new_service_page(context: ApiContext, request: Request, test: ServiceTestRo
     sent = request.form
     origin = sent.get("from") or request.query.get("from", "")
     records = _records_at(context.state(), read_name(origin)) if origin else []
-    addresses = [address for rrset in records for address in _endpoints_of(rrset)]
+    addresses = [str(address) for rrset in records for address in services.addresses_of(rrset)]
     if origin and not addresses and not sent:
         raise Problem("not_found", f"{origin} has no address records", "create a new service instead")
     count = sum(field.startswith("address_") for field in sent) + (sent.get("action") == "more")
@@ -115,12 +115,6 @@ def _records_at(state: State, fqdn: Name) -> list[RRset]:
     if zone is None or fqdn in state.services:
         return []
     return services.conflicting_records(state, zone.name, fqdn)
-
-
-def _endpoints_of(rrset: RRset) -> list[str]:
-    if rrset.type == CNAME and not rrset.disabled:
-        return [plain(Name(rrset.rdatas[0].lower()))]
-    return list(map(str, services.addresses_of(rrset)))
 
 
 def _digest(records: list[RRset]) -> str:

@@ -42,6 +42,9 @@ class RRsetWritten(Written):
     """Result of a change of records."""
 
     rdatas: Annotated[list[str] | UnsetType, doc("the records of the request, as they were understood")] = UNSET
+    replaced_cached_s: Annotated[
+        int | UnsetType, doc("if `replace` deleted records: seconds for which resolvers may keep them")
+    ] = UNSET
 
 
 MatchKind = Literal["endpoint", "zone", "record"]

@@ -18,12 +18,13 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route, name_parameter
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
+from node.api.waiting.caches import seconds_of_former_addresses
 from node.health.selection import SERVICE_TYPES
 from node.responses.records import RecordLease, RRsetRow, RRsetWritten
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
-from node.state.state import State, current_ttl
+from node.state.state import Accepted, State, current_ttl
 from node.state.zone_defaults import default_ttl
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
@@ -231,7 +232,15 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     lease = () if body.lease_s is None else (LeaseRequest(LeaseKey(zone, name, type_), body.lease_s),)
     rivals = _delete_rivals(context.state(), zone, rrset) if read_flag(request, "replace") else []
     command = ChangeZone(zone, (PutRRset(rrset), *rivals), leases=lease)
-    return _propose(context, request, command, name, type_)
+    proposal = _propose(context, request, command, name, type_)
+    if not rivals:
+        return proposal
+
+    def answer(after: State, accepted: Accepted) -> Response:
+        rdatas, cached_s = _written_rdatas(command.changes), seconds_of_former_addresses(context, zone, name)
+        return write_response(after, accepted, RRsetWritten, rdatas=rdatas, replaced_cached_s=cached_s)
+
+    return replace(proposal, answer=answer)
 
 
 _RIVALS = {A: (CNAME, ALIAS), AAAA: (CNAME, ALIAS), CNAME: (A, AAAA, ALIAS), ALIAS: (A, AAAA, CNAME)}
@@ -306,13 +315,16 @@ def _propose(context: ApiContext, request: Request, command: ChangeZone, name: N
 
 def with_rdatas(proposal: Proposal, changes: tuple[Change, ...]) -> Proposal:
     """Answer with the records as they were understood."""
-    written = [change.rrset for change in changes if not isinstance(change, DeleteRRset)]
-    rdatas = [rdata_to_text(rrset.type, rdata) for rrset in written for rdata in rrset.rdatas]
-    return (
-        replace(proposal, answer=partial(write_response, returns=RRsetWritten, rdatas=rdatas))
-        if written
-        else proposal
+    if all(isinstance(change, DeleteRRset) for change in changes):
+        return proposal
+    return replace(
+        proposal, answer=partial(write_response, returns=RRsetWritten, rdatas=_written_rdatas(changes))
     )
+
+
+def _written_rdatas(changes: tuple[Change, ...]) -> list[str]:
+    written = [change.rrset for change in changes if not isinstance(change, DeleteRRset)]
+    return [rdata_to_text(rrset.type, rdata) for rrset in written for rdata in rrset.rdatas]
 
 
 def present_row(context: ApiContext, state: State, zone: Name, name: Name, type_: int) -> RRsetRow | None:

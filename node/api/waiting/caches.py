@@ -8,6 +8,7 @@ from math import ceil
 from node.api.context import ApiContext
 from node.api.waiting import all_servers
 from node.api.waiting.delays import Delay, find_outages
+from node.health.selection import SERVICE_TYPES
 from node.health.service import HostName, parse_endpoint
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
 from node.responses.confirmations import Confirmation
@@ -173,6 +174,14 @@ def seconds_of_longer_ttl(context: ApiContext, fqdn: Name) -> int:
     longer = [row for row in rows if row.name == fqdn and row.ttl > stored.service.ttl]
     left_s = _measure(context, longer, margin_ms=0).left_s
     return left_s if left_s > stored.service.ttl else 0
+
+
+def seconds_of_former_addresses(context: ApiContext, zone: Name, name: Name) -> int:
+    """Return for how many seconds resolvers may keep former A, AAAA or CNAME records of a name."""
+    former = context.state().former_records.get(zone)
+    rows = () if former is None else former.rows
+    cached = (row for row in rows if row.type == ANY or (row.name == name and row.type in SERVICE_TYPES))
+    return _measure(context, cached, margin_ms=0).left_s
 
 
 async def measure_write(

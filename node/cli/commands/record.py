@@ -32,7 +32,7 @@ from node.cli.session import Session
 from node.cli.writes import write_options
 from node.stats.database import NAME_DAYS
 from node.stats.samples import DAY_S
-from node.util.text import pluralize
+from node.util.text import format_wait, pluralize
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -273,6 +273,15 @@ def _put_rrset(
         detail=" ".join(shown.split()),
         note="; ".join(filter(None, notes)),
     )
+    _remark_replaced(session, reply)
+
+
+def _remark_replaced(session: Session, reply: Json) -> None:
+    from node.cli.decoding import decode_result
+    from node.responses.records import RRsetWritten
+
+    if seconds := decode_result(RRsetWritten, reply).replaced_cached_s:
+        session.remark(f"Caches forget the replaced records in {format_wait(seconds)}.")
 
 
 def _record_noun(type_: str, values: tuple[str, ...]) -> str:

@@ -7,6 +7,7 @@ import pytest
 
 from node.cli.errors import ExitCode
 from node.zone.name import from_text
+from node.zone.rrset import CNAME, A
 from tests.node.api.conftest import WWW, FakeCluster
 from tests.node.cli.conftest import RunCommands
 from tests.support.import_sources import HEAD, write
@@ -168,3 +169,62 @@ def test_import_can_allow_an_empty_service(
     refused, allowed = run_commands("import old -y --accept-loss", "import old -y --accept-loss --allow-empty")
     assert (ExitCode.CONFIG, ExitCode.DONE) == (refused.code, allowed.code), (refused, allowed)
     assert "repair it first, or add --allow-empty" in refused.out
+
+
+@pytest.mark.parametrize(
+    ("site", "fail_open", "is_warned"), [("fra", "50%", True), ("ams", "50%", False), ("fra", "1", False)]
+)
+def test_drill_warns_if_a_failure_would_start_fail_open(
+    run_commands: RunCommands, cluster: FakeCluster, site: str, fail_open: str, is_warned: bool
+) -> None:
+    prepare(
+        run_commands,
+        *SITES,
+        "endpoint set shop.example.org/192.0.2.3 --site fra",
+        f"service set shop.example.org --check tcp://{{}}:80 --fail-open {fail_open}",
+    )
+    shop = from_text("shop.example.org")
+    for address in ("192.0.2.1", "192.0.2.2", "192.0.2.3"):
+        cluster.vote(address, True, fqdn=shop)
+    [drill] = run_commands(f"endpoint drain shop.example.org/site:{site} --dry-run")
+    assert ExitCode.DIFFERENT == drill.code
+    assert is_warned == (f"fail-open keeps them in DNS, because fail_open is {fail_open}" in drill.err)
+    for endpoint in cluster.state.services[shop].service.endpoints:
+        cluster.vote(endpoint.key, endpoint.site != site, fqdn=shop)
+    assert is_warned == cluster.state.services[shop].fail_open
+
+
+def test_drill_counts_the_addresses_of_a_host_name(run_commands: RunCommands) -> None:
+    prepare(
+        run_commands,
+        "record set pool.example.org A 192.0.2.1 192.0.2.2",
+        "service create app.example.org pool.example.org 192.0.2.3 --check tcp://{}:80 --fail-open 60%",
+    )
+    [drill] = run_commands("endpoint drain app.example.org/pool.example.org --dry-run")
+    assert "app.example.org: if these endpoints fail" in drill.err
+
+
+@pytest.mark.parametrize(("option", "type_"), [("", CNAME), ("--answer addresses", A)])
+def test_target_of_a_replaced_cname_is_the_endpoint(
+    run_commands: RunCommands, cluster: FakeCluster, option: str, type_: int
+) -> None:
+    prepare(
+        run_commands,
+        "record set lb.example.org A 192.0.2.1",
+        "record set app.example.org CNAME LB.example.org.",
+    )
+    app = from_text("app.example.org")
+    for _ in range(2):  # the second time, it replaces the service
+        prepare(run_commands, f"service create app.example.org --replace --check tcp://{{}}:80 {option}")
+        assert ["lb.example.org"] == [
+            endpoint.key for endpoint in cluster.state.services[app].service.endpoints
+        ]
+        assert cluster.state.zones[from_text("example.org")].get(app, type_) is not None
+
+
+def test_disabled_records_are_not_replaced_by_nothing(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    prepare(run_commands, "record set app.example.org A 192.0.2.1 --disabled")
+    before = cluster.state
+    [result] = run_commands("service create app.example.org --replace --check tcp://{}:80")
+    assert (ExitCode.CONFLICT, True) == (result.code, "would have no endpoint" in result.err)
+    assert before.zones is cluster.state.zones

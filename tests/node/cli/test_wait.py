@@ -339,6 +339,17 @@ def test_replace_says_when_the_old_ttl_is_forgotten(run_commands: RunCommands, c
     assert "Caches forget the former TTL in 1h." in result.out
 
 
+@pytest.mark.parametrize("record", ["ALIAS www.example.org.", "CNAME www.example.org."])
+@pytest.mark.parametrize("address", [SERVER, ENDPOINT])
+def test_replace_says_when_the_old_records_are_forgotten(
+    run_commands: RunCommands, cluster: FakeCluster, record: str, address: str
+) -> None:
+    put(cluster, "shop", address, 1800)
+    first, again = run_commands(*[f"record set shop.example.org {record} --replace"] * 2)
+    assert "Caches forget the replaced records in 30m." in first.out
+    assert "Caches" not in again.out
+
+
 def test_find_says_cached_and_then_safe(
     run_commands: RunCommands, cluster: FakeCluster, answers: dict[str, list[PeerAnswer]]
 ) -> None:

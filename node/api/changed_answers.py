@@ -7,6 +7,7 @@ of services and ALIAS records, also for each client class and site, and records 
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from node.dns.lookup import lookup
 from node.dns.selection import make_rule
 from node.health.selection import SERVICE_TYPES, address_rrsets
 from node.health.service import HostName
@@ -25,7 +26,7 @@ from node.state.state import (
 from node.util.cancellation import until_cancelled
 from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.name import Name, plain
-from node.zone.rrset import AAAA, CNAME, A, RRset, rdata_to_text, served_rrset, type_to_text
+from node.zone.rrset import AAAA, CNAME, A, RRset, rdata_to_text, served_rrset, type_to_text, with_ttl_limit
 
 _ALL_CLIENTS = ""
 
@@ -59,7 +60,9 @@ def _is_readable(visible: State, zone: Name) -> bool:
 def _affected_names(before: State, after: State, changed: Changed) -> set[tuple[Name, Name]]:
     """Return zone and name of the services and ALIAS records whose answers may differ."""
     publishers = [find_publisher(state, fqdn) for fqdn in changed.publishers for state in (before, after)]
-    if before.classes is not after.classes or before.class_rrsets is not after.class_rrsets:
+    if any(
+        getattr(before, table) is not getattr(after, table) for table in ("classes", "class_rrsets", "signing")
+    ):
         publishers += [publisher for _, publisher in iter_publishers(after)]
     return {(publisher.zone, publisher.definition.fqdn) for publisher in publishers if publisher is not None}
 
@@ -76,14 +79,21 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
         if isinstance(answering, ServiceState) and answering.service.prefer != "none":
             answers |= _site_answers(visible, state, answering, publisher.ttl)
         sources.insert(0, answering.definition.fqdn)  # an ALIAS gets the class records of its service
-    elif zone in state.zones:  # a service replaces these records, or leaves them behind
-        rrsets = filter(None, (state.zones[zone].get(name, type_) for type_ in SERVICE_TYPES))
-        answers |= {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets if not rrset.disabled}
+    elif zone in state.zones:  # a service replaces these records, or those of a wildcard, or leaves them behind
+        zones = {zone: state.zones[zone]}
+        rrsets = (rrset for type_ in (A, AAAA) for rrset in lookup(zones, name, type_).answer)
+        answers |= {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets if rrset.name == name}
     for source in sources:
         for row in state.class_rrsets.get(source, ()):
             is_address = row.rrset.type in (SERVICE_TYPES if source == name else (A, AAAA))
-            if is_address and _is_readable(visible, row.zone):
-                answers[row.rrset.type, f"class {row.class_name}"] = _answer_of(row.rrset)
+            common = answers.get((row.rrset.type, _ALL_CLIENTS))
+            # In a signed zone, a class can only replace an RRset that others get, and never with a longer TTL.
+            is_signed = zone in state.signing
+            if is_address and _is_readable(visible, row.zone) and (common or not is_signed):
+                ttl = row.rrset.ttl if publisher is None or source == name else publisher.ttl
+                if is_signed and common and common.ttl is not None:
+                    ttl = min(ttl, common.ttl)
+                answers[row.rrset.type, f"class {row.class_name}"] = _answer_of(with_ttl_limit(row.rrset, ttl))
     return answers
 
 

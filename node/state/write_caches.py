@@ -21,10 +21,11 @@ from node.state.state import (
     entry_time_ms,
     find_publisher,
     iter_events_after,
+    record_values,
     zone_above,
 )
 from node.zone.name import Name, from_text, iter_ancestors, parent
-from node.zone.rrset import ALIAS, ANY, CNAME, DNAME, GENERATED_TYPES, NS, SOA, A, RRset, served_rrset
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, GENERATED_TYPES, NS, SOA, A, RRset, served_rrset
 from node.zone.zone import Delta, Zone, negative_ttl
 
 
@@ -83,6 +84,7 @@ def find_scope(state: State, index: int, commands: Iterable[Command]) -> WriteSc
 def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[FormerRecord]:
     """Return the rows that a write waits for, in any order. Those of the write itself may have wrong times."""
     rows = [*_iter_replaced_answers(state, scope, now_ms), *_iter_varying_answers(state, scope, now_ms)]
+    rows += _iter_uncovered_wildcards(state, scope, now_ms)
     for row in rows:
         scope.add(row.name, row.type)
     servers = {server for key in scope.withdrawn for server in _iter_servers(state, key)}
@@ -153,19 +155,32 @@ def _iter_additions(zone: Zone, delta: Delta) -> Iterator[tuple[RRset, tuple[Nam
         elif rrset.type in (NS, DNAME):  # it hides all names below it
             yield rrset, (zone.name, ANY, zone.longest_ttl)
         elif (rrset.name, CNAME) not in former:
-            yield from ((rrset, answer) for answer in _iter_absent_answers(zone, rrset))
+            yield from ((rrset, answer) for answer in _iter_absent_answers(zone, rrset.name, rrset.type))
 
 
-def _iter_absent_answers(zone: Zone, rrset: RRset) -> Iterator[tuple[Name, int, int]]:
+def _iter_absent_answers(zone: Zone, name: Name, type_: int) -> Iterator[tuple[Name, int, int]]:
     """Yield name, type and TTL of what may have answered while an RRset did not exist."""
     yield zone.name, SOA, _negative_ttl(zone)
-    if rrset.name == zone.name:
+    if name == zone.name:
         return
-    for above in takewhile(lambda name: len(name) >= len(zone.name), iter_ancestors(parent(rrset.name))):
+    # A new name with only an AAAA record also ends the wildcard's A record, which sent clients to another server.
+    hidden_types = (A, AAAA, CNAME) if type_ in (A, AAAA) else (type_, CNAME)
+    for above in takewhile(lambda ancestor: len(ancestor) >= len(zone.name), iter_ancestors(parent(name))):
         wildcard = zone.node(Name(b"\x01*" + above))
         for other in () if wildcard is None else wildcard.plain:
-            if other.name != rrset.name and (CNAME in (rrset.type, other.type) or other.type == rrset.type):
+            if other.name != name and (type_ == CNAME or other.type in hidden_types):
                 yield other.name, other.type, other.ttl
+
+
+def _iter_uncovered_wildcards(state: State, scope: WriteScope, now_ms: int) -> Iterator[FormerRecord]:
+    """Yield a row for the NODATA responses of deleted names, if a wildcard now has addresses for them."""
+    for name in scope.types if scope.index else ():
+        apex = next((above for above in iter_ancestors(name) if above in state.zones), None)
+        if apex is None or state.zones[apex].node(name) is not None or find_publisher(state, name) is not None:
+            continue
+        negative, *wildcards = _iter_absent_answers(state.zones[apex], name, A)
+        if wildcards:
+            yield _make_row(*negative, scope.index, now_ms)
 
 
 def _negative_ttl(zone: Zone) -> int:
@@ -193,13 +208,22 @@ def _iter_varying_answers(state: State, scope: WriteScope, now_ms: int) -> Itera
             ]
             if any(zone.get(fqdn, record_of(key)[0]) is None for key in new_keys):
                 yield _make_row(zone.name, SOA, _negative_ttl(zone), index, now_ms)
+    for publisher in filter(None, (find_publisher(state, name) for name in scope.types)):
+        # Its name exists also while it has no records, so a wildcard no longer answers for it.
+        if publisher.index == index and publisher.zone in state.zones and not record_values(publisher):
+            for owner, type_, ttl in _iter_absent_answers(
+                state.zones[publisher.zone], publisher.definition.fqdn, A
+            ):
+                yield _make_row(owner, type_, ttl, index, now_ms)
     for name in state.class_rrsets if has_other_clients else scope.types:
         for row in state.class_rrsets.get(name, ()):
             zone, rrset = state.zones.get(row.zone), row.rrset
             if zone is not None and (has_other_clients or row.index == index):
                 common = zone.get(name, rrset.type)
                 answers = (
-                    _iter_absent_answers(zone, rrset) if common is None else [(name, rrset.type, common.ttl)]
+                    _iter_absent_answers(zone, name, rrset.type)
+                    if common is None
+                    else [(name, rrset.type, common.ttl)]
                 )
                 for owner, type_, ttl in ((name, rrset.type, rrset.ttl), *answers):
                     yield _make_row(owner, type_, ttl, index, now_ms)

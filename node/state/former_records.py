@@ -21,6 +21,7 @@ from node.state.state import (
     Publisher,
     ServiceState,
     State,
+    answering_publisher,
     find_publisher,
     record_values,
 )
@@ -117,7 +118,10 @@ def with_former_records(
     for apex, names in changed_zones.items():
         old = before.zones.get(apex)
         if old is not None:
-            if lost := _zone_losses(old, after.zones.get(apex), names):
+            lost = _zone_losses(old, after.zones.get(apex), names)
+            if before.signing is not after.signing and apex in after.signing and apex not in before.signing:
+                lost += _unsigned_class_losses(before, apex)
+            if lost:
                 losses[apex] = lost
         elif before.restored != after.restored:
             # The former cluster may have answered with anything until now.
@@ -177,6 +181,28 @@ def _rrset_losses(old: RRset, new: RRset | None) -> list[_Loss]:
     return [(old.name, old.type, server, old.ttl) for server in servers or (b"",)]
 
 
+def _unsigned_class_losses(state: State, apex: Name) -> list[_Loss]:
+    """Return the records of classes in a zone that gets signed: from now on, they have at most the TTL of the others."""
+    try_charge(len(state.class_rrsets))
+    rows = (row for rows in state.class_rrsets.values() for row in rows if row.zone == apex)
+    return [loss for row in rows for loss in _rrset_losses(row.rrset, None)]
+
+
+def _iter_inherited_losses(
+    before: State, after: State, old: Publisher, new: Publisher | None
+) -> Iterator[_Loss]:
+    """Yield the records of classes that an ALIAS had from its service, if it now has another one or a lower TTL."""
+    fqdn, source = old.definition.fqdn, answering_publisher(before, old).definition.fqdn
+    is_kept = (
+        new is not None and new.ttl >= old.ttl and answering_publisher(after, new).definition.fqdn == source
+    )
+    for row in () if is_kept or source == fqdn else before.class_rrsets.get(source, ()):
+        if row.rrset.type in (A, AAAA):
+            yield from (
+                (fqdn, row.rrset.type, server, min(row.rrset.ttl, old.ttl)) for server in row.rrset.rdatas
+            )
+
+
 def _iter_losses_outside_zones(
     before: State, after: State, class_names: Collection[Name], publishers: Collection[Name]
 ) -> Iterator[tuple[Name, _Loss]]:
@@ -199,6 +225,8 @@ def _iter_losses_outside_zones(
         if new is not None and new.ttl >= old.ttl:
             servers.difference_update(servers_outside_zone(after, new))
         yield from ((old.zone, (fqdn, type_, server, old.ttl)) for type_, server in servers)
+        if before.class_rrsets:
+            yield from ((old.zone, loss) for loss in _iter_inherited_losses(before, after, old, new))
 
 
 def _with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int, at_ms: int) -> FormerRecords:

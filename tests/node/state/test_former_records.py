@@ -23,8 +23,19 @@ from node.zone.name import from_text, plain
 from node.zone.rrset import ANY, A, type_to_text
 from tests.node.state.conftest import rrset
 from tests.support.state import signing
-from tests.support.state.classes import for_class, with_classes
-from tests.support.state.hosts import COM, LB, ORG, SETTINGS, HostCluster, alias, pool, record, unchecked
+from tests.support.state.classes import SIGN, for_class, with_classes
+from tests.support.state.hosts import (
+    COM,
+    LB,
+    ORG,
+    SETTINGS,
+    HostCluster,
+    alias,
+    pool,
+    put_alias,
+    record,
+    unchecked,
+)
 from tests.support.state.restore import restore
 
 SERVER, OTHER = "192.0.2.7", "192.0.2.8"
@@ -130,6 +141,21 @@ def test_records_of_classes() -> None:
     cluster.do(for_class("office", "mail", "A"), at_ms=5_000)
     exposure = find_exposure(cluster.state, "10.0.0.25")
     assert ([], 65_000) == (exposure.published, exposure.until_ms)
+
+
+def test_signing_lowers_the_ttl_of_records_of_classes() -> None:
+    cluster = with_classes()
+    cluster.do(SIGN, at_ms=5_000)
+    assert 65_000 == find_exposure(cluster.state, "10.0.0.25").until_ms
+
+
+def test_alias_loses_the_records_of_classes_with_its_target() -> None:
+    name, zone = from_text("shop.example.org"), from_text("example.org")
+    cluster = with_classes(
+        for_class("office", "www", "A", "10.0.0.80"), put_alias(name, zone, "www.example.org")
+    )
+    cluster.do(put_alias(name, zone, "mail.example.org"), at_ms=5_000)
+    assert [name] == [row.name for row in find_exposure(cluster.state, "10.0.0.80").former]
 
 
 def test_deleted_zone_keeps_its_ends_and_a_new_owner_sees_no_names(log: HostCluster) -> None:

@@ -353,7 +353,13 @@ def unserved_reason(state: State, class_rrset: ClassRRset) -> str | None:
     charge(5)
     if hider := find_hiding_rrset(zone, class_rrset.rrset.name):
         return f"{plain(hider.name)} {type_to_text(hider.type)} hides it"
-    return zone_conflict(zone, class_rrset.rrset, has_keys=zone.name in state.signing)
+    if conflict := zone_conflict(zone, class_rrset.rrset, has_keys=zone.name in state.signing):
+        return conflict
+    # While such a service publishes nothing, the zone has no CNAME. But the next failover would hide the RRset.
+    stored = state.services.get(class_rrset.rrset.name)
+    if stored is not None and stored.service.answer == "cname" and class_rrset.rrset.type != CNAME:
+        return "the name is a service that answers with a CNAME"
+    return None
 
 
 def _rrset_problem(class_rrset: ClassRRset) -> str | None:

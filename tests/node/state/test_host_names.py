@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, HostName, endpoint_key
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
 from node.state import backup, snapshot
+from node.state.apply.classes import CLASS
 from node.state.apply.health_evaluation import names_without_records
 from node.state.apply.overrides import due_publishers
 from node.state.apply.push_targets import TARGET
@@ -14,6 +15,7 @@ from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.changes.audit import read_changes
 from node.state.changes.plan import DesiredState, make_plan
 from node.state.host_targets import names_to_look_up
+from node.state.model.class_types import ClientClass
 from node.state.model.command import (
     AddressReport,
     BatchCommand,
@@ -49,6 +51,7 @@ from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, RDATAS_MAX, RRSIG, A
+from tests.support.state.classes import for_class
 from tests.support.state.commands import restored
 from tests.support.state.hosts import (
     COM,
@@ -517,6 +520,12 @@ def test_a_cname_leaves_a_deleted_name_if_another_endpoint_is_up(cluster):
     cluster.do(unchecked(WWW, fra, nyc, answer="cname"))
     cluster.do(record(fra, "A"))
     assert nyc == cluster.answer(WWW)
+
+
+def test_an_empty_cname_service_has_no_addresses_for_classes(cluster):
+    cluster.do(CLASS.put(ClientClass("office")))
+    cluster.do(unchecked(WWW, answer="cname"))
+    assert "answers with a CNAME" in cluster.refusal(for_class("office", "www", "A", "10.0.0.1"))
 
 
 def test_an_operator_can_change_between_cname_and_addresses(cluster):

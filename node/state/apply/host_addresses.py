@@ -171,11 +171,11 @@ def without_deleted_names(stored: ServiceState) -> ServiceState:
     up_families = {
         ":" in key
         for key, state in stored.endpoints
-        if key not in stored.hosts or service.answer == "cname"
-        if (state.host or key) not in deleted and state.presence != "gone"
+        if key not in stored.hosts and state.host not in deleted and state.presence != "gone"
         if (overrides[key].kind if key in overrides else state.verdict) == "up"
     }
-    if up_families and not service.separate_families:
+    # Clients follow a CNAME themselves, so kept addresses would only hide that it leads nowhere.
+    if service.answer == "cname" or (up_families and not service.separate_families):
         up_families = {False, True}
     hosts = {
         key: replace(host, addresses=tuple(text for text in host.addresses if (":" in text) not in up_families))

@@ -1,0 +1,212 @@
+"""Looks at the cluster after each step: as resolvers with caches, as a secondary, and as an operator."""
+
+import random
+from collections.abc import Iterator
+from itertools import product
+from typing import NamedTuple
+
+from node.state.exposure import find_exposure
+from node.state.state import find_publisher
+from node.state.wildcard_fallthrough import iter_fallthroughs
+from node.zone.name import from_text
+from tests.node.dns.validator import Bogus
+from tests.visitors.messages import ADDRESS_TYPES, Record, Response
+from tests.visitors.nodes import RESOLVERS, Nodes, Question, Resolver
+from tests.visitors.oracle import BrokenPromise, Oracle, Served
+from tests.visitors.secondary import Secondary
+from tests.visitors.steps import Step
+from tests.visitors.world import (
+    CLASS_SERVERS,
+    HINTED,
+    LINK,
+    NEGATIVE_TTL,
+    OWN_HOSTS,
+    PUBLISHERS,
+    ZONES,
+    World,
+    zone_of,
+)
+
+QUESTIONS = (
+    *((name, type_) for name in (*PUBLISHERS, *OWN_HOSTS, LINK) for type_ in ADDRESS_TYPES),
+    *((name, "HTTPS") for name in HINTED),
+)
+_SAMPLE_SIZE = 2
+"""Changed answers whose explanation and signatures are checked after a step."""
+
+Responses = dict[Question, set[Response]]
+
+
+class AnswerChange(NamedTuple):
+    resolver: Resolver
+    name: str
+    type: str
+    before: set[Record]
+    after: set[Record]
+
+    def __str__(self) -> str:
+        before, after = (sorted(map(str, records)) for records in (self.before, self.after))
+        return f"{self.resolver} had {before}, and has {after}"
+
+
+class Observer:
+    """``oracle`` and ``served`` are those of the last ``check``."""
+
+    def __init__(self, rng: random.Random, world: World, nodes: Nodes) -> None:
+        self._rng, self._world, self._nodes = rng, world, nodes
+        self._secondaries = {zone: Secondary(zone) for zone in ZONES}
+        self._responses = {resolver: nodes.ask_all(resolver, QUESTIONS) for resolver in RESOLVERS}
+        self._changes: list[AnswerChange] = []
+        self._published: set[tuple[str, Record]] = set()
+        self._cache: dict[tuple[str, Record], int] = {}
+        """Until when the unluckiest cache has a server: it has asked just before the record went or changed."""
+        self.oracle = Oracle(world, self._secondaries, {})
+        self.served: dict[str, Served] = {}
+
+    def check(self) -> None:
+        """Ask for everything, and raise ``BrokenPromise`` for the first thing that is wrong."""
+        world, nodes, before = self._world, self._nodes, self._responses
+        for secondary in self._secondaries.values():
+            if secondary.serial != nodes.state.zones[from_text(secondary.zone)].serial:
+                secondary.refresh(nodes.transfer)
+        self._responses = {resolver: nodes.ask_all(resolver, QUESTIONS) for resolver in RESOLVERS}
+        self._changes = list(_iter_changes(before, self._responses))
+        answers = {resolver: _by_owner(responses) for resolver, responses in self._responses.items()}
+        self.oracle = Oracle(world, self._secondaries, answers)
+        self.oracle.check()
+        self.served = {name: self.oracle.served(name) for name in world.pools}
+        self._check_waits()
+        for name, type_ in QUESTIONS:
+            self._check_secondary(name, type_)
+        for resolver, name, type_, _, _ in self._rng.sample(
+            self._changes, min(len(self._changes), _SAMPLE_SIZE)
+        ):
+            self._check_explanation(resolver, name, type_)
+            if zone_of(name) in world.signed and self._rng.random() < 0.3:
+                self._check_signatures(resolver, name, type_)
+
+    def check_write(self, step: Step) -> None:
+        """Check what the operator is told of a write. It must be the only entry that the last ``check`` has seen."""
+        self._check_dry_run(self._changes)
+        self._check_write_wait(step, self._changes)
+
+    def _check_waits(self) -> None:
+        """``qdns wait SERVER`` must not succeed while an answer or a cache has the server."""
+        now_ms, before = self._world.now_ms, self._published
+        self._published = set(self.oracle.iter_servers())
+        for server, record in before - self._published:
+            self._cache[server, record] = now_ms + 1000 * record.ttl
+        for server in sorted({server for server, _ in before ^ self._published}):
+            exposure = find_exposure(self._nodes.state, server)
+            if exposure.published:
+                continue
+            for record in sorted(record for other, record in self._published if other == server):
+                raise BrokenPromise("wait ends while published", f"{server} is in {record}")
+            for (other, record), until_ms in sorted(self._cache.items()):
+                if other == server and until_ms > max(now_ms, exposure.until_ms):
+                    early_s = (until_ms - max(now_ms, exposure.until_ms)) // 1000
+                    raise BrokenPromise(
+                        "wait ends early", f"{server} is cached for {early_s} s more in {record}"
+                    )
+
+    def _check_dry_run(self, changes: list[AnswerChange]) -> None:
+        """``--dry-run`` must list each service and ALIAS whose answer a write changes."""
+        listed = self._nodes.list_changed_names() if changes else ()
+        for change in changes:
+            if self._world.is_publisher(change.name) and change.name not in listed:
+                raise BrokenPromise("dry run misses an answer", str(change))
+
+    def _check_write_wait(self, step: Step, changes: list[AnswerChange]) -> None:
+        """After ``--wait expired``, no cache may have an answer that the write has changed, or what it withdraws."""
+        now_ms = self._world.now_ms
+        end_ms = self._nodes.find_write_end_ms(step.command, now_ms)
+        for change in changes:
+            if change.type == "HTTPS" and not change.before:
+                continue  # it may have been there without hints, with a TTL that the model does not see
+            is_ttl_raised = {record.value for record in change.before} == {
+                record.value for record in change.after
+            }
+            is_ttl_raised = is_ttl_raised and _ttl_of(change.after) > _ttl_of(change.before)
+            if not is_ttl_raised and end_ms < now_ms + 1000 * _ttl_of(change.before):
+                raise BrokenPromise("write waits too briefly", f"{(end_ms - now_ms) // 1000} s for {change}")
+        for (server, record), until_ms in sorted(self._cache.items()):
+            if (record.name, server) in step.withdrawn and until_ms > end_ms:
+                detail = (
+                    f"{(end_ms - now_ms) // 1000} s, but {record} is cached for {(until_ms - now_ms) // 1000} s"
+                )
+                raise BrokenPromise("write waits too briefly", detail)
+
+    def _check_secondary(self, name: str, type_: str) -> None:
+        """A secondary has the same answer. Where nodes choose by site or weight, it has all that they choose from."""
+        publisher = find_publisher(self._nodes.state, from_text(name))
+        is_empty = publisher is not None and not self._secondaries[zone_of(name)].records_at(name)
+        if is_empty and any(iter_fallthroughs(self._nodes.state, [publisher])):
+            return  # a transfer cannot have an empty name, so operators are warned of the wildcard
+        copy = self._secondaries[zone_of(name)].ask(name, type_)
+        may_vary = self._may_vary(name)
+        for resolver, responses in self._responses.items():
+            if any(
+                record.value in CLASS_SERVERS
+                for record in _own_records(responses.get((name, "A"), set()), name)
+            ):
+                continue  # secondaries have no classes
+            records = _own_records(responses[name, type_], name)
+            if may_vary:
+                is_equal = all(record in copy.records for record in records if record.type != "CNAME")
+            else:
+                is_equal = records == copy.records
+            if not is_equal:
+                detail = (
+                    f"{resolver} has {sorted(map(str, records))}, a secondary {sorted(map(str, copy.records))}"
+                )
+                raise BrokenPromise("secondary differs", detail)
+
+    def _may_vary(self, name: str) -> bool:
+        world = self._world
+        if name in world.aliases:
+            return self._may_vary(world.follow(world.aliases[name].target))
+        if name not in world.pools:
+            return False
+        pool = world.pools[name]
+        is_mirror = not pool.is_checked and len(pool.keys) == 1 and self._may_vary(world.follow(pool.keys[0]))
+        return is_mirror or (pool.service.prefer, pool.service.selection) != ("none", "all")
+
+    def _check_explanation(self, resolver: Resolver, name: str, type_: str) -> None:
+        responses, explained = self._nodes.explain(resolver, name, type_)
+        answered = {record for response in responses for record in response.records}
+        if explained.records != answered or {response.rcode for response in responses} != {explained.rcode}:
+            detail = f"{resolver} has {sorted(map(str, answered))}, explain {explained.rcode} {sorted(map(str, explained.records))}"
+            raise BrokenPromise("explain differs", detail)
+
+    def _check_signatures(self, resolver: Resolver, name: str, type_: str) -> None:
+        try:
+            self._nodes.validate(resolver, zone_of(name), name, type_)
+        except Bogus as error:
+            raise BrokenPromise("bogus", f"{name} {type_} at {resolver}: {error}") from None
+
+
+def _iter_changes(
+    before: dict[Resolver, Responses], after: dict[Resolver, Responses]
+) -> Iterator[AnswerChange]:
+    for resolver, (name, type_) in product(RESOLVERS, QUESTIONS):
+        old, new = (_own_records(responses[resolver][name, type_], name) for responses in (before, after))
+        if old != new:
+            yield AnswerChange(resolver, name, type_, old, new)
+
+
+def _ttl_of(records: set[Record]) -> int:
+    return max((record.ttl for record in records), default=NEGATIVE_TTL)
+
+
+def _own_records(responses: set[Response], name: str) -> set[Record]:
+    return {record for response in responses for record in response.records if record.name == name}
+
+
+def _by_owner(responses: Responses) -> dict[str, set[Record]]:
+    """Return the records of each name, also those that follow a CNAME in a response for another name."""
+    records: dict[str, set[Record]] = {name: set() for name, _ in QUESTIONS}
+    for variants in responses.values():
+        for response in variants:
+            for record in response.records:
+                records[record.name].add(record)
+    return records

@@ -1,0 +1,344 @@
+"""The promises to visitors, checked against the responses.
+
+The oracle does not compute which endpoints a service should choose, and uses none of the code that does. It knows the
+condition of each address from the ``World``, and says which answers are wrong. Each name is compared with the names
+that it follows, so the promises hold along whole chains.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from enum import Enum
+from functools import cache
+from typing import NamedTuple
+
+from tests.visitors.messages import ADDRESS_TYPES, Record, type_of
+from tests.visitors.nodes import RESOLVERS, Resolver
+from tests.visitors.secondary import Secondary
+from tests.visitors.world import CLASS_SERVERS, Pool, World, is_address, zone_of
+
+Answers = Mapping[Resolver, Mapping[str, set[Record]]]
+"""All records that each resolver can get for each name."""
+
+
+class BrokenPromise(AssertionError):
+    """``promise`` is a few words that are the same for all failures of one kind."""
+
+    def __init__(self, promise: str, detail: str) -> None:
+        super().__init__(f"{promise}: {detail}")
+        self.promise = promise
+
+
+class Condition(Enum):
+    HEALTHY = "healthy"
+    UNDECIDED = "undecided"
+    NEW = "new"
+    """It has never been up, and another one is."""
+    DOWN = "down"
+    DRAINED = "drained"
+    EMPTY = "without an address"
+
+
+GOOD = (Condition.HEALTHY, Condition.UNDECIDED)
+
+
+class Served(NamedTuple):
+    """What a service has at one moment."""
+
+    endpoints: list[str]
+    given: dict[str, Condition]
+    """All that resolvers and secondaries get. A fallback counts as healthy."""
+    trusted: set[str]
+    """The addresses that an inner service has chosen. Its standby cannot be checked here before it takes over."""
+    hosts: dict[str, str]
+    """The endpoint of each address that the nodes probe."""
+    up: set[str]
+    """The addresses that the voters have found up."""
+    is_down: bool
+
+
+class Oracle:
+    """The view of one moment. It must not be used after the world has changed."""
+
+    def __init__(self, world: World, secondaries: Mapping[str, Secondary], answers: Answers) -> None:
+        self._world, self._secondaries, self._answers = world, secondaries, answers
+        self.resolve = cache(self._resolve)
+        self.members = cache(self._members)
+        self.conditions = cache(self._conditions)
+
+    # --- what the names stand for -----------------------------------------------------------------
+
+    def _in_zone(self, name: str) -> set[Record]:
+        return self._secondaries[zone_of(name)].records_at(name)
+
+    def _resolve(self, name: str) -> dict[str, int]:
+        """Return the addresses of a host name, each with the lowest TTL on the way to it."""
+        world = self._world
+        if name in world.cnames:
+            target, ttl = world.cnames[name]
+            return {address: min(ttl, other) for address, other in self.resolve(target).items()}
+        if not world.is_publisher(name):
+            return world.hosts.get(world.follow(name), {})
+        addresses = {}
+        for record in self._in_zone(name):
+            if record.type == "CNAME":
+                return {address: min(record.ttl, ttl) for address, ttl in self.resolve(record.value).items()}
+            addresses[record.value] = record.ttl
+        return addresses
+
+    def _members(self, name: str) -> dict[str, list[str]]:
+        """Return what a service could answer with, each with the endpoints that have it now."""
+        pool, members = self._world.pools[name], {}
+        for key in pool.keys:
+            if is_address(key) or pool.service.answer == "cname":
+                members[key] = [key]  # this comes before a host name that has the address, too
+                continue
+            for address in self.resolve(key):
+                if address not in pool.keys and (pool.service.family == "both" or ":" not in address):
+                    members.setdefault(address, []).append(key)
+        return members
+
+    def _is_down(self, host: str) -> bool:
+        """Return whether a host name leads to a service whose endpoints are all down."""
+        name = self._world.follow(host)
+        if name in self._world.aliases:
+            return self._is_down(self._world.aliases[name].target)
+        conditions = set(self.conditions(name).values()) if name in self._world.pools else set()
+        return Condition.DOWN in conditions and conditions.isdisjoint(GOOD)
+
+    def _conditions(self, name: str) -> dict[str, Condition]:
+        """Return the condition of each member, and of each former address that the nodes still probe."""
+        pool = self._world.pools[name]
+        members = {key: [] for key in pool.targets} | self.members(name)
+        conditions = {key: self._condition(pool, key, endpoints) for key, endpoints in members.items()}
+        for part in _split(pool, conditions):
+            has_fallback = any(
+                record.value in _in_family_of(pool, part, pool.service.fallback_keys)
+                for record in self._in_zone(name)
+            )
+            if has_fallback or any(conditions[key] is Condition.HEALTHY for key in part):
+                for key in part:
+                    is_new = key in pool.targets and pool.targets[key].is_new
+                    if is_new and conditions[key] in (Condition.UNDECIDED, Condition.DOWN):
+                        conditions[key] = Condition.NEW
+        return conditions
+
+    def _condition(self, pool: Pool, key: str, endpoints: list[str]) -> Condition:
+        endpoints = endpoints or [pool.targets[key].host]
+        in_use = [endpoint for endpoint in endpoints if not pool.is_withdrawn(endpoint)]
+        if pool.is_withdrawn(key) or not in_use:
+            return Condition.DRAINED
+        # Of several host names with the same address, only one can force it up.
+        if any(
+            map(pool.is_forced_up, (key, pool.targets[key].host) if key in pool.targets else (key, *in_use))
+        ):
+            return Condition.HEALTHY
+        if all(not is_address(endpoint) and self._is_down(endpoint) for endpoint in in_use):
+            return Condition.DOWN
+        if not is_address(key) and not self.resolve(key):
+            return Condition.EMPTY
+        is_up = pool.targets[key].is_up if key in pool.targets else not pool.is_checked or None
+        return {True: Condition.HEALTHY, False: Condition.DOWN, None: Condition.UNDECIDED}[is_up]
+
+    def served(self, name: str) -> Served:
+        pool, conditions = self._world.pools[name], self.conditions(name)
+        records = self._in_zone(name).union(*(answers[name] for answers in self._answers.values()))
+        values = sorted({record.value for record in records}.difference(CLASS_SERVERS))
+        given = {value: conditions.get(value, Condition.HEALTHY) for value in values}
+        trusted = {
+            key
+            for key, target in pool.targets.items()
+            if self._world.is_publisher(self._world.follow(target.host))
+        }
+        hosts = {key: target.host for key, target in pool.targets.items()}
+        up = {key for key, target in pool.targets.items() if target.is_up}
+        return Served(pool.keys, given, trusted, hosts, up, self._is_down(name))
+
+    # --- promises ---------------------------------------------------------------------------------
+
+    def check(self) -> None:
+        """Raise ``BrokenPromise`` for the first answer that is wrong."""
+        world = self._world
+        for name, pool in world.pools.items():
+            self._check_service(name, pool, "a secondary", self._in_zone(name))
+            for resolver in RESOLVERS:
+                self._check_service(name, pool, str(resolver), self._answers[resolver][name])
+        for resolver in RESOLVERS:
+            for name in world.aliases:
+                self._check_alias(name, resolver)
+            for name in world.hints:
+                self._check_hints(name, resolver)
+
+    def _check_service(self, name: str, pool: Pool, server: str, records: set[Record]) -> None:
+        conditions, where = self.conditions(name), f"{name} at {server}"
+        given = sorted({record.value for record in records})
+        if any(value in CLASS_SERVERS for value in given):
+            return
+        for record in sorted(records):
+            self._check_service_ttl(pool, record, where)
+        for part in _split(pool, conditions):
+            shown = {key: conditions[key].value for key in part}
+            answer = [key for key in given if key in part]
+            has_good = any(conditions[key] in GOOD for key in part if key in self.members(name))
+            for key in answer:
+                condition = conditions[key]
+                is_excused = condition is Condition.DOWN and _is_failing_open(
+                    pool, [conditions[key] for key in part]
+                )
+                is_excused = is_excused and not self._is_dead_family(name, key)
+                if condition is Condition.DRAINED or (has_good and condition not in GOOD and not is_excused):
+                    raise BrokenPromise(f"gives what is {condition.value}", f"{where} has {key}; {shown}")
+            if has_good and not any(conditions[key] in GOOD for key in answer):
+                raise BrokenPromise("gives nothing healthy", f"{where} has {given}; {shown}")
+        for value in given:
+            if value not in pool.service.fallback_keys:
+                self._check_membership(name, pool, value, where)
+
+    def _is_dead_family(self, name: str, address: str) -> bool:
+        """Return whether the host name of an address is up in the other family only. Fail-open is no excuse then."""
+        members, conditions = self.members(name), self.conditions(name)
+        hosts = members.get(address, [])
+        if len(hosts) != 1 or self._world.pools[name].service.separate_families:
+            return False
+        siblings = [key for key in conditions if hosts[0] in members.get(key, hosts)]
+        good_types = {type_of(key) for key in siblings if conditions[key] in GOOD}
+        is_up = any(conditions[key] is Condition.HEALTHY and members.get(key) == hosts for key in siblings)
+        return is_up and type_of(address) not in good_types
+
+    def _check_membership(self, name: str, pool: Pool, value: str, where: str) -> None:
+        if pool.is_checked and value not in pool.targets:
+            raise BrokenPromise("gives what nobody checks", f"{where} has {value}")
+        members, conditions = self.members(name), self.conditions(name)
+        if value in members:
+            return
+        # An address outlives its name only until a successor is up: in that name, or anywhere if the name is gone.
+        for host in [pool.targets[value].host] if pool.is_checked else pool.keys:
+            if is_address(host):
+                continue
+            if not self._has_addresses(pool, host):
+                if all(
+                    conditions[key] is not Condition.HEALTHY for key in _in_family_of(pool, [value], members)
+                ):
+                    return
+            elif pool.is_checked and not any(
+                target.is_up and target.host == host and key in members and type_of(key) == type_of(value)
+                for key, target in pool.targets.items()
+            ):
+                return
+        raise BrokenPromise("gives a former address", f"{where} has {value}")
+
+    def _has_addresses(self, pool: Pool, host: str) -> bool:
+        return any(pool.service.family == "both" or ":" not in address for address in self.resolve(host))
+
+    def _check_service_ttl(self, pool: Pool, record: Record, where: str) -> None:
+        if record.ttl > pool.service.ttl:
+            raise BrokenPromise("outlives its service", f"{where} has {record}")
+        hosts = [key for key in self.members(record.name).get(record.value, ()) if key != record.value]
+        if hosts and record.ttl > max(self.resolve(host)[record.value] for host in hosts):
+            raise BrokenPromise("outlives its host name", f"{where} has {record} from {hosts}")
+
+    def _check_alias(self, name: str, resolver: Resolver) -> None:
+        world, where = self._world, f"{name} at {resolver}"
+        alias, records = world.aliases[name], self._answers[resolver][name]
+        target, followed = world.follow(alias.target), self.resolve(alias.target)
+        if target in world.aliases or (target in world.pools and world.pools[target].service.answer != "cname"):
+            followed = {record.value: record.ttl for record in self._answers[resolver][target]}
+        elif not followed:
+            return  # it keeps the last addresses for an hour
+        given = {record.value for record in records}
+        # In a signed zone, the records of a class only replace others.
+        is_withheld = zone_of(name) in world.signed and not followed.keys().isdisjoint(CLASS_SERVERS)
+        if given != followed.keys() and given.isdisjoint(CLASS_SERVERS) and not is_withheld:
+            raise BrokenPromise(
+                "ALIAS differs", f"{where} has {sorted(given)}, {target} has {sorted(followed)}"
+            )
+        for record in sorted(records):
+            if record.value in followed and record.ttl > min(alias.ttl, followed[record.value]):
+                raise BrokenPromise(
+                    "ALIAS outlives its target", f"{where} has {record}, {target} has {followed}"
+                )
+
+    def _check_hints(self, name: str, resolver: Resolver) -> None:
+        target, ttl = self._world.hints[name]
+        answers = self._answers[resolver]
+        followed = {record.value: record.ttl for record in answers[target] if record.type in ADDRESS_TYPES}
+        for record in sorted(answers[name]):
+            detail = f"{resolver} has {record}, {target} has {followed}"
+            if record.value not in followed:
+                raise BrokenPromise("hint differs", detail)
+            if record.ttl > min(ttl, followed[record.value]):
+                raise BrokenPromise("hint outlives its target", detail)
+
+    def iter_servers(self) -> Iterator[tuple[str, Record]]:
+        """Yield each address and host name to which visitors are sent now, with the record that does so."""
+        for record in {
+            record for answers in self._answers.values() for records in answers.values() for record in records
+        }:
+            if record.name not in self._world.cnames:  # an answer from a wildcard belongs to the wildcard
+                record = record._replace(name=self._world.follow(record.name))  # noqa: PLW2901
+            yield record.value, record
+            if record.name in self._world.aliases and record.value in self.resolve(
+                target := self._world.aliases[record.name].target
+            ):
+                yield target, record
+            elif record.name in self._world.pools:
+                endpoints = self.members(record.name).get(record.value, ())
+                if len(endpoints) == 1:
+                    yield endpoints[0], record
+
+
+def _split(pool: Pool, keys: Collection[str]) -> list[list[str]]:
+    """Return the groups of members that stand in for each other."""
+    if not pool.service.separate_families:
+        return [list(keys)]
+    return [[key for key in keys if type_of(key) == type_] for type_ in ADDRESS_TYPES]
+
+
+def _in_family_of(pool: Pool, part: list[str], keys: Collection[str]) -> list[str]:
+    """Return those of ``keys`` that can stand in for a group of members."""
+    types = set(map(type_of, part)) if pool.service.separate_families else ADDRESS_TYPES
+    return [key for key in keys if type_of(key) in types]
+
+
+def _is_failing_open(pool: Pool, conditions: list[Condition]) -> bool:
+    good, down = sum(condition in GOOD for condition in conditions), conditions.count(Condition.DOWN)
+    minimum, unit = pool.service.fail_open.minimum, pool.service.fail_open.unit
+    return good < minimum if unit == "endpoints" else 100 * good < minimum * (good + down)
+
+
+def check_not_worse(name: str, pool: Pool, before: Served, after: Served) -> None:
+    """Raise ``BrokenPromise`` if a write has taken the last good answer from a service, or added a dead one."""
+    if before.is_down:
+        return  # any change may be the repair
+    # Endpoints that replace all others are published unchecked.
+    is_replaced = set(before.endpoints).isdisjoint(after.endpoints)
+    for part in _split(pool, before.given | after.given):
+        old, new = ({key: given[key] for key in part if key in given} for given in (before.given, after.given))
+        if old.keys() == new.keys() or not any(condition in GOOD for condition in old.values()):
+            continue
+        detail = f"{name} had {_show(old)}, and has {_show(new)}"
+        trusted = [key for key in new if key in old or key in after.trusted or is_replaced]
+        if Condition.HEALTHY not in new.values() and not any(new[key] in GOOD for key in trusted):
+            raise BrokenPromise("write takes the last healthy endpoint", detail)
+        if any(condition is Condition.DOWN and key not in old for key, condition in new.items()):
+            raise BrokenPromise("write publishes what is down", detail)
+
+
+def check_successors(name: str, pool: Pool, before: Served, after: Served) -> None:
+    """Raise ``BrokenPromise`` if a host name has given up its healthy addresses for some that were never up."""
+    for address, host in before.hosts.items():
+        if (
+            before.given.get(address) is not Condition.HEALTHY
+            or address in pool.targets
+            or address in before.trusted
+        ):
+            continue
+        successors = [
+            key for key in after.hosts if after.hosts[key] == host and type_of(key) == type_of(address)
+        ]
+        if successors and address in before.up and all(pool.targets[key].is_new for key in successors):
+            raise BrokenPromise(
+                "drops a healthy address", f"{name} had {address}, and {successors} were never up"
+            )
+
+
+def _show(conditions: Mapping[str, Condition]) -> str:
+    return ", ".join(f"{key} ({condition.value})" for key, condition in conditions.items()) or "nothing"

@@ -1,0 +1,187 @@
+"""One run of the model: random steps on the real state machine, with all checks after each of them."""
+
+import random
+
+from node.state.apply.overrides import due_publishers
+from node.state.apply.signing import signing_work
+from node.state.endpoints import iter_voted_endpoints
+from node.state.model.command import AddressReport, CastVotes, Command, HealthVote, ReportAddresses
+from node.state.model.command_types import ApplySchedule
+from node.state.state import Accepted, Refused, iter_publishers
+from node.zone.name import from_text
+from tests.visitors.messages import type_of
+from tests.visitors.nodes import Nodes
+from tests.visitors.observer import Observer
+from tests.visitors.oracle import check_not_worse, check_successors
+from tests.visitors.steps import Step, Steps, seed_command
+from tests.visitors.world import (
+    Target,
+    World,
+    is_address,
+)
+
+USUAL_SEEDS = range(20)
+STEPS = 50
+_MAJORITY = ("ns1", "ns2")
+_PAUSES_S = (0, 0, 0, 1, 1, 3, 10, 45)
+
+
+def run_seed(seed: int) -> None:
+    """Run the steps of one seed. Raises ``BrokenPromise``, with the history as a note."""
+    run = Run(seed)
+    try:
+        run.play()
+    except Exception as error:
+        error.add_note("\n".join([f"Repeat it with QDNS_VISITORS_SEEDS={seed}. The history:", *run.history]))
+        raise
+
+
+class Run:
+    def __init__(self, seed: int) -> None:
+        self._rng = random.Random(seed)
+        self._world, self._nodes = World(), Nodes()
+        self._start_ms = self._world.now_ms
+        self._commit(seed_command())
+        self._observer = Observer(random.Random(seed), self._world, self._nodes)
+        self.history: list[str] = []
+        self._reports: list[AddressReport] = []
+
+    def play(self) -> None:
+        steps = Steps(self._rng, self._world, lambda host: sorted(self._observer.oracle.resolve(host)))
+        for make_step in (*steps.opening(), *[steps.random_step] * STEPS):
+            if (step := make_step()) is None:
+                continue
+            self._take(step)
+            if self._rng.random() < 0.7:  # otherwise the next step comes before the probes
+                self._probe()
+            self._pause(self._rng.choice(_PAUSES_S))
+
+    def _log(self, text: str) -> None:
+        self.history.append(f"{(self._world.now_ms - self._start_ms) // 1000:5} s  {text}")
+
+    def _take(self, step: Step) -> None:
+        is_guarded = step.is_guarded
+        self._log(step.text)
+        if step.command is not None:
+            result = self._nodes.apply(step.command, self._world.now_ms)
+            if (
+                isinstance(result, Refused)
+                and "--allow-empty" in result.hint
+                and self._rng.random() < step.insistence
+            ):
+                self.history[-1] += " --allow-empty"
+                result = self._nodes.apply(step.command, self._world.now_ms, allow_empty=True)
+                is_guarded = False
+            if isinstance(result, Refused):
+                self.history.pop()
+                return
+        step.effect()
+        self._follow_targets()
+        index, before = self._nodes.state.index, self._observer.served
+        self._look_up()
+        self._sign()
+        self._observer.check()
+        for name, after in self._observer.served.items():
+            if is_guarded:
+                check_not_worse(name, self._world.pools[name], before[name], after)
+            elif name in before and not step.is_guarded:
+                check_successors(name, self._world.pools[name], before[name], after)
+        if step.command is not None and self._nodes.state.index == index:
+            self._observer.check_write(step)
+
+    def _commit(self, command: Command) -> None:
+        result = self._nodes.apply(command, self._world.now_ms)
+        assert isinstance(result, Accepted), result
+        self._follow_targets()
+
+    def _follow_targets(self) -> None:
+        """Start and stop probing as a prober does: the State says what to probe."""
+        world = self._world
+        for name, pool in world.pools.items():
+            stored = self._nodes.state.services[from_text(name)]
+            # Addresses that replace all of their family are published unchecked, or the name would have none of it.
+            kept = {type_of(key) for key, target in pool.targets.items() if target.host in pool.keys}
+            lost = (
+                set(map(type_of, self._observer.served[name].given)) - kept
+                if kept and name in self._observer.served
+                else ()
+            )
+            up = {key for key, target in pool.targets.items() if target.is_up}
+            proven = {
+                key for key, host in stored.hosts.items() if pool.is_created or up.intersection(host.addresses)
+            }
+            pool.proven = (pool.proven | proven).intersection(pool.keys)
+            targets = {}
+            for endpoint, row in iter_voted_endpoints(stored):
+                # A service with a check of its own has waited for its addresses already.
+                inner = world.pools.get(world.follow(row.host)) if row.host else None
+                is_new = not pool.is_created and not (inner and inner.is_checked and row.host in pool.proven)
+                is_new = is_new and (bool(row.host) or type_of(endpoint.key) not in lost)
+                target = targets[endpoint.key] = pool.targets.get(endpoint.key, Target("", is_new))
+                target.host = row.host or endpoint.key
+            pool.targets, pool.is_created = targets, False
+            hosts = {key: row.host or key for key, row in stored.endpoints}
+            for key, override in list(pool.overrides.items()):
+                if key in hosts:
+                    override.endpoints.add(hosts[key])
+                elif not override.endpoints.issubset(pool.keys):
+                    del pool.overrides[key]  # it goes with its endpoint
+
+    def _look_up(self) -> None:
+        """Report the addresses of foreign host names, where the cluster has others."""
+        reports = []
+        for fqdn, publisher in sorted(iter_publishers(self._nodes.state)):
+            for name in sorted({host.lookup for host in publisher.hosts.values() if host.lookup}):
+                records = self._world.hosts[name]
+                reports.append(AddressReport(fqdn, name, tuple(records), ttl=min(records.values())))
+        if reports and (reports != self._reports or self._has_silent_voters()):
+            for node in _MAJORITY:
+                self._commit(ReportAddresses(node, tuple(reports)))
+        self._reports = reports
+
+    def _has_silent_voters(self) -> bool:
+        publishers = iter_publishers(self._nodes.state)
+        return any(
+            host.lookup and not host.reports for _, publisher in publishers for host in publisher.hosts.values()
+        )
+
+    def _sign(self) -> None:
+        for zone, signing in sorted(self._nodes.state.signing.items()):
+            if not signing.valid_until_s:
+                for command in filter(None, signing_work(self._nodes.state, zone, self._world.now_ms // 1000)):
+                    self._commit(command)
+
+    def _probe(self) -> None:
+        """Vote on all that has changed. A host name that is published as a CNAME passes if one address does."""
+        world, changes = self._world, []
+        for name, pool in world.pools.items():
+            for key, target in pool.targets.items():
+                is_up = not world.dead.issuperset(
+                    [key] if is_address(key) else self._observer.oracle.resolve(key)
+                )
+                if is_up != target.is_up:
+                    changes.append((target, HealthVote(from_text(name), key, is_up)))
+        if not changes:
+            return
+        results = dict.fromkeys(f"{vote.address} {'up' if vote.up else 'down'}" for _, vote in changes)
+        self._log(f"probes find {', '.join(results)}")
+        for node in _MAJORITY:
+            self._commit(CastVotes(node, tuple(vote for _, vote in changes)))
+        for target, vote in changes:
+            target.is_up, target.is_new = vote.up, target.is_new and not vote.up
+        self._follow_targets()
+        self._observer.check()
+
+    def _pause(self, seconds: int) -> None:
+        world = self._world
+        world.now_ms += 1000 * seconds
+        if not due_publishers(self._nodes.state, world.now_ms) and not self._nodes.state.stale_publishers:
+            return
+        self._log("timers run")
+        for pool in world.pools.values():
+            overrides = pool.overrides.items()
+            pool.overrides = {
+                key: override for key, override in overrides if not 0 < override.until_ms <= world.now_ms
+            }
+        self._commit(ApplySchedule(world.now_ms))
+        self._observer.check()

@@ -1,0 +1,186 @@
+"""Remove each rule that protects visitors, and expect the model to find the promise that it breaks."""
+
+import warnings
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from node.api import changed_answers
+from node.dns import classes, explain, transfer
+from node.health import selection
+from node.health.hosts import HostState
+from node.state import endpoints, former_records, state, write_caches
+from node.state.apply import health_evaluation, host_addresses, hosts, services, worse_answers
+from node.zone import address_hints
+from node.zone.rrset import ALIAS, CNAME
+from tests.visitors.oracle import BrokenPromise
+from tests.visitors.run import USUAL_SEEDS, run_seed
+
+SEARCHED_SEEDS = range(100)
+
+
+class Mutation(NamedTuple):
+    """``replacement`` stands in for an attribute of ``owner``. A function gets the original as its first argument."""
+
+    owner: Any
+    attribute: str
+    replacement: Callable[..., Any] | property
+    promise: str
+    """A part of ``BrokenPromise.promise``."""
+    seed: int
+    """A seed that finds it. It only saves the search."""
+
+
+def _without_rows_of(type_: int) -> Callable[..., Any]:
+    return lambda original, *arguments: [row for row in original(*arguments) if row[0] != type_]
+
+
+def _ignore_lower_ttl(original, old, new):
+    return original(old, new and replace(new, ttl=max(old.ttl, new.ttl)))
+
+
+def _ignore_removed_records(original, old, new):
+    return original(old, new) if new is not None and new.ttl < old.ttl else []
+
+
+def _allow(words: str) -> Callable[..., Any]:
+    return lambda original, *arguments: [worse for worse in original(*arguments) if words not in worse.detail]
+
+
+def _share_verdict_of_name(original, draft, stored, name, addresses, states, sites):
+    original(draft, stored, name, addresses, states, sites)
+    for address in addresses if states[name].verdict == "up" else ():
+        if not states[address.key].is_new:
+            states[address.key] = replace(states[address.key], verdict="up")
+
+
+def _transfer_stored_ttl(original, rrset):
+    return replace(original(rrset), ttl=rrset.ttl)
+
+
+MUTATIONS = {
+    # What follows a name has at most its TTL.
+    "ttl of an alias": Mutation(
+        state.AliasState, "ttl", property(lambda alias: alias.definition.ttl), "ALIAS outlives", 1
+    ),
+    "ttl of a service with host names": Mutation(
+        state.ServiceState, "ttl", property(lambda stored: stored.own_ttl), "outlives its host", 0
+    ),
+    "ttl of a foreign name": Mutation(HostState, "ttl", property(lambda host: host.own_ttl), "outlives", 2),
+    "ttl of a name in our zones": Mutation(
+        HostState, "ttl", property(lambda host: host.lookup_ttl), "outlives", 0
+    ),
+    "ttl behind a cname service": Mutation(hosts, "published_hosts", lambda _, _inner: {}, "outlives", 7),
+    "ttl of hints": Mutation(address_hints, "limit_by_hints", lambda _, ttl, _rdatas: ttl, "hint outlives", 0),
+    "ttl of class records at an alias": Mutation(
+        classes, "with_ttl_limit", lambda _, rrset, _ttl: rrset, "ALIAS outlives", 11
+    ),
+    # No wait ends early.
+    "row for a removed record": Mutation(former_records, "_rrset_losses", _ignore_removed_records, "wait", 0),
+    "row for a lower ttl": Mutation(former_records, "_rrset_losses", _ignore_lower_ttl, "wait", 0),
+    "row for a hint": Mutation(former_records, "iter_literal_hints", lambda _, _rdata: (), "wait", 4),
+    "row for a class record": Mutation(
+        former_records,
+        "_iter_losses_outside_zones",
+        lambda original, before, after, _names, publishers: original(before, after, (), publishers),
+        "wait",
+        3,
+    ),
+    "row for a cname by weight": Mutation(
+        former_records, "servers_outside_zone", _without_rows_of(CNAME), "wait", 4
+    ),
+    "row for a host name": Mutation(former_records, "servers_outside_zone", _without_rows_of(ALIAS), "wait", 0),
+    "row for class records at an alias": Mutation(
+        former_records, "_iter_inherited_losses", lambda *_: (), "wait", 4
+    ),
+    "wait for a new name": Mutation(write_caches, "_iter_absent_answers", lambda *_: (), "write waits", 0),
+    "wait for an added record": Mutation(write_caches, "_iter_additions", lambda *_: (), "write waits", 0),
+    # No write makes an answer worse.
+    "last healthy endpoint": Mutation(
+        worse_answers, "_iter_worse", _allow("without a healthy"), "write takes", 0
+    ),
+    "write starts fail-open": Mutation(
+        worse_answers, "_iter_worse", _allow("fail open"), "write publishes", 13
+    ),
+    "new endpoint": Mutation(
+        services,
+        "_replaced_family",
+        lambda _, service, _old: {row.key for row in service.endpoints},
+        "is new",
+        1,
+    ),
+    "new address": Mutation(
+        host_addresses,
+        "_current_row",
+        lambda original, *arguments, **_: original(*arguments, is_new=False),
+        "is new",
+        0,
+    ),
+    "drained site": Mutation(
+        services, "_drain_joining_endpoints", lambda _, _draft, _old, after: after, "is drained", 2
+    ),
+    "dry run of an alias": Mutation(
+        changed_answers,
+        "_affected_names",
+        lambda original, before, after, changed: {
+            row for row in original(before, after, changed) if row[1] not in after.aliases
+        },
+        "dry run",
+        0,
+    ),
+    # Each published address is checked.
+    "verdict for each address": Mutation(
+        health_evaluation, "_update_host_verdicts", _share_verdict_of_name, "is down", 0
+    ),
+    "dead family": Mutation(selection, "_in_dead_families", lambda *_: set(), "is down", 3),
+    "drain of a host name": Mutation(
+        endpoints, "effective_overrides", lambda _, stored: dict(stored.overrides), "is drained", 0
+    ),
+    "old addresses stay": Mutation(host_addresses, "_waiting_families", lambda *_: [], "drops", 0),
+    "deleted name goes": Mutation(
+        health_evaluation, "without_deleted_names", lambda _, stored: stored, "former address", 0
+    ),
+    "cname over a drained pool": Mutation(
+        hosts,
+        "_read_host",
+        lambda original, *arguments: replace(original(*arguments), is_empty=False),
+        "without an address",
+        2,
+    ),
+    # All views agree.
+    "explain on the answering node": Mutation(
+        explain, "ClassViews", lambda original, _node: original(), "explain", 14
+    ),
+    "ttl of hints in a transfer": Mutation(transfer, "served_rrset", _transfer_stored_ttl, "secondary", 0),
+}
+
+
+def _find_seed(mutation: Mutation) -> int | None:
+    """Return a seed whose run breaks the mutation's promise."""
+    original, replacement = getattr(mutation.owner, mutation.attribute), mutation.replacement
+    if not isinstance(replacement, property):
+        replacement = partial(replacement, original)
+    with patch.object(mutation.owner, mutation.attribute, replacement):
+        for seed in dict.fromkeys((mutation.seed, *SEARCHED_SEEDS)):
+            try:
+                run_seed(seed)
+            except BrokenPromise as error:
+                if mutation.promise in error.promise:
+                    return seed
+    return None
+
+
+@pytest.mark.parametrize("rule", MUTATIONS)
+def test_model_fails_without_the_rule(rule: str) -> None:
+    seed = _find_seed(MUTATIONS[rule])
+    assert seed is not None
+    if seed != MUTATIONS[rule].seed:
+        warnings.warn(f"the seed of {rule!r} is now {seed}; enter it to save the search", stacklevel=1)
+
+
+def test_usual_run_has_the_known_seeds() -> None:
+    assert {mutation.seed for mutation in MUTATIONS.values()} <= set(USUAL_SEEDS)

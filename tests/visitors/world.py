@@ -1,0 +1,110 @@
+"""What operators have defined and what voters have seen. It follows the accepted commands, not the State."""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from node.health.service import Service
+
+ZONES = ("example.org", "example.com")
+PUBLISHERS = ("eu.example.org", "us.wild.example.com", "www.example.org", "shop.example.com", "example.org")
+"""The names of services and ALIAS records. Each may follow those before it."""
+OWN_HOSTS = ("in.fra.example.org", "in.nyc.example.com")
+FOREIGN_HOSTS = ("a.cdn.example", "b.cdn.example")
+LINK = "link.example.org"
+"""A CNAME to a host name or to one of the first two publishers."""
+WILDCARD = "*.wild.example.com"
+HINTED = ("svc.example.org", "svc.example.com")
+"""The names of HTTPS records with automatic hints."""
+NEGATIVE_TTL = 45
+SERVERS = (
+    *(f"192.0.2.{number}" for number in range(1, 11)),
+    *(f"2001:db8::{number}" for number in range(1, 5)),
+)
+CLASS_SERVERS = ("10.9.0.1", "10.9.0.2")
+"""The addresses in records of classes, which nobody checks."""
+
+
+def zone_of(name: str) -> str:
+    return ".".join(name.split(".")[-2:])
+
+
+class Pointer(NamedTuple):
+    """An ALIAS, a CNAME, or an HTTPS record."""
+
+    target: str
+    ttl: int
+
+
+@dataclass
+class Override:
+    kind: str
+    until_ms: int = 0
+    site: str = ""
+    """The site that was drained as a whole."""
+    endpoints: set[str] = field(default_factory=set)
+    """The endpoints through which the service has had this address since."""
+
+
+@dataclass
+class Target:
+    """An address or host name that the nodes probe for a service."""
+
+    host: str
+    """The endpoint through which the service has it, or had it last."""
+    is_new: bool
+    is_up: bool | None = None
+    """What the voters have reported last."""
+
+
+@dataclass
+class Pool:
+    """A service with its overrides and targets, both by address or host name."""
+
+    service: Service
+    overrides: dict[str, Override] = field(default_factory=dict)
+    targets: dict[str, Target] = field(default_factory=dict)
+    proven: set[str] = field(default_factory=set)
+    """The endpoints that it was created with, and those that have had an address that was up."""
+    is_created: bool = True
+    """Whether it was created by the last entry."""
+
+    @property
+    def is_checked(self) -> bool:
+        return self.service.check.kind != "none"
+
+    @property
+    def keys(self) -> list[str]:
+        return [endpoint.key for endpoint in self.service.endpoints]
+
+    def is_withdrawn(self, key: str) -> bool:
+        return key in self.overrides and self.overrides[key].kind != "up"
+
+    def is_forced_up(self, key: str) -> bool:
+        return key in self.overrides and self.overrides[key].kind == "up"
+
+
+@dataclass
+class World:
+    now_ms: int = 1_900_000_000_000
+    dead: set[str] = field(default_factory=set)
+    """The servers whose probes fail."""
+    hosts: dict[str, dict[str, int]] = field(default_factory=dict)
+    """The addresses of plain names, also foreign ones, each with the TTL of its RRset."""
+    pools: dict[str, Pool] = field(default_factory=dict)
+    aliases: dict[str, Pointer] = field(default_factory=dict)
+    cnames: dict[str, Pointer] = field(default_factory=dict)
+    hints: dict[str, Pointer] = field(default_factory=dict)
+    signed: set[str] = field(default_factory=set)
+
+    def is_publisher(self, name: str) -> bool:
+        return name in self.pools or name in self.aliases
+
+    def follow(self, name: str) -> str:
+        """Return the name or wildcard that answers at the end of a CNAME record."""
+        name = self.cnames[name].target if name in self.cnames else name
+        is_missing = not self.is_publisher(name) and not self.hosts.get(name)
+        return WILDCARD if is_missing and name.endswith(WILDCARD[1:]) else name
+
+
+def is_address(key: str) -> bool:
+    return ":" in key or key[-1].isdigit()

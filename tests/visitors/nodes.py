@@ -10,6 +10,7 @@ from typing import NamedTuple
 import dns.message
 import dns.rcode
 import dns.rdata
+from dns.rdatatype import CNAME, RRSIG
 
 from node.api.changed_answers import find_changed_answers
 from node.cluster.lease_ttl import LeaseAwareZones
@@ -174,7 +175,9 @@ class Nodes:
         for packet in _respond(view, resolver, query, _look_up(view, resolver, name, type_)):
             response = dns.message.from_wire(packet)
             (question,) = response.question
-            validate(response, question.name, question.rdtype, keys.name, keys, now_s)
+            # A response ends at a CNAME that a service selects, so it proves nothing about the target.
+            is_cut = not response.authority and {rrset.rdtype for rrset in response.answer} == {CNAME, RRSIG}
+            validate(response, question.name, CNAME if is_cut else question.rdtype, keys.name, keys, now_s)
 
     def list_changed_names(self) -> set[str]:
         """Return the names whose answers a dry run of the last entry lists."""

@@ -122,7 +122,12 @@ class Oracle:
         return conditions
 
     def _condition(self, pool: Pool, key: str, endpoints: list[str]) -> Condition:
-        endpoints = endpoints or [pool.targets[key].host]
+        host = pool.targets[key].host if key in pool.targets else key
+        if not endpoints or not (is_address(host) or self.resolve(host)):
+            endpoints = [
+                *endpoints,
+                host,
+            ]  # a name keeps replaced addresses, and those that it had when it was deleted
         in_use = [endpoint for endpoint in endpoints if not pool.is_withdrawn(endpoint)]
         if pool.is_withdrawn(key) or not in_use:
             return Condition.DRAINED

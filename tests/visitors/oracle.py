@@ -13,7 +13,7 @@ from typing import NamedTuple
 from tests.visitors.messages import ADDRESS_TYPES, Record, type_of
 from tests.visitors.nodes import RESOLVERS, Resolver
 from tests.visitors.secondary import Secondary
-from tests.visitors.world import CLASS_SERVERS, Pool, World, is_address, zone_of
+from tests.visitors.world import CLASS_SERVERS, LITERAL_HINT, Pool, World, is_address, zone_of
 
 Answers = Mapping[Resolver, Mapping[str, set[Record]]]
 """All records that each resolver can get for each name."""
@@ -265,7 +265,7 @@ class Oracle:
         target, ttl = self._world.hints[name]
         answers = self._answers[resolver]
         followed = {record.value: record.ttl for record in answers[target] if record.type in ADDRESS_TYPES}
-        for record in sorted(answers[name]):
+        for record in sorted(record for record in answers[name] if record.value != LITERAL_HINT):
             detail = f"{resolver} has {record}, {target} has {followed}"
             if record.value not in followed:
                 raise BrokenPromise("hint differs", detail)

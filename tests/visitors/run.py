@@ -48,7 +48,7 @@ class Run:
 
     def play(self) -> None:
         steps = Steps(self._rng, self._world, lambda host: sorted(self._observer.oracle.resolve(host)))
-        for make_step in (*steps.opening(), *[steps.random_step] * STEPS):
+        for make_step in (*steps.opening(), *[steps.random_step] * STEPS, *steps.closing()):
             if (step := make_step()) is None:
                 continue
             self._take(step)

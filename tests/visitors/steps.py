@@ -44,6 +44,7 @@ from tests.visitors.world import (
     FOREIGN_HOSTS,
     HINTED,
     LINK,
+    LITERAL_HINT,
     NEGATIVE_TTL,
     OWN_HOSTS,
     PUBLISHERS,
@@ -152,6 +153,20 @@ class Steps:
             *[self.sign] * self._is_chosen(0.2),
         ]
 
+    def closing(self) -> list[Callable[[], Step | None]]:
+        """Return what takes all servers out of DNS. Waits matter only for servers that no name has any more."""
+        weights = [lambda name=name: self._select_cname_by_weight(name) for name in PUBLISHERS]
+        return [*weights, *(lambda name=name: self.delete_publisher(name) for name in reversed(PUBLISHERS))]
+
+    def _select_cname_by_weight(self, name: str) -> Step | None:
+        pool = self._world.pools.get(name)
+        if pool is None or pool.service.answer != "cname":
+            return None
+        endpoints = tuple(replace(endpoint, priority=1, weight=1) for endpoint in pool.service.endpoints)
+        service = replace(pool.service, selection="weighted", ttl=max(TTLS), endpoints=endpoints)
+        text = f"service set {name} {' '.join(pool.keys)} {_describe_changes(pool.service, service)}"
+        return _redefine(text, PutService(service), pool, service)
+
     def random_step(self) -> Step | None:
         return self._rng.choices(list(self._weights), list(self._weights.values()))[0]()
 
@@ -236,7 +251,10 @@ class Steps:
         target = self._rng.choice(
             [other for other in (*PUBLISHERS, *OWN_HOSTS) if zone_of(other) == zone_of(name)]
         )
-        return self._set_pointer(self._world.hints, name, "HTTPS", target, "1 {}. ipv4hint=auto ipv6hint=auto")
+        ipv6_hint = LITERAL_HINT if target in OWN_HOSTS else "auto"
+        return self._set_pointer(
+            self._world.hints, name, "HTTPS", target, f"1 {{}}. ipv4hint=auto ipv6hint={ipv6_hint}"
+        )
 
     def set_class_record(self) -> Step | None:
         name, _ = self._pick_pool()
@@ -340,8 +358,8 @@ class Steps:
         settings = _describe_changes(Service(service.fqdn, service.zone, CHECK, service.endpoints), service)
         return Step(f"service create {name} {endpoints} {settings}", command, create)
 
-    def delete_publisher(self) -> Step | None:
-        name, world = self._rng.choice(PUBLISHERS), self._world
+    def delete_publisher(self, name: str = "") -> Step | None:
+        name, world = name or self._rng.choice(PUBLISHERS), self._world
         if name in world.pools:
             return Step(f"service delete {name}", DeleteService(from_text(name)), lambda: world.pools.pop(name))
         if name in world.aliases:

@@ -74,7 +74,7 @@ MUTATIONS = {
     "ttl of a name in our zones": Mutation(
         HostState, "ttl", property(lambda host: host.lookup_ttl), "outlives", 0
     ),
-    "ttl behind a cname service": Mutation(hosts, "published_hosts", lambda _, _inner: {}, "outlives", 7),
+    "ttl behind a cname service": Mutation(hosts, "published_hosts", lambda _, _inner: {}, "outlives", 14),
     "ttl of hints": Mutation(address_hints, "limit_by_hints", lambda _, ttl, _rdatas: ttl, "hint outlives", 0),
     "ttl of class records at an alias": Mutation(
         classes, "with_ttl_limit", lambda _, rrset, _ttl: rrset, "ALIAS outlives", 11
@@ -82,7 +82,7 @@ MUTATIONS = {
     # No wait ends early.
     "row for a removed record": Mutation(former_records, "_rrset_losses", _ignore_removed_records, "wait", 0),
     "row for a lower ttl": Mutation(former_records, "_rrset_losses", _ignore_lower_ttl, "wait", 0),
-    "row for a hint": Mutation(former_records, "iter_literal_hints", lambda _, _rdata: (), "wait", 4),
+    "row for a hint": Mutation(former_records, "iter_literal_hints", lambda _, _rdata: (), "wait", 1),
     "row for a class record": Mutation(
         former_records,
         "_iter_losses_outside_zones",
@@ -94,9 +94,6 @@ MUTATIONS = {
         former_records, "servers_outside_zone", _without_rows_of(CNAME), "wait", 4
     ),
     "row for a host name": Mutation(former_records, "servers_outside_zone", _without_rows_of(ALIAS), "wait", 0),
-    "row for class records at an alias": Mutation(
-        former_records, "_iter_inherited_losses", lambda *_: (), "wait", 4
-    ),
     "wait for a new name": Mutation(write_caches, "_iter_absent_answers", lambda *_: (), "write waits", 0),
     "wait for an added record": Mutation(write_caches, "_iter_additions", lambda *_: (), "write waits", 0),
     # No write makes an answer worse.

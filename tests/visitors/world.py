@@ -20,6 +20,8 @@ SERVERS = (
     *(f"192.0.2.{number}" for number in range(1, 11)),
     *(f"2001:db8::{number}" for number in range(1, 5)),
 )
+LITERAL_HINT = "2001:db8:9::1"
+"""An address that only hints have. Automatic hints alone would leave DNS together with their targets."""
 CLASS_SERVERS = ("10.9.0.1", "10.9.0.2")
 """The addresses in records of classes, which nobody checks."""
 

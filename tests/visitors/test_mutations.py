@@ -91,7 +91,7 @@ MUTATIONS = {
         3,
     ),
     "row for a cname by weight": Mutation(
-        former_records, "servers_outside_zone", _without_rows_of(CNAME), "wait", 4
+        former_records, "servers_outside_zone", _without_rows_of(CNAME), "wait", 1
     ),
     "row for a host name": Mutation(former_records, "servers_outside_zone", _without_rows_of(ALIAS), "wait", 0),
     "wait for a new name": Mutation(write_caches, "_iter_absent_answers", lambda *_: (), "write waits", 0),

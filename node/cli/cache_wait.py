@@ -7,7 +7,7 @@ from node.cli.api_address import segment
 from node.cli.client import CHECK_TIMEOUT_S
 from node.cli.confirmation import confirm_changes
 from node.cli.decoding import decode
-from node.cli.errors import ExitCode, Failure
+from node.cli.errors import ExitCode, Failure, unconfirmed_hint
 from node.cli.session import Session
 from node.cli.times import clock
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
@@ -82,14 +82,26 @@ def _require_withdrawn(uses: Sequence[ServerUse], code: ExitCode) -> None:
     facts = [f"{record.name} {record.type} (TTL {record.ttl})" for record in use.published]
     if use.published_count > len(facts):
         facts.append(f"and {use.published_count - len(facts)} more")
-    raise Failure(f"{use.server} is still published", code, facts=facts, hint=f"qdns find {use.server}")
+    raise Failure(f"{use.server} is still published", code, facts=facts, hint=_published_hint(use))
+
+
+def _published_hint(use: ServerUse) -> str:
+    """A drain takes an address out of services, but not out of the name under which the server registers itself."""
+    if not all(record.name in use.registrations for record in use.published):
+        return f"qdns find {use.server}"
+    record = use.published[0]
+    return (
+        f"{record.name} is an endpoint of {use.registrations[record.name]}, and a drain leaves its records alone."
+        " Stop what registers the server there, then run:"
+        f" qdns record delete {record.name} {record.type} {use.server} && qdns wait {use.server}"
+    )
 
 
 def _require_confirmed(session: Session, names: str) -> None:
     if session.unconfirmed:
         facts = [f"{name}: {reason}" for name, reason in sorted(session.unconfirmed.items())]
         message = f"these servers may still answer with {names}"
-        raise Failure(message, ExitCode.UNCONFIRMED, facts=facts, hint="qdns status")
+        raise Failure(message, ExitCode.UNCONFIRMED, facts=facts, hint=unconfirmed_hint(session.unconfirmed))
 
 
 def _require_still_drained(session: Session) -> None:

@@ -88,6 +88,11 @@ def os_reason(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
 
 
+def unconfirmed_hint(servers: Iterable[str]) -> str:
+    """Return the command that shows these servers. The status leaves out secondaries that only NS records name."""
+    return "qdns zone secondaries" if all(name.startswith("secondary ") for name in servers) else "qdns status"
+
+
 def usage(message: str, hint: str = "") -> Failure:
     """Return the failure for an invalid command line."""
     return Failure(message, ExitCode.USAGE, hint=hint)

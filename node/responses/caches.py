@@ -34,3 +34,7 @@ class ServerUse(Struct):
     cached: CacheWait
     own_addresses: Annotated[list[str], doc("the A and AAAA records of a host name, which do not count")]
     zones: Annotated[list[str], doc("the zones to ask /v1/confirmation for; empty for all")]
+    registrations: Annotated[
+        dict[str, str],
+        doc("for each name in `published` whose own addresses are an endpoint, one of its services"),
+    ]

@@ -40,6 +40,8 @@ class WriteScope:
     """The types at each name; ANY for all."""
     withdrawn: list[EndpointKey] = field(default_factory=list)
     """The endpoints that it drains, forces down or deletes."""
+    is_withdrawal: bool = False
+    """Whether it does nothing else."""
 
     def add(self, name: Name, type_: int) -> None:
         """Add an RRset. A CNAME replaces all other types, and an ALIAS writes several."""
@@ -53,12 +55,15 @@ class WriteScope:
 
 def find_scope(state: State, index: int, commands: Iterable[Command]) -> WriteScope:
     """Return the scope of the accepted commands of a request; ``index`` is 0 if they changed nothing."""
-    scope = WriteScope(index)
+    scope, has_other_steps = WriteScope(index), False
     for command in commands:
         for step in command.steps if isinstance(command, BatchCommand) else (command,):
             scope.zones.update(step.own_zones())
             for fqdn in step.own_services():
                 scope.add(fqdn, ANY)
+            withdrawn = _find_withdrawn(step)
+            scope.withdrawn += withdrawn
+            has_other_steps |= not withdrawn
             match step:
                 case ChangeZone() | ChangeClassRRset():
                     for change in step.changes:
@@ -66,10 +71,7 @@ def find_scope(state: State, index: int, commands: Iterable[Command]) -> WriteSc
                         scope.add(named.name, named.type)
                 case CommitImport():
                     scope.imported_zones.add(step.zone)
-                case SetOverrides() if step.kind != "up":
-                    scope.withdrawn += step.endpoints
-                case DeleteEndpoint():
-                    scope.withdrawn.append(EndpointKey(step.fqdn, step.address))
+    scope.is_withdrawal = bool(scope.withdrawn) and not has_other_steps
     for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
         if event.zone:
             scope.zones.add(from_text(event.zone))
@@ -80,12 +82,26 @@ def find_scope(state: State, index: int, commands: Iterable[Command]) -> WriteSc
     return scope
 
 
+def _find_withdrawn(step: Command) -> tuple[EndpointKey, ...]:
+    if isinstance(step, SetOverrides) and step.kind != "up":
+        return step.endpoints
+    return (EndpointKey(step.fqdn, step.address),) if isinstance(step, DeleteEndpoint) else ()
+
+
 def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[FormerRecord]:
     """Return the rows that a write waits for, in any order. Those of the write itself may have wrong times."""
+    servers = {server for key in scope.withdrawn for server in _iter_servers(state, key)}
+    if scope.is_withdrawal:
+        # Older answers without the server do not matter: www had TTL 1800 before it got the address that is drained.
+        return [
+            row
+            for apex, former in state.former_records.items()
+            for row in former.rows
+            if row.server in servers or row.index == scope.index or (row.type == ANY and apex in scope.zones)
+        ]
     rows = [*_iter_replaced_answers(state, scope, now_ms), *_iter_varying_answers(state, scope, now_ms)]
     for row in rows:
         scope.add(row.name, row.type)
-    servers = {server for key in scope.withdrawn for server in _iter_servers(state, key)}
     for former in filter(None, map(state.former_records.get, scope.zones)):
         for row in former.rows:
             if row.index == scope.index:

@@ -24,7 +24,7 @@ from node.responses.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
 from node.state.state import Delivery, State, ZoneView, iter_publishers
 from node.state.texts.problems import describe_delivery, failure_text
-from node.zone.name import Name
+from node.zone.name import Name, to_text
 from node.zone.serial import is_newer
 
 WAIT_S = 10.0
@@ -138,10 +138,22 @@ class _SecondaryWait:
                 continue
             self._serving.add(lag.secondary)
             if reason := _describe_lag(lag, self._goal.zones[zone].serial):
-                progress.add_lagging(lag.secondary, reason)
+                if lag.secondary not in progress.unconfirmed:
+                    progress.add_lagging(lag.secondary, reason + self._describe_ns_record(zone, lag))
                 is_complete = False
         if is_complete:
             del self._pending[zone]
+
+    def _describe_ns_record(self, zone: Name, lag: SecondaryLag) -> str:
+        """Say why a server counts that nobody configured, such as the old name server of an imported zone."""
+        host = self._context.dns.monitor.find_ns_host(zone, lag.secondary)
+        if host is None:
+            return ""
+        record = f"{lag.zone} NS {to_text(host)}"
+        return (
+            f'. Resolvers ask it because of the record "{record}". Repair it; or, if it is retired, remove it at the'
+            f" registrar and run: qdns record delete {record}"
+        )
 
 
 def _describe_lag(lag: SecondaryLag, goal_serial: int) -> str:

@@ -13,6 +13,7 @@ from node.responses.caches import CacheWait, ServedRecord, ServerUse
 from node.responses.confirmations import Confirmation
 from node.responses.times import format_time
 from node.state.exposure import (
+    Publication,
     find_address_rrsets,
     find_exposure,
     find_publications,
@@ -20,10 +21,10 @@ from node.state.exposure import (
     server_bytes,
 )
 from node.state.model.command import Command
-from node.state.state import FormerRecord, ServiceState, State, iter_publishers
+from node.state.state import FormerRecord, ServiceState, State, find_publisher, iter_publishers
 from node.state.write_caches import WriteScope, find_scope, find_write_records
 from node.zone.name import Name, from_text, iter_ancestors, plain
-from node.zone.rrset import ANY, rdata_to_text, type_to_text
+from node.zone.rrset import AAAA, ANY, A, rdata_to_text, type_to_text
 from raft.consensus.clocks import AGREEMENT_S, OFFSET_S_MAX
 
 RECORDS_MAX = 20
@@ -99,7 +100,20 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
         _measure(context, rows, outages=find_outages(state.whole)),
         _own_addresses(state, from_text(parsed.text)) if isinstance(parsed, HostName) else [],
         _zones_to_confirm(state, {row.name for row in published} | {row.name for row in rows}),
+        _find_registrations(state, published[:RECORDS_MAX]),
     )
+
+
+def _find_registrations(state: State, published: Iterable[Publication]) -> dict[str, str]:
+    hosts = {
+        plain(row.name)
+        for row in published
+        if row.type in (A, AAAA) and find_publisher(state, row.name) is None
+    }
+    pairs = (
+        (host, plain(fqdn)) for fqdn, stored in state.services.items() for host in hosts if host in stored.hosts
+    )
+    return dict(sorted(pairs, reverse=True))
 
 
 def find_withdrawn_use(context: ApiContext, words: str, *, has_matches: bool) -> ServerUse | None:

@@ -11,6 +11,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import islice
 from typing import NamedTuple
 
 import structlog
@@ -76,6 +77,15 @@ def find_name_servers(
         else:
             targets[target] = None
     return NameServers(list(targets), left_out)
+
+
+def find_host(state: State, name: Name, address: str) -> Name | None:
+    """Return the host name in a zone's NS records that has this IP address in our zones."""
+    servers = enabled_rrset(state.zones[name].node(name), NS) if name in state.zones else None
+    hosts = map(from_wire, () if servers is None else servers.rdatas[:EXAMINED_MAX])
+    return next(
+        (host for host in hosts if address in islice(_iter_addresses(state.zones, host), EXAMINED_MAX)), None
+    )
 
 
 def _iter_records(zones: Mapping[Name, Zone], zone: Zone) -> Iterator[str | None]:

@@ -7,9 +7,10 @@ from dataclasses import replace
 
 import structlog
 
+from node.dns.server.name_servers import find_host
 from node.dns.server.notify import NotifySettings, configured_targets, other_targets
 from node.dns.server.requester import Requester
-from node.dns.sockets import ListenAddress
+from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import SharedKey
 from node.dns_client import BadResponse, build_query, read_response
 from node.responses.builders.secondaries import Serial, find_lag
@@ -58,6 +59,13 @@ class SecondaryMonitor:
             configured_targets(state, name, settings)
             or other_targets(state, name, settings, self._egress).targets
         )
+
+    def find_ns_host(self, name: Name, secondary: str) -> Name | None:
+        """Return the host name of the NS record that makes ``ip:port`` a secondary of a zone; None if it is configured."""
+        state, target = self._state(), read_address(secondary)
+        if target in configured_targets(state, name, self._settings()):
+            return None
+        return find_host(state, name, target.host)
 
     async def survey(
         self, names: Sequence[Name], *, name_servers: bool = True

@@ -4,6 +4,7 @@ import json
 import re
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -107,7 +108,7 @@ def _guide(node: systems.System, request: pytest.FixtureRequest) -> Iterator[Gui
 
 
 @pytest.mark.parametrize("guide", [("patch-server", 1)], indirect=True)
-def test_patch_a_server(guide: Guide) -> None:
+def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
     guide.run(
         "qdns service create www.example.com 192.0.2.7 192.0.2.8 --check 'https://{}/health' --ttl 3\n"
         "qdns record set example.com ALIAS www.example.com"
@@ -121,9 +122,30 @@ def test_patch_a_server(guide: Guide) -> None:
     assert cached_until_s <= time.monotonic()
     assert {8} == guide.hosts("example.com")
     guide.run("qdns endpoint drain '*/192.0.2.8' && exit 1; test $? = 7")
-    assert "ssh web1" in guide.step("patch")
 
-    guide.step("undrain")
+    # This ssh runs its command here, with a folder in place of /run, and counts its calls.
+    calls, marker = tmp_path / "calls", tmp_path / "patching"
+    ssh = f'ssh() {{ echo >> {calls}; eval "${{2//\\/run/{tmp_path}}}"; }}; apt-get() {{ :; }}; reboot() {{ :; }}\n'
+    guide.run(ssh + guide.block("patch"))
+    back = guide.block("back").replace(f"https://www.{guide.zone}", f"http://www.{guide.zone}:{guide.port}")
+
+    def expect_another_round(when: str) -> None:
+        count = len(calls.read_text())
+        wait_until(lambda: len(calls.read_text()) >= count + 2, f"the script goes on waiting {when}")
+        assert {8} == guide.hosts("example.com")
+
+    with ThreadPoolExecutor() as pool:
+        script = pool.submit(guide.run, f"{ssh}{back}\n{guide.block('undrain')}")
+        try:
+            expect_another_round("while the server has yet to stop")
+            guide.servers[7].stop()
+            marker.unlink()
+            expect_another_round("while the web server has yet to start")
+        finally:
+            marker.unlink(missing_ok=True)
+            guide.servers[7].stop()
+            guide.servers[7].start()
+        script.result()
     assert {7, 8} == guide.hosts("example.com")
 
 

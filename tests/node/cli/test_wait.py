@@ -3,11 +3,14 @@
 import json
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import pytest
 
 from node.cli import cache_wait
 from node.cluster.peers import PeerAnswer, Peers
+from node.dns.server.notify import NotifySettings
+from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
 from node.state.model.class_types import ClientClass
@@ -23,12 +26,15 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.state import Accepted
+from node.util.egress import EgressPolicy
+from node.util.text import format_wait
 from node.zone.rrset import SOA
 from node.zone.zone import negative_ttl
 from raft.consensus.clocks import ClockStatus
 from tests.node.api.conftest import SEED, WWW, ZONE, FakeCluster, service
 from tests.node.cli.conftest import RunCommands
 from tests.node.state.conftest import rrset
+from tests.support.api.server import serve
 
 SERVER, ENDPOINT = "192.0.2.7", "192.0.2.10"
 DRAIN = f"endpoint drain www.example.org/{ENDPOINT}"
@@ -210,6 +216,59 @@ def test_drain_waits_for_a_former_longer_ttl(
     assert "Caches forget the former TTL in 30 s" in lowered.out
     assert "clients notice within about 30 s" in drained.out
     assert (0, [31]) == (drained.code, sleeper.sleeps)
+
+
+@pytest.mark.parametrize(("address", "seconds"), [("192.0.2.13", 5), (SERVER, 1800)])
+def test_drain_waits_only_for_answers_with_its_address(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, address: str, seconds: int
+) -> None:
+    put(cluster, "shop", SERVER, 1800)
+    *_, drained, waited = run_commands(
+        "service create shop.example.org --replace --check none",
+        "endpoint create shop.example.org/192.0.2.13",
+        f"endpoint drain */{address}",
+        f"wait {address} --dry-run --json",
+    )
+    assert f"clients notice within about {format_wait(seconds)} " in drained.out
+    assert seconds + 1 == json.loads(waited.out)["cached"]["left_s"]
+    (repeated,) = run_commands(f"endpoint drain */{address} --wait expired")
+    assert (0, [seconds + 1]) == (repeated.code, sleeper.sleeps)
+
+
+def test_drain_of_a_server_that_registers_itself(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    put(cluster, "in.fra", SERVER, 60)
+    _, undrained, drained = run_commands(
+        "service create app.example.org in.fra.example.org 192.0.2.8 --check none",
+        f"wait {SERVER}",
+        f"endpoint drain */{SERVER} --wait expired",
+    )
+    assert undrained.err.endswith(f" find {SERVER}\n")
+    assert 13 == drained.code
+    assert "hint: in.fra.example.org is an endpoint of app.example.org" in drained.err
+    advice = f"record delete in.fra.example.org A {SERVER}"
+    assert advice in drained.err
+    assert [0, 0] == [result.code for result in run_commands(advice, f"wait {SERVER}")]
+
+
+def test_old_name_server_of_an_imported_zone(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def stay_silent(*_: object) -> dict[object, object]:
+        return {}
+
+    monkeypatch.setattr(SecondaryMonitor, "_ask", stay_silent)
+    monitor = SecondaryMonitor(lambda: cluster.state, NotifySettings, lambda: cluster.now_ms, EgressPolicy())
+    monkeypatch.setattr("tests.node.cli.conftest.serve_api", partial(serve, dns__monitor=monitor))
+    put(cluster, "old", "104.236.51.134", 60)
+    run_commands("record add example.org NS old.example.org.")
+    written, waited = run_commands(f"{DRAIN} --wait all", f"wait {SERVER}")
+    for result in (written, waited):
+        assert 13 == result.code
+        assert 'because of the record "example.org NS old.example.org."' in result.err
+        assert result.err.endswith(" zone secondaries\n")
+    advice = "record delete example.org NS old.example.org."
+    assert advice in waited.err
+    assert [0, 0] == [result.code for result in run_commands(advice, f"wait {SERVER}")]
 
 
 def test_drain_after_the_check_has_withdrawn_the_endpoint(

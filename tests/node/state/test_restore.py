@@ -205,6 +205,17 @@ def test_signing_time_that_no_signature_can_have_is_refused(times: dict[str, int
     assert "its signing time is not between 2020 and 2100" in refused.detail
 
 
+def test_signed_zone_without_soa_is_refused() -> None:
+    source, cluster = seeded(), Cluster(KEYRING)
+    source.keyring = KEYRING
+    source.do(SignZone(ZONE, KEYRING.new_key(ZONE), SIGNING_TIME_MAX))
+    without_records = [piece for piece in pieces(source.state) if snapshot.split_piece(piece)[0] != "rrsets"]
+    cluster.do(START)
+    refused = cluster.do(RestorePieces("f11e", 0, tuple(without_records))).result
+    assert isinstance(refused, Refused)
+    assert "has no SOA record" in refused.detail
+
+
 @given(
     st.binary(max_size=80), st.sampled_from(["zone", "rrsets", "services", "targets", "deliveries", "leases"])
 )

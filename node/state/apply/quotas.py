@@ -151,8 +151,11 @@ def update_usage(draft: Draft) -> None:
             usage = usage.set((zone, limit), total) if total else usage.delete((zone, limit))
         if amount > 0:
             draft.grown_zones.add(zone)
-        elif amount and limit == "endpoints" and before.usage[zone, limit] >= zone_limits(after, zone)[limit]:
-            _schedule_omitted(draft, zone)
+        elif amount and limit == "endpoints":
+            # A dry run of a client that is limited to zones has no usage in its State.
+            was_full = before.usage.get((zone, limit), 0) >= zone_limits(after, zone)[limit]
+            if was_full:
+                _schedule_omitted(draft, zone)
     if usage is not after.usage:
         draft.update(usage=usage)
 

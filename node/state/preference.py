@@ -26,7 +26,7 @@ def describe_missing_sites(state: State, prefer: str, sites: frozenset[str] = fr
     """Return that no class, or no node, has one of the endpoints' ``sites``; without them, any site. Else None."""
     if prefer == "nearest":
         known = _class_sites(state.whole.classes)
-        owner, remedy = "client class", "qdns class create NAME --network NETWORK --sites SITE,SITE"
+        owner, remedy = "client class", "qdns class create NAME NETWORK --sites SITE,SITE"
     else:
         members = (*state.members, *(learner.member for learner in state.learners))
         known = frozenset(member.site for member in members if member.site)

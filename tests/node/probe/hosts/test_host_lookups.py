@@ -521,7 +521,7 @@ def test_stream_of_forbidden_addresses_delays_no_failover():
 def test_addresses_of_a_limited_host_name_use_the_share_of_the_zone():
     world = World(nodes=ONE)
     world.put(service("www", LB), is_limited=True)
-    run_for(10, world, resolving("192.0.2.1", "192.0.2.2"))
+    run_for(10, world, resolving("198.51.100.1", "198.51.100.2"))
     assert [ZONE, ZONE] == [probe.limited_zone for probe in world.slots()]
 
 

@@ -1,7 +1,6 @@
 """Tracks which endpoints this node probes."""
 
 import ipaddress
-import socket
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
@@ -11,6 +10,7 @@ from node.probe.endpoint_probe import EndpointProbe, ProbeConfig, config_of
 from node.probe.isolation import IsolationDetector
 from node.state.endpoints import iter_voted_endpoints
 from node.state.state import EndpointState, ServiceState, State
+from node.util.egress import is_own_address
 from node.zone.name import ROOT, Name
 
 _REFERENCE_INTERVAL_S = 2.0
@@ -161,17 +161,6 @@ def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:
         (key, state.host) for key, state in stored.endpoints if state.host and state.presence != "gone"
     ]
     return stored.service, stored.limited, addresses, [host.names for host in stored.hosts.values()]
-
-
-def is_own_address(address: str) -> bool:
-    """Return whether the address is local: only such addresses can be bound."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    try:
-        with socket.socket(family, socket.SOCK_DGRAM) as sock:
-            sock.bind((address, 0))
-    except OSError:
-        return False
-    return True
 
 
 def _reference(text: str) -> EndpointProbe:

@@ -10,10 +10,11 @@ from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import NO_CHECK, Endpoint, HostName
 from node.probe.isolation import RECOVERY_S, IsolationDetector
-from node.probe.probed_endpoints import ProbedEndpoints, is_own_address
+from node.probe.probed_endpoints import ProbedEndpoints
 from node.probe.result import ProbeResult
 from node.state.model.command import ChangeZone, ClearVotes, PutZone
 from node.state.model.command_types import PutRRset
+from node.util.egress import is_own_address
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_input
 from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, service, until

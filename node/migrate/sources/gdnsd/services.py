@@ -101,7 +101,8 @@ def _add_resource(zone: SourceZoneBuilder, records: list[DynamicRecord], pools: 
     target = max(targets, key=lambda record: _healthy_ttl(record, pools), default=None)
     for record in records:
         ttl = _healthy_ttl(record, pools)
-        if target is not None and record is not target:
+        # An ALIAS has at most the TTL of its target, so a wildcard with a longer one needs a service of its own.
+        if target is not None and record is not target and ttl <= _healthy_ttl(target, pools):
             _add_record(zone, record, ttl, f"ALIAS {names.to_text(target.name)}")
             continue
         table = {"fqdn": names.plain(record.name), "ttl": ttl, **settings}

@@ -2,9 +2,11 @@
 
 import fcntl
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final, Protocol
+
+from raft.storage.set_aside import LOG_FILES, set_aside
 
 _FILE_MODE: Final = 0o600
 _DIRECTORY_MODE: Final = 0o700
@@ -68,6 +70,9 @@ class Disk(Protocol):
 
     def sync_directory(self, path: Path) -> None:
         """Return when the names in the directory are on disk."""
+
+    def set_aside(self, data_dir: Path, reason: str, names: Collection[str] = LOG_FILES) -> Path | None:
+        """Keep a copy of files that stay in use; see ``raft.storage.set_aside``."""
 
 
 class _RealFile:
@@ -152,3 +157,6 @@ class RealDisk:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
+
+    def set_aside(self, data_dir: Path, reason: str, names: Collection[str] = LOG_FILES) -> Path | None:
+        return set_aside(data_dir, reason, names)

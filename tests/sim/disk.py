@@ -2,9 +2,11 @@
 
 import errno
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
+
+from raft.storage.set_aside import LOG_FILES
 
 SECTOR_BYTES = 512
 
@@ -24,6 +26,8 @@ class SimDisk:
         self._rng = rng
         self._names: dict[Path, Blob] = {}
         self._durable_names: dict[Path, Blob] = {}
+        self.copies: list[tuple[str, dict[str, bytes]]] = []
+        """What was set aside: the reason, and the files by name."""
         self.is_full = False
         self.is_broken = False
         self.syncs = 0
@@ -72,6 +76,15 @@ class SimDisk:
     def sync_directory(self, path: Path) -> None:
         self._check_broken()
         self._durable_names = dict(self._names)
+
+    def set_aside(self, data_dir: Path, reason: str, names: Collection[str] = LOG_FILES) -> Path | None:
+        self._check_space()
+        self._check_broken()
+        present = [name for name in names if data_dir / name in self._names]
+        if not present:
+            return None
+        self.copies.append((reason, {name: bytes(self._names[data_dir / name].data) for name in present}))
+        return data_dir / "set-aside" / f"{len(self.copies)}-{reason}"
 
     # --- what befalls it ------------------------------------------------------------------------------
 

@@ -1,0 +1,112 @@
+"""Replaced data is kept, within limits."""
+
+import errno
+import os
+import shutil
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from raft.storage import set_aside as module
+from raft.storage.set_aside import data_names, list_copies, set_aside
+
+FILES = {"commit": b"c", "journal": b"j" * 100, "snapshot": b"s" * 100}
+
+
+def fill(data_dir: Path) -> None:
+    for name, data in FILES.items():
+        (data_dir / name).write_bytes(data)
+        (data_dir / name).chmod(0o600)
+
+
+def contents(folder: Path) -> dict[str, bytes]:
+    return {name: (folder / name).read_bytes() for name in FILES if (folder / name).exists()}
+
+
+def test_copy_keeps_contents_and_modes_while_the_files_stay_in_use(tmp_path: Path) -> None:
+    fill(tmp_path)
+    copy = set_aside(tmp_path, "repair")
+    assert copy is not None
+    assert contents(tmp_path) == FILES
+    with (tmp_path / "journal").open("ab") as journal:
+        journal.write(b"more")
+    assert contents(copy) == FILES
+    assert {path.stat().st_mode & 0o777 for path in copy.iterdir()} == {0o600}
+    assert {path.stat().st_mode & 0o777 for path in (copy, copy.parent)} == {0o700}
+
+
+def test_emptying_keeps_the_directory_its_lock_and_earlier_copies(tmp_path: Path) -> None:
+    fill(tmp_path)
+    (tmp_path / "journal.lock").touch()
+    (tmp_path / "lost+found").mkdir()
+    (tmp_path / "history").mkdir()
+    inode = tmp_path.stat().st_ino
+    first, second = set_aside(tmp_path, "repair"), set_aside(tmp_path, "manual", empty=True)
+    assert second is not None
+    assert [copy.path for copy in list_copies(tmp_path)] == [first, second]
+    assert contents(second) == FILES
+    assert (second / "history").is_dir()
+    assert sorted(os.listdir(tmp_path)) == ["journal.lock", "lost+found", "set-aside"]  # noqa: PTH208
+    assert (data_names(tmp_path), tmp_path.stat().st_ino) == ([], inode)
+    assert set_aside(tmp_path, "manual", empty=True) is None
+
+
+class Crash(BaseException):
+    pass
+
+
+def test_crash_at_any_step_leaves_one_whole_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for crash_at in count():
+        data_dir = tmp_path / str(crash_at)
+        data_dir.mkdir()
+        fill(data_dir)
+
+        def sync(_path: Path, steps: "count[int]" = count(-crash_at)) -> None:  # noqa: B008
+            if next(steps) == 0:
+                raise Crash
+
+        monkeypatch.setattr(module, "_sync", sync)
+        try:
+            set_aside(data_dir, "manual", empty=True)
+        except Crash:
+            assert "journal" in contents(data_dir) or not contents(data_dir)
+            set_aside(data_dir, "manual", empty=True)
+            assert [contents(copy.path) for copy in list_copies(data_dir)] == [FILES]
+            assert data_names(data_dir) == []
+        else:
+            break
+    assert crash_at > 6
+
+
+def test_full_disk_loses_nothing_and_leaves_no_rest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def copy_half(_source: Path, target: Path) -> None:
+        target.write_bytes(b"half")
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    fill(tmp_path)
+    monkeypatch.setattr(shutil, "copy2", copy_half)
+    with pytest.raises(OSError, match="No space"):
+        set_aside(tmp_path, "repair")
+    assert contents(tmp_path) == FILES
+    assert list((tmp_path / "set-aside").iterdir()) == []
+    assert set_aside(tmp_path, "manual", empty=True) is not None  # it copies nothing
+
+
+@pytest.mark.parametrize(
+    ("limit", "value", "numbers"),
+    [
+        ("BYTES_MAX", 700, [1, 4, 5]),
+        ("BYTES_MAX", 1, [1, 5]),
+        ("DISK_SHARE_MAX", 0, [1, 5]),
+        ("COPIES_MAX", 4, [1, 3, 4, 5]),
+    ],
+)
+def test_oldest_copies_go_but_never_the_newest_of_a_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str, value: int, numbers: list[int]
+) -> None:
+    monkeypatch.setattr(module, limit, value)
+    fill(tmp_path)
+    for reason in ("manual", "repair", "repair", "repair", "repair"):
+        set_aside(tmp_path, reason)
+    assert [copy.number for copy in list_copies(tmp_path)] == numbers

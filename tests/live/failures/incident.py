@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -26,6 +27,7 @@ PATIENCE_S = 150
 """A notification takes 40 seconds, and 40 more if the third node has to send it."""
 ADDRESS = "192.0.2.7"
 """Of all names that ``write`` creates."""
+_TELLING = re.compile(r"warning|error|critical|problem\.|notification\.|disk\.")
 
 
 def wait_for(condition: Callable[[], Any], what: str) -> None:
@@ -66,6 +68,15 @@ class Incident:
         assert (report.receiver == "pager") == bool(self._received("pager", report, subject))
         del self.unconfirmed[0]
         return True
+
+    def describe_nodes(self) -> str:
+        """Return the last lines of each node's log that explain a failed scenario."""
+        parts = []
+        for node in self.nodes.numbers:
+            with contextlib.suppress(OSError):
+                lines = [line[:300] for line in self.nodes.log(node).splitlines() if _TELLING.search(line)]
+                parts += [f"--- ns{node}", *lines[-15:]]
+        return "\n".join(parts)
 
     def _shows(self, report: Report, subject: str, by: int) -> bool:
         with contextlib.suppress(requests.RequestException):

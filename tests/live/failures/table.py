@@ -17,7 +17,7 @@ class Report:
 
 
 def read_failures() -> dict[str, list[Report]]:
-    """Return the reports of each row, in their order, by the text of the first column."""
+    """Return the reports of each row, in their order, by the text of the first column; none if "nobody" is notified."""
     section = (ROOT / "docs" / "operations.md").read_text().split("\n## Failures\n")[1].split("\n## ")[0]
     _head, _rule, *rows = (line for line in section.splitlines() if line.startswith("|"))
     failures = {}
@@ -25,8 +25,10 @@ def read_failures() -> dict[str, list[Report]]:
         failure, _dns, status, notified, _action = (cell.strip() for cell in row.strip("|").split("|"))
         codes = re.findall(r"`(\w+)`", status)
         notifications = re.findall(r"(\w+): `([\w.]+)`", notified)
-        assert codes, f"no problem code for: {failure}"
+        assert codes or notified == "nobody", f"no problem code for: {failure}"
         assert failure not in failures, f"two rows for: {failure}"
+        if notified == "nobody":
+            codes = []
         failures[failure] = [
             Report(code, receiver, event) for code, (receiver, event) in zip(codes, notifications, strict=True)
         ]

@@ -1,71 +1,63 @@
 """Every row of the table of failures in docs/operations.md is true for real nodes.
 
-Most of the time goes into waiting for notifications. So three clusters run at the same time, and failures that do not
-disturb each other happen together.
+Most of the time goes into waiting for notifications. So several clusters run at the same time, and failures that do not
+disturb each other happen together. ``-k 'disk and full'`` runs only the cluster of that row, up to its step.
 """
 
+import importlib
+import pkgutil
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import AbstractContextManager
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
-from tests.live.failures import scenarios
+from tests.live.failures import clusters
 from tests.live.failures.incident import Incident
-from tests.live.failures.scenarios import SCENARIOS, Scenario
+from tests.live.failures.scenario import SCENARIOS, Scenario, Steps, common_tables
 from tests.live.failures.table import read_failures
 from tests.live.loaded_cluster import LoadedCluster, loaded_cluster
 from tests.support.netns import why_not
 
 FAILURES = read_failures()
-Steps = list[list[Scenario]]
-"""The steps run one after the other, and the scenarios of one step together."""
-CLUSTERS: dict[str, Steps] = {
-    "services": [
-        [
-            scenarios.endpoint_down,
-            scenarios.most_endpoints_down,
-            scenarios.all_endpoints_down,
-            scenarios.endpoint_unchecked,
-            scenarios.clock_wrong,
-            scenarios.signatures_end,
-            scenarios.push_target_down,
-            scenarios.worker_stopped,
-        ],
-        [scenarios.main_process_stopped],
-        [scenarios.data_damaged],
-        [scenarios.data_lost],
-    ],
-    "disks": [
-        [scenarios.node_cut_off],
-        [scenarios.older_disk],
-        [scenarios.data_differs],
-        [scenarios.disk_full],
-    ],
-    "quorum": [
-        [scenarios.disks_slow],
-        [scenarios.node_down],
-        [scenarios.two_nodes_down],
-        [scenarios.power_cut],
-        [scenarios.data_expires],
-    ],
+CLUSTERS = {
+    name: importlib.import_module(f"{clusters.__name__}.{name}")
+    for _, name, _ in pkgutil.iter_modules(clusters.__path__)
 }
+CLUSTERS_AT_ONCE = 4
 Outcomes = dict[Scenario, Future[None]]
 
 
 def run_scenario(cluster: LoadedCluster, scenario: Scenario) -> None:
     (failure,) = (failure for failure, registered in SCENARIOS.items() if registered is scenario)
     incident = Incident(cluster, FAILURES[failure])
-    scenario(incident)
+    try:
+        scenario(incident)
+    except Exception as error:
+        error.add_note(incident.describe_nodes())
+        raise
     assert [] == incident.unconfirmed
 
 
-def run_cluster(folder: Path, name: str) -> Outcomes:
-    """Run the steps of a cluster, up to the first that fails."""
-    tables = scenarios.common_tables(folder) + (scenarios.service_tables(folder) if name == "services" else "")
+def start_cluster(folder: Path, module: ModuleType) -> AbstractContextManager[LoadedCluster]:
+    if hasattr(module, "start"):
+        return module.start(folder)
+    tables = common_tables(folder) + (module.tables(folder) if hasattr(module, "tables") else "")
+    return loaded_cluster(folder, has_clocks=True, more=tables)
+
+
+def run_cluster(folder: Path, module: ModuleType, selected: set[Scenario]) -> Outcomes:
+    """Run the steps of a cluster, up to the first that fails or the last that has a selected scenario."""
+    steps: Steps = list(module.STEPS)
+    while steps and selected.isdisjoint(steps[-1]):
+        steps.pop()
     outcomes: Outcomes = {}
+    if not steps:
+        return outcomes
     # The pool's threads inherit the network namespace of the cluster from this one.
-    with loaded_cluster(folder, has_clocks=True, more=tables) as cluster, ThreadPoolExecutor(16) as pool:
-        for step in CLUSTERS[name]:
+    with start_cluster(folder, module) as cluster, ThreadPoolExecutor(16) as pool:
+        for step in steps:
             outcomes |= {scenario: pool.submit(run_scenario, cluster, scenario) for scenario in step}
             wait(outcomes.values())
             if any(outcome.exception() for outcome in outcomes.values()):
@@ -74,24 +66,31 @@ def run_cluster(folder: Path, name: str) -> Outcomes:
 
 
 @pytest.fixture(name="outcomes", scope="module")
-def _outcomes(tmp_path_factory: pytest.TempPathFactory) -> Outcomes:
-    with ThreadPoolExecutor(len(CLUSTERS)) as pool:
-        runs = [pool.submit(run_cluster, tmp_path_factory.mktemp(name), name) for name in CLUSTERS]
+def _outcomes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Outcomes:
+    selected = {
+        SCENARIOS[item.callspec.params["failure"]]
+        for item in request.session.items
+        if getattr(item, "function", None) is test_dns_status_and_notification
+    }
+    with ThreadPoolExecutor(CLUSTERS_AT_ONCE) as pool:
+        runs = [
+            pool.submit(run_cluster, tmp_path_factory.mktemp(name), module, selected)
+            for name, module in CLUSTERS.items()
+        ]
     return {scenario: outcome for run in runs for scenario, outcome in run.result().items()}
 
 
 def test_every_row_has_a_scenario_that_runs() -> None:
     assert sorted(FAILURES) == sorted(SCENARIOS)
-    planned = {scenario for steps in CLUSTERS.values() for step in steps for scenario in step}
+    planned = {scenario for module in CLUSTERS.values() for step in module.STEPS for scenario in step}
     assert set(SCENARIOS.values()) == planned
 
 
 @pytest.mark.live
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1500)
 @pytest.mark.xdist_group("failures")
 @pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")
 @pytest.mark.parametrize("failure", FAILURES)
 def test_dns_status_and_notification(outcomes: Outcomes, failure: str) -> None:
-    assert failure in SCENARIOS, "the row has no scenario"
     assert SCENARIOS[failure] in outcomes, "not tried, because an earlier scenario of its cluster has failed"
     outcomes[SCENARIOS[failure]].result()

@@ -1,11 +1,9 @@
-"""A scenario for each row of the table of failures: it causes the failure, checks DNS, and confirms the reports."""
+"""Endpoints, clocks, signatures, processes, and lost or damaged data."""
 
 import contextlib
-import os
 import shutil
-import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import dns.dnssec
@@ -16,14 +14,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from raft.errors import EXIT_DISK_FAULT
 from tests.live.cluster.faulty_endpoints import Endpoint
 from tests.live.failures.incident import ADDRESS, Incident, wait_for
-from tests.live.processes import child_pids, program_with_bug, stopped, worker_pid
-from tests.live.receivers import script_receiver
+from tests.live.failures.scenario import Steps, scenario
+from tests.live.processes import stopped, worker_pid
 from tests.support.netns import Lab
-from tests.support.nodes import encryption_table
-
-Scenario = Callable[[Incident], None]
-SCENARIOS: dict[str, Scenario] = {}
-"""By the text of the first column."""
 
 HOUR_S = 3600
 ENDPOINTS = [Lab.extra(number) for number in (2, 3, 4)]
@@ -32,18 +25,7 @@ PORTS = {"one": 8081, "most": 8082, "all": 8083}
 """The port of the health check of each service."""
 
 
-def scenario(failure: str) -> Callable[[Scenario], Scenario]:
-    """Register the scenario for a row."""
-    return lambda function: SCENARIOS.setdefault(failure, function)
-
-
-def common_tables(folder: Path) -> str:
-    """Return the configuration that every cluster needs: the two receivers of the table."""
-    pager = script_receiver(folder / "pager", 'severity = "critical"')
-    return encryption_table(folder) + script_receiver(folder / "team") + pager
-
-
-def service_tables(folder: Path) -> str:
+def tables(folder: Path) -> str:
     """Return the configuration for the scenarios of endpoints and clocks."""
     (folder / "exit-code").write_text("0")
     services = "".join(
@@ -64,9 +46,6 @@ argv = ["/bin/sh", "-c", "read code < {folder}/exit-code; exit $code"]
 name        = "signed.test"
 nameservers = ["ns1.example.org"]
 """
-
-
-# --- endpoints ------------------------------------------------------------------------------------
 
 
 def _wait_until_up(incident: Incident, label: str) -> None:
@@ -124,73 +103,6 @@ def endpoint_unchecked(incident: Incident) -> None:
     incident.expect_answer("unchecked", ENDPOINTS[0])
 
 
-# --- nodes and the network ------------------------------------------------------------------------
-
-
-def _cut_power(incident: Incident, node: int) -> None:
-    """Kill a node with its workers."""
-    workers = child_pids(incident.nodes.pid(node))
-    incident.nodes.kill(node)
-    for pid in workers:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
-    incident.expect_answer("ns1", "", node)
-
-
-@scenario("a node is down")
-def node_down(incident: Incident) -> None:
-    """Leaves ns3 down."""
-    _cut_power(incident, 3)
-    incident.write("without-ns3", 1, 2)
-    incident.confirm("ns3", by=1)
-
-
-@scenario("two of three nodes are down")
-def two_nodes_down(incident: Incident) -> None:
-    """Follows ``node_down``, and leaves only ns1 running."""
-    incident.write("last-write", 1, 2)
-    _cut_power(incident, 2)
-    incident.confirm("", by=1)
-    incident.expect_refused_write(1)
-    incident.expect_answer("last-write", ADDRESS, 1)
-
-
-@scenario("one node returns after a power cut")
-def power_cut(incident: Incident) -> None:
-    """Follows ``two_nodes_down``."""
-    _cut_power(incident, 1)
-    incident.nodes.start(1)
-    incident.expect_answer("last-write", ADDRESS, 1)
-    incident.expect_refused_write(1)
-    incident.confirm("", by=1)
-    incident.confirm("ns1", by=1)
-
-
-@scenario("no leader for longer than `serve_stale_for`")
-def data_expires(incident: Incident) -> None:
-    """Follows ``power_cut``."""
-    path = incident.nodes.folder / "cluster.toml"
-    path.write_text(path.read_text().replace("[dns]\n", '[dns]\nserve_stale_for = "20s"\n'))
-    incident.nodes.signal(1, signal.SIGHUP)
-    incident.expect_answer("last-write", "SERVFAIL", 1)
-    incident.confirm("ns1", by=1)
-    incident.nodes.start(2)
-    incident.expect_answer("last-write", ADDRESS, 1, 2)
-
-
-@scenario("a node is cut off")
-def node_cut_off(incident: Incident) -> None:
-    incident.write("before-cut")
-    incident.nodes.lab.isolate(3)
-    incident.write("during-cut", 1, 2)
-    incident.confirm("", by=3)
-    incident.confirm("ns3", by=1)
-    incident.expect_answer("before-cut", ADDRESS, 3)
-    incident.expect_answer("during-cut", "NXDOMAIN", 3)
-    incident.nodes.lab.rejoin(3)
-    incident.expect_answer("during-cut", ADDRESS, 3)
-
-
 @scenario("a worker is stopped")
 def worker_stopped(incident: Incident) -> None:
     incident.write("before-worker")
@@ -208,64 +120,6 @@ def main_process_stopped(incident: Incident) -> None:
         incident.expect_answer("before-stop", ADDRESS, 1)
         incident.expect_answer("during-stop", "NXDOMAIN", 1)
     incident.expect_answer("during-stop", ADDRESS, 1)
-
-
-# --- disks and data -------------------------------------------------------------------------------
-
-
-@scenario("a disk is full")
-def disk_full(incident: Incident) -> None:
-    incident.write("before-full")
-    ballast = incident.cluster.disks.fill(incident.nodes.folder / "data" / "ns2")
-    # The last page of the journal still has room for some entries.
-    for number in range(5):
-        path = f"/v1/zones/example.org/rrsets/filler-{number}.example.org/TXT"
-        incident.put(1, path, {"rdatas": [f'"{letter * 250}"' for letter in "abcd"]})
-    incident.write("while-full", 1, 3)
-    incident.confirm("ns2", by=1)
-    incident.expect_answer("before-full", ADDRESS, 2)
-    incident.expect_answer("while-full", "NXDOMAIN", 2)
-    ballast.unlink()
-    incident.expect_answer("while-full", ADDRESS, 2)
-
-
-@scenario("disks are slow")
-def disks_slow(incident: Incident) -> None:
-    incident.cluster.delay_syncs(500)
-    for number in range(5):
-        incident.write(f"slow-{number}")
-    incident.confirm("ns1", by=1)
-    incident.cluster.delay_syncs(0)
-
-
-@scenario("a node comes back with an older disk")
-def older_disk(incident: Incident) -> None:
-    """Only the leader that got the confirmations can notice, so an election on a busy machine needs a new attempt."""
-    assert any(_roll_back_follower(incident, f"lost-{attempt}") for attempt in range(3))
-
-
-def _roll_back_follower(incident: Incident, label: str) -> bool:
-    nodes = incident.nodes
-    nodes.wait_ready()
-    rows = {
-        number: nodes.api("GET", number, "/v1/status?scope=local", timeout_s=60).json()
-        for number in nodes.numbers
-    }
-    follower, *_, leader = sorted(rows, key=lambda number: rows[number]["role"] == "leader")
-    path = incident.cluster.data(follower) / "journal"
-    journal = path.read_bytes()
-    for number in range(3):
-        incident.write(f"{label}-{number}")
-    incident.terminate(follower)
-    path.write_bytes(journal)
-    nodes.start(follower)
-    incident.expect_answer(f"{label}-2", ADDRESS)
-
-    def is_leader_gone() -> bool:
-        row = nodes.status(leader)
-        return row is not None and (row["role"], row["term"]) != ("leader", rows[leader]["term"])
-
-    return incident.confirm(f"ns{follower}", by=leader, unless=is_leader_gone)
 
 
 def _empty(directory: Path) -> None:
@@ -319,25 +173,6 @@ def _replace(incident: Incident, node: int) -> None:
     wait_for(is_voter, f"ns{node} votes again")
 
 
-@scenario("the data of one node differs")
-def data_differs(incident: Incident) -> None:
-    hold = incident.folder / "no-repair"
-    hold.touch()
-    incident.terminate(3)
-    incident.nodes.start(3, program=program_with_bug(hold))
-    incident.write("before-bug")
-    incident.write("poison", 1, 2)
-    incident.confirm("ns3", by=1)
-    incident.expect_answer("before-bug", ADDRESS, 3)
-    incident.expect_answer("poison", "NXDOMAIN", 3)
-    hold.unlink()
-    incident.expect_answer("poison", ADDRESS, 3)
-    incident.confirm("ns3", by=1)
-
-
-# --- signatures and other servers -----------------------------------------------------------------
-
-
 def _is_valid(incident: Incident, node: int, zone: str, now_s: float) -> bool:
     """Return whether a node has a signature for the SOA of a zone that is valid at a Unix time."""
     soa, keys = incident.query(node, zone, "SOA"), incident.query(node, zone, "DNSKEY")
@@ -385,3 +220,20 @@ def push_target_down(incident: Incident) -> None:
     incident.qdns("push", "add", "closed-port", *target, by=1)
     incident.confirm("closed-port", by=1)
     incident.write("not-pushed")
+
+
+STEPS: Steps = [
+    [
+        endpoint_down,
+        most_endpoints_down,
+        all_endpoints_down,
+        endpoint_unchecked,
+        clock_wrong,
+        signatures_end,
+        push_target_down,
+        worker_stopped,
+    ],
+    [main_process_stopped],
+    [data_damaged],
+    [data_lost],
+]

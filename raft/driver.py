@@ -23,6 +23,7 @@ from raft.status import StatusBuilder
 from raft.storage.commit_file import CommitFile
 from raft.storage.compaction import Compaction
 from raft.storage.disk_recovery import DiskRecovery
+from raft.storage.file_check import FileCheck, FileStatus
 from raft.storage.journal import WalJournal
 from raft.storage.snapshot_file import SnapshotDamaged, SnapshotStore
 
@@ -96,6 +97,11 @@ class Driver:
         self._transport: Any = None
         self._journal: Any = None
         self._commit_file: CommitFile | None = None
+        self._file_check: FileCheck | None = None
+        self._has_stopped = False
+        """Whether ``run`` has ended without an error, so that memory is known to be sound."""
+        self.is_saving = False
+        """Whether the stopping node checks its files, and writes lost ones again; other threads may read it."""
 
     # --- start and stop -----------------------------------------------------------------------------------------
 
@@ -138,6 +144,7 @@ class Driver:
         if store is not None:
             program = settings.tags.get(PROGRAM_TAG, "")
             self.repair = StateRepair(self.core, self.comparison, self.compaction, store, program)
+            self._file_check = FileCheck(self._journal, store.written, self._commit_file, self.compaction)
         self.changes = MembershipChanges(self.core)
         self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)
         self._is_open = True
@@ -195,6 +202,7 @@ class Driver:
         """Tick until stopped. Raises ``RaftError`` if the log cannot continue."""
         self._turn()
         await self._ended
+        self._has_stopped = True
 
     def _turn(self) -> None:
         """A callback: a task that waits with a timeout costs more than most ticks."""
@@ -235,6 +243,8 @@ class Driver:
         self.dispatcher.run()
         self.changes.run()
         self._disk_recovery.run()
+        if self._file_check is not None and not self.core.halts.disk_fault:
+            self._file_check.run(is_halted=bool(self.core.halts.apply_fault))
         if not self.core.halts.reason:
             self.compaction.run()
             self.comparison.run()
@@ -281,8 +291,14 @@ class Driver:
         if self._transport is not None:
             self._transport.destroy()
             await self._transport.wait_closed()
+        self.is_saving = True
         if self._is_open:
             await self.compaction.close()
+        if self._has_stopped and self._file_check is not None:
+            try:
+                self._file_check.repair_at_stop()
+            except DiskFault as fault:
+                logger.error("disk.failed", detail=str(fault))
         if self._commit_file is not None:
             self._commit_file.close()
         if self._journal is not None:
@@ -378,9 +394,10 @@ class Driver:
         refusals = tuple((name, reason) for name, reason in self._refusals.items() if name in member_names)
         repair = RepairStatus() if self.repair is None else self.repair.status
         self.status = self._status_builder.build(
-            self.compaction.index,
+            self.compaction,
             int(self._journal.bytes_on_disk),
             refusals,
             self.comparison.divergence,
             repair,
+            FileStatus() if self._file_check is None else self._file_check.status,
         )

@@ -27,6 +27,13 @@ class DiskFault(RaftError):
         super().__init__(f"{what}: {error.strerror or error}. {advice}.", exit_code=EXIT_DISK_FAULT)
 
 
+class JournalLost(DiskFault):
+    """The journal was deleted, replaced or damaged under the running node."""
+
+    def __init__(self, what: str) -> None:
+        RaftError.__init__(self, f"{what}. The node writes it again from memory.", exit_code=EXIT_DISK_FAULT)
+
+
 def recovery_advice(node: str = "NODE") -> str:
     """Return what to do with a node whose data directory cannot be used."""
     return (

@@ -27,6 +27,8 @@ logger = structlog.get_logger()
 
 PROPOSED_BYTES_MAX = 32 * 1024 * 1024
 """Total size of commands in flight through this node. Below a connection's send limit, as all of them may go to a new leader at once."""
+SAVING_S_MAX = 60.0
+"""Further seconds that a stopping node may take to write lost files: memory may have the only copy of the data."""
 
 
 class RaftNode:
@@ -65,6 +67,8 @@ class RaftNode:
             return
         self._call(lambda driver: driver.stop(time.monotonic() + timeout_s / 2))
         thread.join(timeout_s)
+        if self._driver is not None and self._driver.is_saving:
+            thread.join(SAVING_S_MAX)
 
     def propose(self, command: bytes, timeout_s: float = 5.0) -> RaftFuture:
         """Append a command to the log. The future gets its outcome within the timeout."""

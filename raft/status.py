@@ -15,8 +15,12 @@ from raft.network.tls import CertificateStatus as CertificateStatus  # noqa: PLC
 from raft.settings import RaftSettings
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
+from raft.storage.compaction import Compaction
+from raft.storage.file_check import FileStatus
 
 LOSS_SHOWN_S = 300.0
+STUCK_S = 30.0
+"""Seconds without progress after which a node that is behind its leader counts as stuck."""
 
 RaftRole = Literal["leader", "follower", "candidate", "learner"]
 
@@ -92,6 +96,11 @@ class RaftStatus:
     """The commit index that this node found on its disk at its start; None if it found no committed entry."""
     divergence: Divergence = field(default_factory=Divergence)
     repair: RepairStatus = field(default_factory=RepairStatus)
+    files: FileStatus = field(default_factory=FileStatus)
+    snapshot_bytes: tuple[int, int] = (0, 0)
+    """Received and total size of the leader's snapshot; zeros if none is being received or restored."""
+    stuck_s: float = 0.0
+    """For how long this node has been behind a leader that it hears, without progress; 0 below ``STUCK_S``."""
 
     @property
     def is_diverged(self) -> bool:
@@ -126,6 +135,7 @@ class StatusBuilder:
         self._clock = clock
         self._ready_index: int | None = None
         self._ready = False
+        self._behind_since_s = now_s()
         # Every log begins with an empty entry 1.
         self._stored_commit_index = core.engine.commit_index if core.engine.commit_index > 1 else None
         self._last_tags: dict[str, tuple[str, Mapping[str, str]]] = {}
@@ -133,11 +143,12 @@ class StatusBuilder:
 
     def build(
         self,
-        snapshot_index: int,
+        compaction: Compaction,
         log_bytes: int,
         refusals: tuple[tuple[str, str], ...],
         divergence: Divergence,
         repair: RepairStatus,
+        files: FileStatus,
     ) -> RaftStatus:
         core, settings = self._core, self._settings
         self._note_ready()
@@ -152,7 +163,7 @@ class StatusBuilder:
             commit_index=core.known_commit_index,
             applied_index=core.engine.applied_index,
             last_index=core.engine.last_index,
-            snapshot_index=snapshot_index,
+            snapshot_index=compaction.index,
             log_bytes=log_bytes,
             has_quorum=self._has_quorum() and not stalled_s,
             ready=self._ready,
@@ -175,7 +186,18 @@ class StatusBuilder:
             divergence=divergence,
             repair=repair,
             stored_commit_index=self._stored_commit_index,
+            files=files,
+            snapshot_bytes=compaction.received_bytes,
+            stuck_s=self._stuck_s(compaction.progress_s),
         )
+
+    def _stuck_s(self, progress_s: float) -> float:
+        core, now = self._core, now_s()
+        has_other_reason = core.halts.reason or core.is_applying_paused or not self._has_quorum()
+        if core.engine.applied_index >= core.known_commit_index or has_other_reason:
+            self._behind_since_s = now
+        stuck_s = now - max(self._behind_since_s, progress_s)
+        return stuck_s if stuck_s >= STUCK_S else 0.0
 
     def _halt(self) -> Halt | None:
         core = self._core

@@ -31,6 +31,8 @@ class EntryReceiver:
     ) -> None:
         self.leader_commit_index = 0
         """The highest commit index of any leader, even if this log is shorter."""
+        self.snapshot_bytes: Callable[[], int] = lambda: 0
+        """Returns how much this node has of the leader's snapshot."""
         self._engine = engine
         self._members = members
         self._election = election
@@ -56,8 +58,8 @@ class EntryReceiver:
     def _receive(self, node: Node, message: Message) -> None:
         self._request = message
         self._election.is_degraded = message.get("degraded", False)
+        self.leader_commit_index = max(self.leader_commit_index, message["commit_index"])
         if "prevLogIdx" in message:
-            self.leader_commit_index = max(self.leader_commit_index, message["commit_index"])
             self._receive_entries(node, self._without_known_entries(message))
         else:
             self._receive_keeping_log(node, message, self._engine.applied_index)  # a part of a snapshot
@@ -147,6 +149,8 @@ class EntryReceiver:
             message["next_node_idx"] = self._conflict_index(message["next_node_idx"])
         elif self._request.get("no_reply"):
             return False
+        if "serialized" in self._request:
+            message["snapshot_bytes"] = self.snapshot_bytes()
         return self._outbox.send(node, message)
 
     def _send_term(self, node: Node) -> None:

@@ -213,6 +213,8 @@ class EntrySender:
             return
         if self._acknowledged_rounds.get(node, 0) < message["round"] <= self.round:
             self._acknowledged_rounds[node] = message["round"]
+        if "snapshot_bytes" in message and self.snapshot_sender is not None:
+            self.snapshot_sender.note_received(node, message["snapshot_bytes"])
         if message["reset"]:
             self._on_rejection(node, message)
         elif message["next_node_idx"] <= engine.last_index + 1:

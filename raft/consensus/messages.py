@@ -63,6 +63,8 @@ class _NextNodeIdx(_WithTerm):
     round: Number
     success: bool
     reset: bool
+    snapshot_bytes: NotRequired[Number]
+    """How much the follower has of a snapshot that it receives or restores."""
 
 
 class _PreVoteReply(_WithTerm):

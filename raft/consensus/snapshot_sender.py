@@ -9,7 +9,7 @@ from raft.consensus.pysyncobj_adapter import Chunk, Node, now_s
 CHUNK_BYTES = 64 * 1024
 BACKLOG_BYTES_MAX = 1024 * 1024
 RESTORE_S = 2.0
-"""Seconds that a follower has to restore a small snapshot before it is sent again."""
+"""Seconds that a follower has to report progress after the last chunk, before the snapshot is sent again."""
 RESTORE_BYTES_S = 1024 * 1024
 """Bytes per second at which a follower is expected to restore a snapshot. A large one gets that much more time."""
 
@@ -29,19 +29,26 @@ class Sending:
     identity: str
     last_index: int
     total: int
+    checksum: int
+    """CRC-32 of the file as it was written."""
+    version: int
+    """See ``WrittenFile.version``."""
     file: OpenSnapshot
     position: int = 0
+    sent_checksum: int = 0
+    received: int = 0
+    """Bytes that the follower has reported."""
 
 
 class SnapshotSource(Protocol):
     """The part of ``raft.storage.snapshot_file.SnapshotStore`` that a sender uses."""
 
     @property
-    def is_empty(self) -> bool: ...
+    def can_send(self) -> bool: ...
 
-    def start_sending(self) -> Sending: ...
+    def start_sending(self) -> Sending | None: ...
 
-    def next_chunk(self, sending: Sending, limit: int) -> Chunk: ...
+    def next_chunk(self, sending: Sending, limit: int) -> Chunk | None: ...
 
 
 class SnapshotSender:
@@ -49,6 +56,9 @@ class SnapshotSender:
 
     A follower gets the next chunk when little is waiting on its connection, so that heartbeats are not
     delayed. After the last chunk it gets time to restore the snapshot.
+
+    A transfer outlasts newer snapshots, and even the end of the log after it. The follower then gets another
+    snapshot, but has made progress. If the transfer started again instead, it might never end.
     """
 
     def __init__(self, store: SnapshotSource, backlog_bytes: Callable[[Node], int]) -> None:
@@ -67,10 +77,11 @@ class SnapshotSender:
 
     def can_send(self, node: Node) -> bool:
         """Return whether the next chunk may be sent now."""
-        if self._store.is_empty or self._backlog_bytes(node) >= BACKLOG_BYTES_MAX:
+        if self._backlog_bytes(node) >= BACKLOG_BYTES_MAX:
             return False
         is_under_way = node in self._sending and node not in self._next_s
-        return now_s() >= self._next_s.get(node, 0.0) and (is_under_way or self.may_start())
+        is_due = now_s() >= self._next_s.get(node, 0.0)
+        return is_due and (is_under_way or (self._store.can_send and self.may_start()))
 
     def next_chunk(self, node: Node) -> Chunk | None:
         """Return the next chunk; None if it has to wait."""
@@ -79,13 +90,28 @@ class SnapshotSender:
         # The follower has not restored the complete snapshot in time: start again, with the newest one.
         if node in self._next_s:
             self.stop(node)
+        sending = self._sending.get(node) or self._store.start_sending()
+        if sending is None:
+            return None
+        self._sending[node] = sending
+        chunk = self._store.next_chunk(sending, CHUNK_BYTES)
+        if chunk is None:
+            self.stop(node)
+        elif sending.position >= sending.total:
+            self._wait_for_restore(node, sending)
+        return chunk
+
+    def _wait_for_restore(self, node: Node, sending: Sending) -> None:
+        self._next_s[node] = now_s() + RESTORE_S + sending.total / RESTORE_BYTES_S
+
+    def note_received(self, node: Node, size: int) -> None:
+        """The follower has so many bytes of a snapshot. While it gets more, or restores them, nothing is sent again."""
         sending = self._sending.get(node)
         if sending is None:
-            sending = self._sending[node] = self._store.start_sending()
-        chunk = self._store.next_chunk(sending, CHUNK_BYTES)
-        if sending.position >= sending.total:
-            self._next_s[node] = now_s() + RESTORE_S + sending.total / RESTORE_BYTES_S
-        return chunk
+            return
+        if node in self._next_s and (size > sending.received or size == sending.total):
+            self._wait_for_restore(node, sending)
+        sending.received = size
 
     def note_match(self, node: Node, index: int) -> None:
         """The follower has everything up to this index."""
@@ -99,9 +125,3 @@ class SnapshotSender:
         sending = self._sending.pop(node, None)
         if sending is not None:
             sending.file.close()
-
-    def stop_before(self, index: int) -> None:
-        """Send the newest snapshot instead of those that end before this index: the log after them is gone."""
-        for node, sending in list(self._sending.items()):
-            if sending.last_index < index and sending.position < sending.total:
-                self.stop(node)

@@ -29,10 +29,11 @@ class CommitFile:
     """The file at ``path``, valid for one data directory ID. No method raises; only the first disk error is logged."""
 
     def __init__(self, path: Path, data_dir_id: str) -> None:
-        self._path = path
+        self.path = path
         self._data_dir_id = data_dir_id.encode()
         self._descriptor: int | None = None
-        self._written_index = 0
+        self._thread_descriptor = -1
+        self._written = (0, 0)
         self._has_failed = False
         self._is_unsynced = threading.Event()
         self._has_ended = threading.Event()
@@ -40,7 +41,7 @@ class CommitFile:
     def read(self) -> tuple[int, int] | None:
         """Return index and term; None if the file is missing, damaged, or from another data directory."""
         try:
-            with self._path.open("rb") as file:
+            with self.path.open("rb") as file:
                 data = file.read(_POSITION.size + _CRC_BYTES)
         except OSError:
             return None
@@ -52,15 +53,36 @@ class CommitFile:
 
     def write(self, index: int, term: int) -> None:
         """Note a committed entry, without waiting for the disk."""
-        if index <= self._written_index or self._has_ended.is_set():
-            return
-        self._written_index = index
+        if index > self._written[0] and not self._has_ended.is_set():
+            self._written = index, term
+            self._write()
+
+    def repair(self) -> bool:
+        """Write the file again if it lacks what was written last; return whether it was lost, and is back."""
+        if self._descriptor is None or self._thread_descriptor < 0 or self.read() == self._written:
+            return False
+        try:
+            descriptor = self._open()
+        except OSError as error:
+            self._report(error)
+            return False
+        for former in (self._descriptor, self._thread_descriptor):
+            os.dup2(descriptor, former, inheritable=False)
+        os.close(descriptor)
+        self._write()
+        return not self._has_failed  # after a failed write, the file was only outdated
+
+    def _open(self) -> int:
+        return os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+
+    def _write(self) -> None:
         try:
             if self._descriptor is None:
-                self._descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
-                own_copy = os.dup(self._descriptor)  # so ``close`` need not wait for a disk that hangs
-                threading.Thread(target=self._sync, args=(own_copy,), name="commit-file", daemon=True).start()
-            os.pwrite(self._descriptor, self._with_checksum(_POSITION.pack(index, term)), 0)
+                self._descriptor = self._open()
+                # The thread has its own, so ``close`` need not wait for a disk that hangs.
+                self._thread_descriptor = os.dup(self._descriptor)
+                threading.Thread(target=self._sync, name="commit-file", daemon=True).start()
+            os.pwrite(self._descriptor, self._with_checksum(_POSITION.pack(*self._written)), 0)
         except OSError as error:
             self._report(error)  # the next write tries again: the disk may have space then
         self._is_unsynced.set()
@@ -75,7 +97,8 @@ class CommitFile:
     def _with_checksum(self, position: bytes) -> bytes:
         return position + zlib.crc32(self._data_dir_id + position).to_bytes(_CRC_BYTES, "little")
 
-    def _sync(self, descriptor: int) -> None:
+    def _sync(self) -> None:
+        descriptor = self._thread_descriptor
         while not self._has_ended.wait(SYNC_INTERVAL_S):
             self._is_unsynced.wait()
             self._is_unsynced.clear()
@@ -90,4 +113,4 @@ class CommitFile:
             return
         self._has_failed = True
         effect = "after a crash, this node may lack the last second of writes until it finds a leader"
-        logger.warning("commit_file.failed", file=str(self._path), detail=f"{error.strerror}; {effect}")
+        logger.warning("commit_file.failed", file=str(self.path), detail=f"{error.strerror}; {effect}")

@@ -30,6 +30,9 @@ TRAILING_BYTES = 16 * 1024 * 1024
 """Maximum size of the entries before the snapshot's end that stay in the log for slow followers."""
 SENDING_BYTES = 64 * 1024 * 1024
 """Maximum size of the entries that stay in the log for a follower that catches up, or receives the snapshot before them."""
+SENDING_SNAPSHOTS = 2
+"""That limit grows by so many times the size of the snapshot. A link that is fast enough for the writes carries the
+snapshot in less time than the writes need to reach its size."""
 APPLIED_BYTES = 16 * 1024 * 1024
 """Take a snapshot after entries of this total size, however few: a restart applies them again."""
 QUIET_BYTES = 1024 * 1024
@@ -66,11 +69,17 @@ class Compaction:
         self._then: Callable[[Any], None]
         """Handles the worker's result in the Raft thread."""
         self._is_received = False
-        """Whether a complete snapshot was received and not read yet."""
+        """Whether a complete snapshot was received, and is neither installed nor refused yet."""
+        self._is_replacing = False
+        """Whether the worker writes a snapshot for ``tidy_up``."""
         self._is_ending = False
         self._counted_index = 0
         self._busy_s = 0.0
         """When the last entry was applied, or a part of a snapshot received."""
+        self._farthest_bytes = 0
+        """The most that was received of a snapshot since the last applied entry."""
+        self.progress_s = now_s()
+        """When this node last came closer to the leader's state. To receive the same bytes again is no progress."""
         self._applied_bytes = 0
         """Size of the entries after ``index`` up to ``_counted_index``."""
         self._obsolete_index = 0
@@ -79,6 +88,7 @@ class Compaction:
         """Last index in the newest snapshot."""
         self.is_paused = False
         """Set while a repair uses the store: no snapshot is written, and none is taken from the leader."""
+        core.receiver.snapshot_bytes = lambda: self.received_bytes[0]
 
     # --- start ---------------------------------------------------------------------------------
 
@@ -114,6 +124,7 @@ class Compaction:
     def _note_state(self, index: int) -> None:
         """The state machine has the state of this snapshot."""
         self.index = self._counted_index = index
+        self.progress_s, self._farthest_bytes = now_s(), 0
         self._applied_bytes = 0
 
     def _restore_log(self, meta: SnapshotMeta, reset: Callable[[list[Entry]], None]) -> None:
@@ -135,13 +146,39 @@ class Compaction:
         worker = self._worker
         if worker is None:
             if self._is_received:
-                self._is_received = False
                 self._start(self._read_received, self._install)
             elif self._is_due() and not self.is_paused:
                 self._begin()
         elif worker.done():
             self._worker = None
             self._then(worker.result())
+
+    def tidy_up(self) -> bool:
+        """On a halted node, drop the work in progress and replace a damaged snapshot. Raises ``DiskFault``.
+
+        Call it again until it returns True.
+        """
+        worker, store = self._worker, self._store
+        assert store is not None
+        if worker is not None and not worker.done():
+            return False
+        was_replacing = self._is_replacing
+        self._worker, self._is_received, self._is_replacing = None, False, False
+        store.remove_incomplete_files()
+        if worker is not None and was_replacing:
+            self._then(worker.result())
+        elif worker is not None:
+            worker.exception()  # mark its error as seen
+        if store.written.check():
+            meta, pieces = self._describe_state(), self._throttled(self._machine.snapshot())
+            self._start(lambda: store.write(meta, pieces), lambda _: self._note_written(meta.last_index))
+            self._is_replacing = True
+        return not self._is_replacing
+
+    def write_snapshot_at_stop(self) -> None:
+        """Write a snapshot in this thread, without pauses. Raises ``DiskFault``."""
+        assert self._store is not None
+        self._store.write(self._describe_state(), self._machine.snapshot())
 
     def _start(self, work: Callable[[], Any], then: Callable[[Any], None]) -> None:
         self._then = then
@@ -152,7 +189,8 @@ class Compaction:
         engine = self._engine
         if self._counted_index == engine.applied_index:
             return
-        self._busy_s = now_s()
+        self._busy_s = self.progress_s = now_s()
+        self._farthest_bytes = 0
         first = max(self._counted_index + 1, engine.base_index)
         for position in range(first - engine.base_index, engine.applied_index + 1 - engine.base_index):
             self._applied_bytes += len(engine.log[position][0])
@@ -163,14 +201,14 @@ class Compaction:
         self._obsolete_index = index
 
     def _is_due(self) -> bool:
-        if self.index < self._obsolete_index:
+        if self.index < self._obsolete_index or (self._store is not None and self._store.written.damage):
             return True
         count = self._engine.applied_index - max(self.index, 1)
         is_quiet = now_s() - self._busy_s >= QUIET_S
         bytes_max = QUIET_BYTES if is_quiet else APPLIED_BYTES
         return count >= self._entries or (count > 1 and self._applied_bytes >= bytes_max)
 
-    def _begin(self) -> None:
+    def _describe_state(self) -> SnapshotMeta:
         engine = self._engine
         last = engine.applied_index
         previous_term, last_term = engine.term_at(last - 1), engine.term_at(last)
@@ -180,7 +218,11 @@ class Compaction:
         membership = self._members.log.at(last)
         names = tuple(member.name for member in self._members.log.current.members)
         encoded = encode_membership(membership) if membership is not None else b""
-        meta = SnapshotMeta(last, last_term, last - 1, previous_term, names, encoded)
+        return SnapshotMeta(last, last_term, last - 1, previous_term, names, encoded)
+
+    def _begin(self) -> None:
+        meta = self._describe_state()
+        last = meta.last_index
         self._applied_bytes = 0
         store = self._store
         if store is None:
@@ -190,10 +232,13 @@ class Compaction:
         pieces = self._throttled(self._machine.snapshot())
         self._start(lambda: store.write(meta, pieces), lambda _: self._written(last))
 
-    def _written(self, last: int) -> None:
+    def _note_written(self, last: int) -> None:
         logger.info("snapshot.written", index=last)
         self.index = last
         self._members.log.compact(last)
+
+    def _written(self, last: int) -> None:
+        self._note_written(last)
         # The log is cut only now that the snapshot is on disk. In the other order, a crash would lose entries.
         position = self._cut_position(last)
         if position > 0:
@@ -220,15 +265,14 @@ class Compaction:
             indexes = [engine.match_index.get(node, 0) for node in followers]
         if self._snapshot_sender is not None:
             indexes += self._snapshot_sender.last_indexes
+        bytes_max = SENDING_BYTES + SENDING_SNAPSHOTS * (0 if self._store is None else self._store.written.size)
         for index in indexes:
             position = index - engine.base_index
-            if 0 <= position < end and engine.log.size_between(position, end) <= SENDING_BYTES:
+            if 0 <= position < end and engine.log.size_between(position, end) <= bytes_max:
                 yield position
 
     def _cut_before(self, index: int) -> None:
         self._engine.log.deleteEntriesTo(index - self._engine.base_index)
-        assert self._snapshot_sender is not None  # there is a store
-        self._snapshot_sender.stop_before(index)
 
     def _throttled(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         """Yield the pieces in the worker; sleep as long as it computes, and end it with the node."""
@@ -241,18 +285,6 @@ class Compaction:
             if worked_s >= REST_S_MIN:
                 time.sleep(min(REST_S_MAX, worked_s))
                 rested_s = time.thread_time()
-
-    def abandon(self) -> bool:
-        """Drop the work in progress after a disk error; False while the worker still runs."""
-        if self._worker is not None:
-            if not self._worker.done():
-                return False
-            self._worker.exception()  # mark its error as seen
-            self._worker = None
-        self._is_received = False
-        if self._store is not None:
-            self._store.remove_incomplete_files()
-        return True
 
     async def close(self) -> None:
         """End the worker. The next start removes its incomplete files."""
@@ -268,10 +300,22 @@ class Compaction:
 
         Raises ``SnapshotDamaged`` for unusable data, ``RaftError`` for disk errors.
         """
-        self._busy_s = now_s()  # the worker could not store the next parts while it writes a snapshot
+        self._busy_s = now_s()  # a snapshot of the outdated state would only delay the received one
         store = self._store
-        if store is not None and not self.is_busy and not self.is_paused:
+        if store is not None and not self._is_received and not self.is_paused:
             self._is_received = store.accept(identity, offset, total, data)
+            if offset + len(data) > self._farthest_bytes:
+                self.progress_s, self._farthest_bytes = now_s(), offset + len(data)
+
+    @property
+    def received_bytes(self) -> tuple[int, int]:
+        """Received and total size of the leader's snapshot; zeros if none is being received or restored."""
+        return (0, 0) if self._store is None or self.is_paused else self._store.received_bytes
+
+    def _noting_progress(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        for piece in pieces:
+            self.progress_s = now_s()
+            yield piece
 
     def _read_received(self) -> "tuple[SnapshotMeta, Any] | SnapshotDamaged":
         """Verify and decode the received snapshot. Runs in the worker."""
@@ -279,7 +323,7 @@ class Compaction:
         assert store is not None
         try:
             meta, pieces = store.received()
-            return meta, self._machine.prepare(self._throttled(pieces))
+            return meta, self._machine.prepare(self._noting_progress(self._throttled(pieces)))
         except SnapshotDamaged as damage:
             return damage
         except BadSnapshot as error:
@@ -289,6 +333,7 @@ class Compaction:
         """Install the received state, unless the log has passed it meanwhile."""
         store, engine = self._store, self._engine
         assert store is not None
+        self._is_received = False
         if isinstance(read, SnapshotDamaged):
             logger.warning("snapshot.refused", detail=str(read))
             store.abort()

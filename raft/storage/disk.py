@@ -2,14 +2,28 @@
 
 import fcntl
 import os
+import zlib
 from collections.abc import Callable, Collection
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from raft.storage.set_aside import LOG_FILES, set_aside
 
 _FILE_MODE: Final = 0o600
 _DIRECTORY_MODE: Final = 0o700
+_READ_BYTES: Final = 1024 * 1024
+
+
+class FileStat(NamedTuple):
+    """Identity, size in bytes and time of modification of a file."""
+
+    device: int
+    inode: int
+    size: int
+    modified_ns: int
+
+    def is_same_file(self, other: "FileStat") -> bool:
+        return (self.device, self.inode) == (other.device, other.inode)
 
 
 class AppendFile(Protocol):
@@ -46,6 +60,12 @@ class Disk(Protocol):
 
     def size(self, path: Path) -> int | None:
         """Return the size in bytes, None if there is no file."""
+
+    def stat(self, path: Path) -> FileStat | None:
+        """Return None if there is no file."""
+
+    def checksum(self, path: Path, size: int) -> int:
+        """Return the CRC-32 of the first ``size`` bytes, as the disk has them."""
 
     def read(self, path: Path, offset: int, length: int) -> bytes:
         """Return up to ``length`` bytes from ``offset``."""
@@ -119,6 +139,22 @@ class RealDisk:
             return path.stat().st_size
         except FileNotFoundError:
             return None
+
+    def stat(self, path: Path) -> FileStat | None:
+        try:
+            status = path.stat()
+        except FileNotFoundError:
+            return None
+        return FileStat(status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns)
+
+    def checksum(self, path: Path, size: int) -> int:
+        checksum = 0
+        with path.open("rb", buffering=0) as file:
+            os.posix_fadvise(file.fileno(), 0, size, os.POSIX_FADV_DONTNEED)  # the cache would hide damage
+            while piece := file.read(min(size, _READ_BYTES)):
+                checksum = zlib.crc32(piece, checksum)
+                size -= len(piece)
+        return checksum
 
     def read(self, path: Path, offset: int, length: int) -> bytes:
         with path.open("rb") as file:

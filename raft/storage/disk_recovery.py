@@ -2,6 +2,8 @@
 
 After a failed write, the contents of the journal's file are unknown. But memory has all entries, the term and the
 vote, and the node has promised nothing that was not on disk. So it writes a new journal from memory.
+
+The same helps if the files are gone. The snapshot comes first then: a journal without it would be useless.
 """
 
 from typing import Final
@@ -10,7 +12,7 @@ import structlog
 
 from raft.consensus.core import Core
 from raft.consensus.pysyncobj_adapter import now_s
-from raft.errors import DiskFault
+from raft.errors import DiskFault, JournalLost
 from raft.storage.compaction import Compaction
 
 logger = structlog.get_logger()
@@ -35,7 +37,8 @@ class DiskRecovery:
     def halt(self, fault: DiskFault) -> None:
         if not self._core.halts.disk_fault:
             logger.error("disk.failed", detail=str(fault))
-            has_failed_recently = now_s() < self._stable_s
+            # A lost journal does not wait longer and longer: the data is only in memory meanwhile.
+            has_failed_recently = now_s() < self._stable_s and not isinstance(fault, JournalLost)
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S) if has_failed_recently else RETRY_MIN_S
             self._due_s = now_s() + self._retry_s
         self._core.halt_for_disk(str(fault))
@@ -43,9 +46,12 @@ class DiskRecovery:
     def run(self) -> None:
         """Try the disk if that is due."""
         core, begin_s = self._core, now_s()
-        if not core.halts.disk_fault or begin_s < self._due_s or not self._compaction.abandon():
+        if not core.halts.disk_fault or begin_s < self._due_s:
             return
         try:
+            core.engine.log.claim_directory()
+            if not self._compaction.tidy_up():
+                return
             core.engine.log.recover()
         except DiskFault as fault:
             core.halts.disk_fault = str(fault)

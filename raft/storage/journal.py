@@ -7,15 +7,18 @@ entries cost one wait. Term and vote are synced at once. After any disk error, a
 Each batch proves that the previous one was completely on disk, so a bad record before the last batch is
 damage. A quiet journal gets an empty batch within a second (a seal), and a closed or rewritten one at once.
 Only the last moment before a crash can then be mistaken for an incomplete write.
+
+A new file is always written from memory, so it never inherits damage from the old one.
 """
 
 import errno
 import os
+import zlib
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, overload
 
@@ -23,8 +26,8 @@ from pysyncobj.journal import Journal
 
 from raft.consensus.pysyncobj_adapter import now_s
 from raft.consensus.timeouts import SLOW_SYNC_S
-from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError
-from raft.storage.disk import AppendFile, Disk, RealDisk
+from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, JournalLost, RaftError
+from raft.storage.disk import AppendFile, Disk, FileStat, RealDisk
 from raft.storage.journal_records import (
     MARK_BYTES,
     SALT_BYTES,
@@ -40,22 +43,56 @@ from raft.storage.journal_records import (
     read_header,
     replay,
 )
+from raft.storage.written_file import WrittenFile
 
 _BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024
 _COPY_BYTES: Final = 4 * 1024 * 1024
+_CHECK_S: Final = 0.05
+"""Minimum time between two syncs that check whether the file still has its name. Each check gives up the interpreter lock."""
 _MEASURED_SYNCS: Final = 5
 _MEASURE_AGAIN_S: Final = 2.0
 """Seconds without a write after which a slow disk gets an empty batch. Otherwise an idle node would call it slow forever."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Copy:
-    """A new file with the records of the journal from ``begin`` to ``end``."""
+    """A new file that is not the journal yet."""
 
-    begin: int
-    end: int
     file: AppendFile
-    head_bytes: int
+    entries: list[Entry] = field(default_factory=list)
+    offsets: "array[int]" = field(default_factory=lambda: array("Q"))
+    size: int = 0
+    checksum: int = 0
+    _buffered: bytearray = field(default_factory=bytearray)
+
+    def add_record(self, record: bytes) -> None:
+        self._buffered += record
+        self.size += len(record)
+        if len(self._buffered) >= _COPY_BYTES:
+            self.sync()  # often, because the journal in use waits for earlier writes
+
+    def add_entries(self, entries: Sequence[Entry]) -> None:
+        self.entries += entries
+        for command, index, term in entries:
+            self.offsets.append(self.size)
+            self.add_record(encode_entry(index, term, command))
+
+    def catch_up(self, entries: Sequence[Entry]) -> None:
+        """Follow the log, which began with the same entry but may have been truncated and extended since."""
+        common = min(len(self.entries), len(entries))
+        while common and self.entries[common - 1] is not entries[common - 1]:
+            common -= 1
+        if common < len(self.entries):
+            self.add_record(encode_number(RecordType.TRUNCATE, self.entries[common][1]))
+            del self.entries[common:]
+            del self.offsets[common:]
+        self.add_entries(entries[common:])
+
+    def sync(self) -> None:
+        self.file.write(bytes(self._buffered))
+        self.file.fdatasync()
+        self.checksum = zlib.crc32(self._buffered, self.checksum)
+        self._buffered.clear()
 
 
 class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
@@ -71,12 +108,16 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._synced_s = 0.0
         self._path = path
         self._disk = disk if disk is not None else RealDisk()
+        self.written = WrittenFile(self._disk, path)
+        self.lock_path = path.with_suffix(".lock")
+        self._lock_stat: FileStat | None = None
+        self._unlock: Callable[[], None] = lambda: None
+        self._checked_s = float("-inf")
         self._broken: RaftError | None = None
         self._closed = False
         self._buffered = bytearray()
         self._file: AppendFile | None = None
         self._copy: _Copy | None = None
-        self._size = 0
         self._is_sealed = False
         """Whether the last batch on disk is a seal."""
         self._entries: list[Entry] = []
@@ -85,7 +126,14 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._vote: str | None = None
         with self._faults("opened"):
             self._disk.make_directory(path.parent)
-            self._unlock = self._lock()
+            try:
+                self._lock()
+            except BlockingIOError:
+                raise RaftError(
+                    f"Another process uses {path.parent}: two nodes cannot share a data directory. Stop the other "
+                    "one, or give this node its own.",
+                    exit_code=EXIT_WRONG_SETUP,
+                ) from None
             try:
                 self._open(cluster, node)
             except BaseException:
@@ -118,18 +166,23 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         """Remove the entries before this position: write the rest to a new file."""
         if entryTo > 0:
             kept = self._entries[entryTo:]
-            begin = self._offset(entryTo)
-            offset = self._switch(begin)
-            self._offsets = array("Q", (old - begin + offset for old in self._offsets[entryTo:]))
-            self._entries = kept
+            if self._copy is None or self._copy.entries[:1] != kept[:1]:
+                self._start_copy(kept)
+            self._switch(kept, self._commit)
 
     def prepare_cut(self, position: int) -> Callable[[], None]:
-        """Return a function that prepares ``deleteEntriesTo`` by copying the entries that are on disk now.
+        """Return a function that prepares ``deleteEntriesTo`` by copying the entries that are in the log now.
 
         Call it once, in any thread. The journal may be used meanwhile, except ``reset``.
         """
-        begin, end, head = self._offset(position), self._size, self._head()
-        return lambda: self._copy_from(begin, end, head)
+        kept = self._entries[position:]
+
+        def copy() -> None:
+            new = self._start_copy(kept)
+            with self._faults("rewritten"):
+                new.sync()
+
+        return copy
 
     def size_between(self, begin: int, end: int) -> int:
         """Return the size in bytes of the entries between these positions."""
@@ -199,7 +252,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
     @property
     def bytes_on_disk(self) -> int:
         """Size of the journal in bytes, including the buffer."""
-        return self._size + len(self._buffered)
+        return self.written.size + len(self._buffered)
 
     @property
     def data_dir_id(self) -> str:
@@ -224,15 +277,40 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._buffered[:MARK_BYTES] = encode_mark(self._header.salt, len(self._buffered))
         file = self._file
         assert file is not None
-        begin_s = now_s()
+        batch, begin_s = bytes(self._buffered), now_s()
         with self._faults("written"):
-            file.write(bytes(self._buffered))
+            file.write(batch)
             file.fdatasync()
         self._synced_s = now_s()
         self.recent_syncs_s.append(self._synced_s - begin_s)
-        self._size += len(self._buffered)
+        self.written.note_appended(batch)
         self._buffered.clear()
         self._is_sealed = False
+        # A deleted file takes writes without an error, and they would be acknowledged.
+        if self._synced_s - self._checked_s >= _CHECK_S:
+            self.check()
+
+    def check(self) -> None:
+        """Raise ``JournalLost`` if the file is gone, is another one, or is known to be damaged."""
+        self._checked_s = now_s()
+        if self.written.check():
+            self._broken = self._broken or JournalLost(f"The journal {self._path} {self.written.damage}")
+            raise self._broken
+
+    def claim_directory(self) -> bool:
+        """Create the directory and its lock again if the lock is gone; return whether it was. Raises ``DiskFault``."""
+        try:
+            stat = self._disk.stat(self.lock_path)
+            if stat is not None and self._lock_stat is not None and stat.is_same_file(self._lock_stat):
+                return False
+            self._disk.make_directory(self._path.parent)
+            self._lock()
+        except BlockingIOError:
+            busy = OSError(errno.EBUSY, "another process has locked it")
+            raise DiskFault(f"The directory {self._path.parent} cannot be used", busy) from None
+        except OSError as error:
+            raise DiskFault(f"The directory {self._path.parent} could not be locked", error) from error
+        return True
 
     def seal(self) -> None:
         """Write an empty batch, unless there is one already or the buffer will be written anyway."""
@@ -253,27 +331,17 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             self.reset(entries)
         except DiskFault:
             self._entries = list(entries)
-            self._offsets = array("Q", [self._size] * len(entries))  # until ``recover`` writes them
+            self._offsets = array("Q", [self.written.size] * len(entries))  # until ``recover`` writes them
 
     def recover(self) -> None:
-        """Write a new file from memory after a disk error. Raises ``DiskFault`` if the disk still fails."""
+        """Write a new file from memory after a disk error or damage. Raises ``DiskFault`` if the disk still fails."""
         self._broken = None
         self._replace_entries(self._entries, self._commit)
 
     def _replace_entries(self, entries: Sequence[Entry], commit: int) -> None:
         """Write a new file with these entries. Memory changes only if that succeeds."""
-        records = [encode_entry(index, term, command) for command, index, term in entries]
-        former_commit, self._commit = self._commit, commit
-        try:
-            begin = self._rewrite(b"".join(records))
-        except DiskFault:
-            self._commit = former_commit
-            raise
-        self._entries = list(entries)
-        self._offsets = array("Q")
-        for record in records:
-            self._offsets.append(begin)
-            begin += len(record)
+        self._start_copy(entries)
+        self._switch(entries, commit)
 
     def _buffer(self, record: bytes) -> int:
         """Buffer a record and return its offset."""
@@ -283,7 +351,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             self.sync()
         if not self._buffered:
             self._buffered += encode_mark(self._header.salt)
-        offset = self._size + len(self._buffered)
+        offset = self.written.size + len(self._buffered)
         self._buffered += record
         return offset
 
@@ -293,13 +361,13 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         size = self._disk.size(self._path)
         if size is None:
             self._take(Header(cluster, node, os.urandom(SALT_BYTES)), Replayed())
-            self._rewrite(b"")
+            self._replace_entries([], 0)
             return
         data = self._disk.read(self._path, 0, size)
         header, begin = read_header(self._path, data, cluster, node)
         replayed = replay(self._path, data, begin, header.salt)
         self._take(header, replayed)
-        self._size = replayed.end
+        self.written.note_read(replayed.end, zlib.crc32(memoryview(data)[: replayed.end]))
         # A node that can read its data answers from it. Its first write raises the error again.
         with suppress(DiskFault), self._faults("opened for writing"):
             self._disk.remove(self._new_path)
@@ -316,82 +384,44 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._term, self._vote = replayed.term, replayed.vote
         self._commit = self._commit_written = replayed.commit
 
-    def _read(self, begin: int, end: int) -> Iterator[bytes]:
-        """Yield the bytes of the file between these offsets."""
-        offset = begin
-        while offset < end:
-            piece = self._disk.read(self._path, offset, min(_COPY_BYTES, end - offset))
-            if not piece:
-                raise OSError(errno.EIO, "the file is too short")
-            offset += len(piece)
-            yield piece
-
-    def _head(self) -> bytes:
-        head = encode_header(self._header) + encode_mark(self._header.salt)
-        return head + encode_meta(self._term, self._vote) + encode_number(RecordType.COMMIT, self._commit)
-
-    def _rewrite(self, records: bytes) -> int:
-        """Replace the file by a new one with these records; return the offset of the first."""
+    def _start_copy(self, entries: Sequence[Entry]) -> _Copy:
+        """Begin a new file with these entries."""
         self._drop_copy()
-        head = self._head()
-        with self._faults("rewritten"):
-            self._copy = copy = _Copy(0, 0, self._disk.create(self._new_path), len(head))
-            try:
-                copy.file.write(head + records)
-                self._install(copy.file, len(head) + len(records))
-            except OSError:
-                self._drop_copy()
-                self._disk.remove(self._new_path)  # it may have taken the last free space
-                raise
-        return len(head)
+        with self._faults("rewritten"), self._removing_copy_on_error():
+            self._copy = copy = _Copy(self._disk.create(self._new_path))
+            copy.add_record(encode_header(self._header) + encode_mark(self._header.salt))
+            copy.add_entries(entries)
+        return copy
 
-    def _copy_from(self, begin: int, end: int, head: bytes) -> None:
-        """Copy the records between these offsets to a new file with its own header."""
-        self._drop_copy()
-        with self._faults("rewritten"):
-            file = self._disk.create(self._new_path)
-            self._copy = _Copy(begin, max(begin, end), file, len(head))
-            file.write(head)
-            for piece in self._read(begin, end):
-                file.write(piece)
-                file.fdatasync()  # often, because the journal in use waits for earlier writes
-            file.fdatasync()
-
-    def _switch(self, begin: int) -> int:
-        """Continue in a copy that starts at this offset, with the records added since; return the offset of the first record."""
-        if self._copy is None or self._copy.begin != begin:
-            self._copy_from(begin, self._size, self._head())
-        copy = self._copy
-        assert copy is not None
-        with self._faults("rewritten"):
-            size = copy.head_bytes + copy.end - copy.begin
-            for piece in (*self._read(copy.end, self._size), self._buffered_from(copy.end)):
-                copy.file.write(piece)
-                size += len(piece)
-            self._install(copy.file, size)
-        return copy.head_bytes
-
-    def _buffered_from(self, begin: int) -> bytes:
-        """Return the buffer from this offset on, and the commit index if it is not written yet."""
-        is_written = self._commit == self._commit_written
-        commit = b"" if is_written else encode_number(RecordType.COMMIT, self._commit)
-        return bytes(self._buffered[max(0, begin - self._size) :]) + commit
-
-    def _install(self, file: AppendFile, size: int) -> None:
-        """Seal the new file, rename it to the journal's name, and continue in it."""
-        seal = encode_mark(self._header.salt)
-        file.write(seal)
-        file.fdatasync()
-        # The contents are on disk before the name is. So a crash leaves the old file or the complete new one.
-        self._disk.replace(self._new_path, self._path)
-        self._disk.sync_directory(self._path.parent)
-        former, self._file, self._copy = self._file, file, None
+    def _switch(self, entries: Sequence[Entry], commit: int) -> None:
+        """Complete and seal the new file, rename it to the journal's name, and continue in it."""
+        with self._faults("rewritten"), self._removing_copy_on_error():
+            copy = self._copy
+            assert copy is not None
+            copy.catch_up(entries)
+            copy.add_record(encode_meta(self._term, self._vote) + encode_number(RecordType.COMMIT, commit))
+            copy.add_record(encode_mark(self._header.salt))
+            copy.sync()
+            # The contents are on disk before the name is. So a crash leaves the old file or the complete new one.
+            self.written.replace_by(self._new_path, copy.size, copy.checksum)
+            self._disk.sync_directory(self._path.parent)
+        former, self._file, self._copy = self._file, copy.file, None
         if former is not None:
             with suppress(OSError):  # its contents no longer matter
                 former.close()
-        self._size = size + len(seal)
+        self._entries, self._offsets = copy.entries, copy.offsets
         self._buffered.clear()
-        self._commit_written, self._is_sealed = self._commit, True
+        self._commit = self._commit_written = commit
+        self._is_sealed = True
+
+    @contextmanager
+    def _removing_copy_on_error(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError:
+            self._drop_copy()
+            self._disk.remove(self._new_path)  # it may have taken the last free space
+            raise
 
     def _drop_copy(self) -> None:
         copy, self._copy = self._copy, None
@@ -399,15 +429,13 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             with suppress(OSError):  # its contents no longer matter
                 copy.file.close()
 
-    def _lock(self) -> Callable[[], None]:
-        try:
-            return self._disk.lock(self._path.with_suffix(".lock"))
-        except BlockingIOError:
-            raise RaftError(
-                f"Another process uses {self._path.parent}: two nodes cannot share a data directory. Stop the other "
-                "one, or give this node its own.",
-                exit_code=EXIT_WRONG_SETUP,
-            ) from None
+    def _lock(self) -> None:
+        """Raises ``BlockingIOError`` if another process has the lock."""
+        unlock_former, self._unlock = self._unlock, lambda: None
+        self._lock_stat = None
+        unlock_former()
+        self._unlock = self._disk.lock(self.lock_path)
+        self._lock_stat = self._disk.stat(self.lock_path)
 
     @property
     def _new_path(self) -> Path:
@@ -421,5 +449,6 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         try:
             yield
         except OSError as error:
+            self.written.allow_any_size()
             self._broken = DiskFault(f"The journal {self._path} could not be {what}", error)
             raise self._broken from error

@@ -4,6 +4,7 @@ Each copy is a folder such as ``set-aside/3-20260114T093000Z-repair``, with the 
 the data directory, because that may be a mount point, or the only place where the node can write.
 """
 
+import errno
 import os
 import re
 import shutil
@@ -121,12 +122,21 @@ def _write_copy(data_dir: Path, names: Collection[str], target: Path, *, stay_in
 
 
 def _copy_file(source: Path, target: Path, *, may_link: bool) -> None:
-    if may_link:
+    if source.is_dir():  # no file could take its name
+        source.rename(target)
+    elif may_link:
         with suppress(OSError):  # some file systems have no hard links
             target.hardlink_to(source)
     if not target.exists():
-        shutil.copy2(source, target)
-    _sync(target)
+        try:
+            shutil.copy2(source, target)
+        except OSError as error:
+            if error.errno not in (errno.EIO, errno.EACCES):
+                raise
+            target.unlink(missing_ok=True)
+            target.hardlink_to(source)  # a file that cannot be read can still be kept
+    with suppress(PermissionError):
+        _sync(target)
 
 
 def _delete_old_copies(data_dir: Path) -> None:

@@ -17,7 +17,7 @@ import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -25,6 +25,7 @@ from raft.consensus.snapshot_sender import Sending
 from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError, recovery_advice
 from raft.formats import FILE_FORMAT, describe_mismatch
 from raft.storage.disk import AppendFile, Disk, RealDisk
+from raft.storage.written_file import WrittenFile
 
 MAGIC: Final = b"RAFTSNAP"
 PIECE_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -64,6 +65,16 @@ class _Header(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     meta: SnapshotMeta
 
 
+class _Contents(NamedTuple):
+    """A complete snapshot file."""
+
+    meta: SnapshotMeta
+    digest: bytes
+    size: int
+    checksum: int
+    """CRC-32 of the whole file."""
+
+
 class SnapshotStore:
     """The newest snapshot at ``path``, and one that is being received.
 
@@ -75,8 +86,8 @@ class SnapshotStore:
         self._cluster = cluster
         self._disk = disk if disk is not None else RealDisk()
         self._lock = threading.Lock()
-        self._current: tuple[str, int, int] | None = None
-        """ID, last index and size of the file at ``path``."""
+        self.written = WrittenFile(self._disk, path)
+        self._current: _Contents | None = None
         self._receiving: _Receiving | None = None
 
     # --- writing and reading ----------------------------------------------------------------------------
@@ -87,10 +98,10 @@ class SnapshotStore:
         try:
             file = self._disk.create(new)
             try:
-                size, digest = _write(file, _encode_header(_Header(self._cluster, meta)), pieces)
+                contents = _write(file, _Header(self._cluster, meta), pieces)
             finally:
                 file.close()
-            self._replace(new, (_identity(meta, digest), meta.last_index, size))
+            self._replace(new, contents)
         except OSError as error:
             raise self._fault("written", error) from error
 
@@ -102,7 +113,8 @@ class SnapshotStore:
             if size is None:
                 return None
             # The file is read twice, so that the state machine never gets a piece of a damaged snapshot.
-            header, digest = self._verified(self._path, size)
+            header, contents = self._verified(self._path, size)
+            self.written.note_read(size, contents.checksum)
         except OSError as error:
             raise self._fault("read", error) from error
         except UnknownSnapshotVersion as error:
@@ -121,7 +133,7 @@ class SnapshotStore:
                 "this node its own data directory.",
                 exit_code=EXIT_WRONG_SETUP,
             )
-        self._current = (_identity(header.meta, digest), header.meta.last_index, size)
+        self._current = contents
         return header.meta, self._pieces(self._path, size)
 
     def remove_incomplete_files(self) -> None:
@@ -134,31 +146,55 @@ class SnapshotStore:
     # --- sending ----------------------------------------------------------------------------------------
 
     @property
-    def is_empty(self) -> bool:
-        """Whether there is no snapshot yet."""
-        return self._current is None
+    def can_send(self) -> bool:
+        """Whether there is a snapshot, and it is not known to be damaged."""
+        return self._current is not None and not self.written.damage
 
-    def start_sending(self) -> Sending:
-        """Open the newest snapshot. It can be sent completely, even if a newer one replaces it."""
+    def start_sending(self) -> Sending | None:
+        """Open the newest snapshot; None if that fails. It can be sent completely, even if a newer one replaces it."""
         with self._lock:
             # The lock keeps ``_replace`` out, which would pair the old ID and size with the new file.
             assert self._current is not None
+            meta, digest, size, checksum = self._current
+            if self.written.check():
+                return None
             try:
-                return Sending(*self._current, self._disk.open_read(self._path))
+                file = self._disk.open_read(self._path)
             except OSError as error:
-                raise self._fault("read", error) from error
+                self.written.note_read_error(error)
+                return None
+            identity = f"{meta.last_index}-{digest.hex()}"
+            return Sending(identity, meta.last_index, size, checksum, self.written.version, file)
 
-    def next_chunk(self, sending: Sending, limit: int) -> tuple[str, int, int, bytes]:
-        """Return ID, offset, total size and data of the next chunk."""
+    def next_chunk(self, sending: Sending, limit: int) -> tuple[str, int, int, bytes] | None:
+        """Return ID, offset, total size and data of the next chunk; None if the file turns out to be damaged."""
         offset = sending.position
+        length = min(limit, sending.total - offset)
         try:
-            data = sending.file.read(offset, min(limit, sending.total - offset))
+            data = sending.file.read(offset, length)
         except OSError as error:
-            raise self._fault("read", error) from error
+            self._note_damage(sending, f"could not be read ({error.strerror})")
+            return None
         sending.position += len(data)
+        sending.sent_checksum = zlib.crc32(data, sending.sent_checksum)
+        is_last = sending.position == sending.total
+        if len(data) < length or (is_last and sending.sent_checksum != sending.checksum):
+            self._note_damage(sending, "was damaged")
+            return None
         return sending.identity, offset, sending.total, data
 
+    def _note_damage(self, sending: Sending, what: str) -> None:
+        with self._lock:
+            if sending.version == self.written.version:  # else a newer file has replaced it already
+                self.written.note_damage(what)
+
     # --- receiving --------------------------------------------------------------------------------------
+
+    @property
+    def received_bytes(self) -> tuple[int, int]:
+        """Received and total size of the snapshot that is being received or restored; zeros without one."""
+        receiving = self._receiving
+        return (0, 0) if receiving is None else (receiving.position, receiving.total)
 
     def accept(self, identity: str, offset: int, total: int, data: bytes) -> bool:
         """Store a chunk; return whether the snapshot is complete.
@@ -192,12 +228,12 @@ class SnapshotStore:
         if receiving is None or receiving.position != receiving.total:
             raise SnapshotDamaged("it was not received completely")
         try:
-            header, digest = self._verified(self._part_path, receiving.total)
+            header, contents = self._verified(self._part_path, receiving.total)
         except OSError as error:
             raise self._fault("read", error) from error
         if header.cluster != self._cluster:
             raise SnapshotDamaged(f"it belongs to the cluster {header.cluster}")
-        receiving.verified = (_identity(header.meta, digest), header.meta.last_index, receiving.total)
+        receiving.verified = contents
         return header.meta, self._pieces(self._part_path, receiving.total)
 
     def promote(self) -> None:
@@ -223,16 +259,17 @@ class SnapshotStore:
     def _part_path(self) -> Path:
         return self._path.with_suffix(".part")
 
-    def _replace(self, source: Path, new: tuple[str, int, int]) -> None:
+    def _replace(self, source: Path, new: _Contents) -> None:
         with self._lock:
-            self._disk.replace(source, self._path)
+            self.written.replace_by(source, new.size, new.checksum)
             self._current = new  # followers get this file now, even if the sync fails
             self._disk.sync_directory(self._path.parent)
 
-    def _verified(self, path: Path, size: int) -> tuple[_Header, bytes]:
-        """Read the whole file once; return its header and digest. Raises ``SnapshotDamaged``."""
+    def _verified(self, path: Path, size: int) -> tuple[_Header, _Contents]:
+        """Read the whole file once; return its header and a description. Raises ``SnapshotDamaged``."""
         header, offset = _decode_header(self._disk.read(path, 0, _START.size + _HEADER_BYTES_MAX + _CRC.size))
-        hasher = hashlib.blake2b(self._disk.read(path, 0, offset), digest_size=_DIGEST_BYTES)
+        start = self._disk.read(path, 0, offset)
+        hasher, checksum = hashlib.blake2b(start, digest_size=_DIGEST_BYTES), zlib.crc32(start)
         while True:
             head = self._exactly(path, offset, _PIECE.size, size)
             length, crc = _PIECE.unpack(head)
@@ -245,11 +282,12 @@ class SnapshotStore:
                 raise SnapshotDamaged(f"at offset {offset}: a piece is damaged")
             hasher.update(head)
             hasher.update(data)
+            checksum = zlib.crc32(data, zlib.crc32(head, checksum))
             offset += _PIECE.size + length
         digest = self._exactly(path, offset + _PIECE.size, _DIGEST_BYTES, size)
         if digest != hasher.digest() or offset + _PIECE.size + _DIGEST_BYTES != size:
             raise SnapshotDamaged("its digest does not match")
-        return header, digest
+        return header, _Contents(header.meta, digest, size, zlib.crc32(head + digest, checksum))
 
     def _exactly(self, path: Path, offset: int, length: int, size: int) -> bytes:
         data = self._disk.read(path, offset, length) if offset + length <= size else b""
@@ -282,7 +320,7 @@ class _Receiving:
         self.file = file
         self.position = 0
         self.synced = 0
-        self.verified: tuple[str, int, int] | None = None
+        self.verified: _Contents | None = None
 
     def fits(self, identity: str, offset: int, total: int, data: bytes) -> bool:
         """Return whether this is the next chunk of the snapshot."""
@@ -290,11 +328,12 @@ class _Receiving:
         return same and offset == self.position and 0 < len(data) <= total - offset
 
 
-def _write(file: AppendFile, header: bytes, pieces: Iterator[bytes]) -> tuple[int, bytes]:
-    """Write the file; return its size and digest when it is on disk."""
-    hasher = hashlib.blake2b(header, digest_size=_DIGEST_BYTES)
-    file.write(header)
-    size, synced = len(header), 0
+def _write(file: AppendFile, header: _Header, pieces: Iterator[bytes]) -> _Contents:
+    """Write the file; return when it is on disk."""
+    start = _encode_header(header)
+    hasher, checksum = hashlib.blake2b(start, digest_size=_DIGEST_BYTES), zlib.crc32(start)
+    file.write(start)
+    size, synced = len(start), 0
     for piece in pieces:
         # A length of 0 marks the end of the file.
         if not piece:
@@ -302,6 +341,7 @@ def _write(file: AppendFile, header: bytes, pieces: Iterator[bytes]) -> tuple[in
         head = _PIECE.pack(len(piece), zlib.crc32(piece))
         hasher.update(head)
         hasher.update(piece)
+        checksum = zlib.crc32(piece, zlib.crc32(head, checksum))
         file.write(head + piece)
         size += len(head) + len(piece)
         if size - synced >= _SYNC_BYTES:
@@ -310,11 +350,7 @@ def _write(file: AppendFile, header: bytes, pieces: Iterator[bytes]) -> tuple[in
     end = _PIECE.pack(0, 0) + hasher.digest()
     file.write(end)
     file.fdatasync()
-    return size + len(end), hasher.digest()
-
-
-def _identity(meta: SnapshotMeta, digest: bytes) -> str:
-    return f"{meta.last_index}-{digest.hex()}"
+    return _Contents(header.meta, hasher.digest(), size + len(end), zlib.crc32(end, checksum))
 
 
 def _encode_header(header: _Header) -> bytes:

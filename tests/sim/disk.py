@@ -1,14 +1,18 @@
 """A simulated disk: a power loss drops what is not synced, and it can be full or broken."""
 
 import errno
+import itertools
 import random
+import zlib
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from raft.storage.disk import FileStat
 from raft.storage.set_aside import LOG_FILES
 
 SECTOR_BYTES = 512
+_INODES = itertools.count()
 
 
 @dataclass
@@ -17,6 +21,7 @@ class Blob:
 
     data: bytearray = field(default_factory=bytearray)
     durable: int = 0
+    inode: int = field(default_factory=lambda: next(_INODES))
 
 
 class SimDisk:
@@ -30,6 +35,10 @@ class SimDisk:
         """What was set aside: the reason, and the files by name."""
         self.is_full = False
         self.is_broken = False
+        self.is_read_only = False
+        self.damaged: set[Path] = set()
+        """The files that were deleted or damaged, until new ones are on disk."""
+        self._renamed: dict[Path, Blob] = {}
         self.syncs = 0
         self.sync_s = 0.0
         """Duration of each ``fdatasync``."""
@@ -42,7 +51,15 @@ class SimDisk:
         pass
 
     def lock(self, path: Path) -> Callable[[], None]:
+        self._names.setdefault(path, Blob())
         return lambda: None
+
+    def stat(self, path: Path) -> FileStat | None:
+        blob = self._names.get(path)
+        return None if blob is None else FileStat(0, blob.inode, len(blob.data), 0)
+
+    def checksum(self, path: Path, size: int) -> int:
+        return zlib.crc32(self._named(path).data[:size])
 
     def size(self, path: Path) -> int | None:
         blob = self._names.get(path)
@@ -68,7 +85,9 @@ class SimDisk:
         blob.durable = len(blob.data)
 
     def replace(self, source: Path, target: Path) -> None:
-        self._names[target] = self._names.pop(source)
+        self._names[target] = self._named(source)
+        del self._names[source]
+        self._renamed[target] = self._names[target]
 
     def remove(self, path: Path) -> None:
         self._names.pop(path, None)
@@ -76,6 +95,8 @@ class SimDisk:
     def sync_directory(self, path: Path) -> None:
         self._check_broken()
         self._durable_names = dict(self._names)
+        self.damaged -= {path for path, blob in self._renamed.items() if self._names.get(path) is blob}
+        self._renamed.clear()
 
     def set_aside(self, data_dir: Path, reason: str, names: Collection[str] = LOG_FILES) -> Path | None:
         self._check_space()
@@ -95,6 +116,29 @@ class SimDisk:
         for blob in self._names.values():
             self._tear(blob)
         self._durable_names = dict(self._names)
+
+    def delete_all(self) -> None:
+        """Delete the data directory. Open files still take writes."""
+        self.damaged |= {path for path in self._names if path.name in LOG_FILES}
+        self._names, self._durable_names = {}, {}
+
+    def delete(self, path: Path) -> None:
+        self.damaged.add(path)
+        del self._names[path]
+        self._durable_names.pop(path, None)
+
+    def put(self, path: Path, data: bytes) -> None:
+        """Replace a file by another one."""
+        self.damaged.add(path)
+        self._names[path] = self._durable_names[path] = Blob(bytearray(data), len(data))
+
+    def cut_in_half(self, path: Path) -> None:
+        self.damaged.add(path)
+        self.truncate(path, len(self._named(path).data) // 2)
+
+    def flip_bit(self, path: Path, offset: int) -> None:
+        self.damaged.add(path)
+        self._named(path).data[offset] ^= 1
 
     def synced_bytes(self, path: Path) -> bytes:
         """Return what a power loss certainly leaves of a file."""
@@ -133,6 +177,8 @@ class SimDisk:
         return self._names[path]
 
     def _check_space(self) -> None:
+        if self.is_read_only:
+            raise OSError(errno.EROFS, "Read-only file system")
         if self.is_full:
             raise OSError(errno.ENOSPC, "No space left on device")
 

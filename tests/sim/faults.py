@@ -1,11 +1,11 @@
-"""Random faults: lost messages, partitions, crashes, full disks, wrong clocks."""
+"""Random faults: lost messages, partitions, crashes, full disks, lost files, wrong clocks."""
 
 import random
 from collections.abc import Callable
 
 from tests.sim.journal_loss import shorten_journal
 from tests.sim.network import NetworkConditions
-from tests.sim.simulation import SimulatedCluster
+from tests.sim.simulation import JOURNAL, SNAPSHOT, Process, SimulatedCluster
 
 
 def random_conditions(rng: random.Random) -> NetworkConditions:
@@ -29,6 +29,7 @@ class FaultInjector:
         self._rng = rng
         self._mean_gap_s = mean_gap_s
         self._over = False
+        self._stopped: list[Process] = []
         self.count = 0
         self.lost_entries = 0
         """Entries that were cut from synced journals."""
@@ -50,6 +51,7 @@ class FaultInjector:
             (2, self._crash_leader),
             (2, self._fall_behind),
             (2, self._jump_clock),
+            (2, self._damage_files),
         ]
         self._next()
 
@@ -71,7 +73,7 @@ class FaultInjector:
         self._over = True
         self._cluster.network.heal()
         for name, machine in self._cluster.machines.items():
-            machine.disk.is_full = machine.disk.is_broken = False
+            machine.disk.is_full = machine.disk.is_broken = machine.disk.is_read_only = False
             machine.disk.sync_s = 0.0
             self._cluster.resume(name)
             self._start(name)
@@ -91,7 +93,38 @@ class FaultInjector:
 
     # --- machines -------------------------------------------------------------------------------------
 
+    def _must_run(self, name: str) -> bool:
+        """Return whether a node has data only in memory. Its end would be the loss of a disk, which needs an operator."""
+        return bool(self._cluster.machines[name].disk.damaged)
+
+    def _damage_files(self) -> None:
+        """Delete or damage files under one running node, or under all."""
+        names = self._cluster.running()
+        for name in names if self._rng.random() < 0.2 else names[: self._rng.randint(0, len(names))][-1:]:
+            disk = self._cluster.machines[name].disk
+            path = self._rng.choice((JOURNAL, SNAPSHOT))
+            size = disk.size(path)
+            if (
+                not size
+                or disk.damaged
+                or any(self._cluster.process(name) is process for process in self._stopped)
+            ):
+                continue
+            kind = self._rng.choice(("directory", "file", "end", "bit", "older"))
+            if kind == "directory":
+                disk.delete_all()
+            elif kind == "file":
+                disk.delete(path)
+            elif kind == "end":
+                disk.cut_in_half(path)
+            elif kind == "bit":
+                disk.flip_bit(path, self._rng.randrange(size))
+            else:
+                disk.put(path, disk.read(path, 0, size // 2))
+
     def _crash(self, name: str) -> None:
+        if self._must_run(name):
+            return
         self._cluster.crash(name, power=self._rng.random() < 0.8)
         self._for(0.05, 1.5, lambda: self._start(name))
 
@@ -108,6 +141,8 @@ class FaultInjector:
     def _shorten_journal(self) -> None:
         """Crash a node. Before it starts again, its disk loses writes that it had confirmed."""
         name = self._rng.choice([name for name in self._cluster.names if name != self._cluster.leader()])
+        if self._must_run(name):
+            return
         self._cluster.crash(name, power=True)
 
         def shorten_and_start() -> None:
@@ -118,6 +153,11 @@ class FaultInjector:
 
     def _stop_one(self) -> None:
         name = self._one()
+        process = self._cluster.machines[name].process
+        if self._must_run(name):  # its disk may be full when it stops
+            return
+        if process is not None:
+            self._stopped.append(process)
         self._cluster.stop(name)
         self._for(2.6, 3.5, lambda: self._start(name))
 
@@ -138,9 +178,11 @@ class FaultInjector:
         machine = self._cluster.machines[name]
         disk = machine.disk
         disk.is_full, disk.is_broken = is_full, is_broken
+        if is_full and self._rng.random() < 0.3:
+            disk.is_full, disk.is_read_only = False, True
 
         def mend() -> None:
-            disk.is_full = disk.is_broken = False
+            disk.is_full = disk.is_broken = disk.is_read_only = False
             if machine.process is None and self._rng.random() < 0.5:
                 disk.lose_power()
             self._start(name)

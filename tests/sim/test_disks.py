@@ -81,7 +81,7 @@ def test_timeouts_are_short_again_after_an_idle_disk_has_become_fast() -> None:
             assert 0.0 == cluster.driver(name).status.sync_s
 
 
-@pytest.mark.parametrize("fault", ["is_full", "is_broken"])
+@pytest.mark.parametrize("fault", ["is_full", "is_broken", "is_read_only"])
 @pytest.mark.parametrize("is_leader", [True, False])
 def test_node_halts_while_its_disk_fails_and_then_catches_up(fault: str, is_leader: bool) -> None:
     with fault_free_cluster(snapshot_entries=20) as cluster:
@@ -128,7 +128,7 @@ def test_halted_node_does_not_vote() -> None:
         cluster.write(cluster.find_leader())
 
 
-@pytest.mark.parametrize("fault", ["is_full", "is_broken"])
+@pytest.mark.parametrize("fault", ["is_full", "is_broken", "is_read_only"])
 def test_node_starts_with_its_committed_data_while_its_disk_fails(fault: str) -> None:
     with fault_free_cluster(snapshot_entries=20) as cluster:
         leader, (name, _) = cluster.find_leader(), cluster.followers()

@@ -1,6 +1,5 @@
 """Keeps the certificate files of this node current. Raft and the API reload them as they do any changed file."""
 
-import asyncio
 import datetime as dt
 import os
 from collections.abc import Callable, Iterator, Mapping
@@ -25,6 +24,7 @@ from node.state.state import State
 from node.util.faults import Fault, faults
 from node.util.files import replace_file
 from node.util.http_client import HttpError, Limits, fetch
+from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from raft.identity import NodeIdentity
 from raft.network.certificates import is_issued_by
@@ -85,7 +85,7 @@ class Renewer:
         status = self._status()
         voter_urls = {name: url for name, url in self._api_urls().items() if name not in status.replica_names}
         attempt = _Attempt(self._settings, self._state(), status, voter_urls)
-        for code, key, text in await asyncio.to_thread(lambda: list(attempt.run())):
+        for code, key, text in await run_in_own_thread(self, lambda: list(attempt.run())):
             if text:
                 faults.begin(Fault(code, "warning", text), key)
             else:

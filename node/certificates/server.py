@@ -2,6 +2,7 @@
 
 import asyncio
 import ssl
+from functools import partial
 
 from node.certificates.files import (
     BadCertificate,
@@ -10,6 +11,7 @@ from node.certificates.files import (
     load_key_pair,
 )
 from node.util.faults import Fault, faults
+from node.util.threads import run_in_own_thread
 
 DOT = ("dot",)
 """The ALPN name of DNS over TLS (RFC 7858 section 3.1)."""
@@ -80,7 +82,7 @@ class Certificate:
         """Reload when a file changes, until cancelled."""
         while True:
             await asyncio.sleep(self.poll_s)
-            if _marks(self.files) != self._marks:
+            if await run_in_own_thread(self, partial(_marks, self.files)) != self._marks:
                 self.reload()
 
 

@@ -4,7 +4,6 @@ A node that starts waits a few seconds to catch up with a leader. Then it answer
 has, with or without a leader. It stops only when it has had no leader for ``serve_stale_for``.
 """
 
-import asyncio
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -14,6 +13,7 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.leader_contact import LeaderContact
 from node.cluster.startup import waits_for
+from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from raft.status import RaftStatus
 
@@ -133,7 +133,7 @@ class Freshness:
     async def save(self) -> None:
         """Save the last contact, unless this node has never had data."""
         if self._has_data:
-            await asyncio.to_thread(self._contact.save)
+            await run_in_own_thread(self._contact, self._contact.save)
 
 
 def is_in_contact(status: RaftStatus) -> bool:

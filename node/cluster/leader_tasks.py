@@ -64,6 +64,7 @@ class LeaderTasks:
         self._monotonic_s = monotonic_s
         self._own = own
         self._refused_at: int | None = None
+        self._term = 0
         self._leading_since_s: float | None = None
         self._imports: dict[str, tuple[int, float]] = {}
         self._next_expiry_s = monotonic_s() + _FORMER_RECORDS_PERIOD_S
@@ -79,9 +80,10 @@ class LeaderTasks:
     async def run_once(self) -> None:
         """Do all tasks that are due, if this node is the leader."""
         status = self._cluster.status()
-        if status.role != "leader" or not status.has_quorum:
-            self._leading_since_s = None
+        if not _is_leader(status) or status.term != self._term:
+            self._leading_since_s, self._term = None, status.term
             self._imports.clear()
+        if not _is_leader(status):
             return
         if self._leading_since_s is None:
             self._leading_since_s = self._monotonic_s()
@@ -92,9 +94,19 @@ class LeaderTasks:
         await self._expire_former_records(status.node)
         if leading_s < self._settings.vote_lease_s:
             return  # a new leader does not know yet who is silent
-        for name in silent_voters(self._cluster.state, status, self._settings.vote_lease_s):
+        cleared: set[str] = set()
+        while name := self._next_silent_voter(cleared):
+            cleared.add(name)
             logger.warning("node.silent", node=name, lease_s=self._settings.vote_lease_s)
             await self._cluster.propose(ClearVotes(name), actor=status.node, reason="no contact")
+
+    def _next_silent_voter(self, cleared: set[str]) -> str | None:
+        """Look at the status anew: while a proposal waits, a node may come back, or this one may lose its leadership."""
+        status = self._cluster.status()
+        if not _is_leader(status) or status.term != self._term:
+            return None
+        silent = silent_voters(self._cluster.state, status, self._settings.vote_lease_s)
+        return next((name for name in silent if name not in cleared), None)
 
     async def _keep_schedule(self, node: str) -> None:
         """Start and end scheduled drains and maintenance, and correct times from a clock that was ahead."""
@@ -167,6 +179,8 @@ class LeaderTasks:
         if newest > state.format:
             command = SetFormat(newest, only_if_empty=True)
             await self._cluster.propose(command, actor=status.node, reason="first start")
+        # A node with a backup may have connected during that proposal.
+        all_tags += (decode(peer.tags) for peer in self._cluster.status().voting_peers if peer.connected)
         has_backup = any(tags.restore_format for tags in all_tags)
         if self._cluster.state.format >= newest and not has_backup:
             await self._seed_cluster()
@@ -182,6 +196,10 @@ class LeaderTasks:
         if detail is not None:
             logger.error("seed.refused", detail=detail)
             self._refused_at = self._cluster.state.index
+
+
+def _is_leader(status: RaftStatus) -> bool:
+    return status.role == "leader" and status.has_quorum
 
 
 def _refusal(outcome: Outcome) -> str | None:

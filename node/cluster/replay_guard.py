@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import cryptography
@@ -24,6 +25,7 @@ from node.state import snapshot
 from node.state.state import State
 from node.util.files import replace_file
 from node.util.tasks import start_task
+from node.util.threads import run_in_own_thread
 from node.util.version import program_id
 from node.zone.dnssec.keys import Keyring
 from raft.errors import EXIT_WRONG_SETUP, RaftError
@@ -33,6 +35,8 @@ from raft.storage.stored_log import open_stored_log
 
 logger = structlog.get_logger()
 
+_STOP_S: Final = 10.0
+"""Seconds for the last checkpoint: the digest of a large State takes some, and the disk may hang."""
 FILE_NAME = "checkpoint"
 WAIT_S_MAX = 2 * INTERVAL_S
 """Seconds that a check waits for the running node to note its latest changes."""
@@ -88,14 +92,16 @@ class CheckpointWriter:
         """Write the last checkpoint; call it after the log has stopped."""
         self._is_stopping.set()
         if self._task is not None:
-            await asyncio.wait([self._task])
-            await asyncio.to_thread(self._write, self._state())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_STOP_S):
+                    await self._task
+                    await run_in_own_thread(self._path, partial(self._write, self._state()))
 
     async def _run(self) -> None:
         while not self._is_stopping.is_set():
             state, work_s = self._state(), 0.0
             if state.index != self._written:
-                work_s = await asyncio.to_thread(self._write, state)
+                work_s = await run_in_own_thread(self._path, partial(self._write, state))
             del state  # an old State must not stay in memory during the wait
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._is_stopping.wait(), max(INTERVAL_S, work_s / TIME_SHARE_MAX))

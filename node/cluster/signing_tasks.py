@@ -8,6 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 import structlog
@@ -20,6 +21,7 @@ from node.state.model.command import Command
 from node.state.model.command_types import KeepSignatures, NoteDs, SignZone
 from node.state.state import Accepted, State, ZoneSigning, parent_zone
 from node.util.faults import Fault, faults
+from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.dnssec.keys import ALGORITHMS, ZoneKey, is_ds_of
@@ -174,11 +176,14 @@ class SigningTasks:
         progress.work = progress.rest = None
         progress.sign_at_s = self._monotonic_s() + RETRY_S
         if command is None:
-            command = await asyncio.to_thread(_next_command, work)
+            command = await run_in_own_thread(self, partial(_next_command, work))
         if self._is_busy() and is_urgent:
             command, rest = _split(command, max(1, BUSY_NAMES_MAX // signing.name_weight))
         if command.names:  # other changes would queue behind parts that the answer table does not have yet
             await self._cluster.wait_answered(RETRY_S, None)
+        if not self._is_leader():  # the next leader makes a pass of its own
+            progress.sign_at_s = 0.0
+            return False
         # A pass over a large zone takes hours, and the time also decides when the next step of the keys is due.
         command = msgspec.structs.replace(command, now_s=self._wall_s())
         if not await self._propose(command, zone):
@@ -192,7 +197,7 @@ class SigningTasks:
         elif is_urgent:
             progress.work, progress.rest = work, rest
         else:
-            progress.work, progress.rest = work, await asyncio.to_thread(_next_command, work)
+            progress.work, progress.rest = work, await run_in_own_thread(self, partial(_next_command, work))
             if not progress.rest.complete:  # else it only records when the signatures end
                 wait_s = RENEWAL_INTERVAL_S
         progress.sign_at_s = self._monotonic_s() + wait_s
@@ -213,12 +218,14 @@ class SigningTasks:
 
     async def _sign_configured(self) -> None:
         """Sign the zones with ``dnssec`` in the configuration."""
-        state, now_s = self._cluster.state, self._monotonic_s()
+        now_s = self._monotonic_s()
         if not self._configured or now_s < self._sign_configured_at_s or not self._is_leader():
             return
         self._sign_configured_at_s = now_s + PERIOD_S
         for zone, settings in self._configured.items():
-            present = state.zones.get(zone)
+            present = self._cluster.state.zones.get(
+                zone
+            )  # it may have changed while an earlier zone was signed
             if present is None or present.is_signed:
                 continue
             problem = self._cluster.signing_problem()
@@ -285,6 +292,11 @@ class SigningTasks:
                 ds = await self._find_ds(zone, settings.parent_servers)
             except DsUnknown as error:
                 logger.info("ds.unknown", zone=plain(zone), detail=str(error))
+                return
+            # The parent may take seconds. A new step has other keys and rules, and starts a check of its own.
+            asked_in, signing = signing.index, self._cluster.state.signing.get(zone)
+            if signing is None or signing.index != asked_in or not self._is_leader():
+                progress.ds_at_s = 0.0
                 return
             self._report_wrong_ds(zone, ds)
         # Applying an entry cannot query the parent. So the leader puts what it saw into the log: the tags of

@@ -10,6 +10,7 @@ from node.config.model import Config
 from node.state.state import State
 from node.util.addresses import is_host_name
 from node.util.egress import EgressPolicy
+from node.util.threads import look_up_host
 
 RESOLVE_S = 30.0
 _SCHEME_PORTS = {"http": 80, "https": 443}
@@ -63,8 +64,8 @@ class NodeListeners:
             self._has_changed.clear()
             for name in {host for host, _ in self._listeners if is_host_name(host)}:
                 with contextlib.suppress(OSError, UnicodeError):
-                    rows = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
-                    self._resolved[name] = tuple(str(row[4][0]) for row in rows)
+                    rows = await look_up_host(name, socket.SOCK_STREAM)
+                    self._resolved[name] = tuple(address for _, address in rows)
                     self._update_policy()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(RESOLVE_S):

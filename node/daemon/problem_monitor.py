@@ -8,6 +8,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import ReportNode
 from node.state.state import has_publisher
 from node.util.tasks import start_task
+from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from node.zone.name import BadName, from_text
 from raft.proposal import Committed
@@ -94,7 +96,8 @@ class ProblemMonitor:
             answers = await self._peers.ask(PEER_PATH)
         is_complete = True
         try:
-            rows = await asyncio.to_thread(self._find, context.for_thread(has_pushes=False), answers)
+            find = partial(self._find, context.for_thread(has_pushes=False), answers)
+            rows = await run_in_own_thread(self, find)
         except Exception:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False

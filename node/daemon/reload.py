@@ -13,6 +13,7 @@ from node.config.reader import load
 from node.daemon.settings import Secrets, StartError, read_secrets
 from node.util.faults import Fault, faults
 from node.util.logs import set_level
+from node.util.threads import run_in_own_thread
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,12 +58,16 @@ class Reloader:
         self._secret = cluster_secret
         """The cluster's secret at the start; a new one needs a restart."""
 
-    def reload(self) -> bool:
+    def _read(self) -> tuple[Config, Secrets]:
+        """This runs in a thread: it reads files, and may look up host names."""
+        fresh = load(self._started.path, os.environ, self._started.node.name)
+        return fresh, read_secrets(fresh)
+
+    async def reload(self) -> bool:
         """Read the file again; return False if it is invalid. Never raises."""
         path = self.config.path
         try:
-            fresh = load(path, os.environ, self.config.node.name)
-            secrets = read_secrets(fresh)
+            fresh, secrets = await run_in_own_thread(path, self._read)
         except (ConfigError, StartError) as error:
             # Without the lines of the file: they may contain secrets.
             detail = render(error.diagnostics, {}) if isinstance(error, ConfigError) else str(error)

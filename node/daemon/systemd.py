@@ -11,6 +11,7 @@ import os
 import socket
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, MutableMapping
+from functools import partial
 from urllib.parse import quote, unquote
 
 import structlog
@@ -21,11 +22,11 @@ from node.dns.sockets import ListenFailed, read_address
 from node.state.node_tags import NodeTags
 from node.state.state import State
 from node.util.text import describe_halt
+from node.util.threads import WriteQueue
 from raft.status import RaftStatus
 
 logger = structlog.get_logger()
 
-_TIMEOUT_S = 1.0
 _STATUS_INTERVAL_S = 2.0
 _FIRST_FD = 3
 _KINDS = ("udp", "tcp", "tls")
@@ -44,6 +45,7 @@ class SystemdNotifier:
         self._watchdog_s = 0.0
         if watchdog_us.isdigit() and watched_pid in ("", str(os.getpid())):
             self._watchdog_s = int(watchdog_us) / 1e6
+        self._queue = WriteQueue("systemd")
         self.inherited: Sockets = _inherited(environ)
         """Sockets stored by a previous process, or of a socket unit."""
 
@@ -92,16 +94,22 @@ class SystemdNotifier:
             self._send(f"FDSTORE=1\nFDNAME={_name(key)}", sockets[key])
 
     def _send(self, text: str, attached: socket.socket | None = None) -> None:
-        """Send one message; errors are ignored."""
-        if self._address[:1] not in ("/", "@"):
-            return
+        """Queue one message: systemd does not read while it reloads its units. Errors are ignored."""
+        if self._address[:1] in ("/", "@"):
+            self._queue.add(partial(self._send_now, attached), text.encode())
+
+    def _send_now(self, attached: socket.socket | None, messages: list[bytes]) -> int:
         address = self._address
         if address.startswith("@"):  # a socket in the abstract namespace of Linux
             address = f"\0{address[1:]}"
-        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.settimeout(_TIMEOUT_S)
-            sender.connect(address)
-            socket.send_fds(sender, [text.encode()], [] if attached is None else [attached.fileno()])
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+                sender.connect(address)
+                for message in messages:
+                    socket.send_fds(sender, [message], [] if attached is None else [attached.fileno()])
+        except OSError:
+            return len(messages)
+        return 0
 
 
 def _name(key: tuple[str, str]) -> str:

@@ -17,6 +17,8 @@ from node.config.schema import StatsdTable
 from node.metrics.counters import NodeCounters
 from node.util.addresses import host_of, port_of
 from node.util.faults import Fault, faults
+from node.util.tasks import start_task
+from node.util.threads import look_up_host
 
 logger = structlog.get_logger()
 
@@ -53,12 +55,16 @@ class Statsd:
         self._socket: socket.socket | None = None
 
     async def run(self) -> None:
+        """Send until cancelled. While a lookup hangs, the packets go to the last address."""
+        lookup = start_task(self._resolve(), "resolves the name of StatsD")
         try:
             while True:
                 await asyncio.sleep(PERIOD_S)
-                await self._resolve()
                 self.flush()
+                if lookup.done() and self._clock_s() - self._resolved_s >= RESOLVE_EVERY_S:
+                    lookup = start_task(self._resolve(), "resolves the name of StatsD")
         finally:
+            lookup.cancel()
             self.close()
 
     def flush(self) -> None:
@@ -110,15 +116,12 @@ class Statsd:
         return f"{prefix}{name}:{value}{tags}".encode()
 
     async def _resolve(self) -> None:
-        """Resolve the host name every minute, in a thread; nothing is sent while it is unknown."""
-        now = self._clock_s()
-        if now - self._resolved_s < RESOLVE_EVERY_S:
-            return
-        self._resolved_s = now
+        """Resolve the host name; nothing is sent while it is unknown."""
+        self._resolved_s = self._clock_s()
         host, port = host_of(self._table.server), port_of(self._table.server)
         try:
-            addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-        except OSError as error:
+            addresses = await look_up_host(host, socket.SOCK_DGRAM)
+        except (OSError, UnicodeError) as error:
             if self._is_resolved:
                 logger.warning("statsd.unknown_host", host=host, detail=str(error))
             text = f"StatsD may get no metrics: the name {host} does not resolve"
@@ -127,12 +130,12 @@ class Statsd:
             return
         faults.end("statsd_unknown")
         self._is_resolved = True
-        family, _, _, _, address = addresses[0]
+        family, address = addresses[0]
         if self._address is None or self._address[0] != family:
             self.close()
             self._socket = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
             self._socket.setblocking(False)
-        self._address = family, (str(address[0]), int(address[1]))
+        self._address = family, (address, port)
 
 
 def packed(lines: list[bytes]) -> Iterator[bytes]:

@@ -21,6 +21,7 @@ from node.responses.field_types import Row
 from node.responses.services import ServiceSummary
 from node.state.host_explanation import host_status, is_outvoted
 from node.state.state import ServiceState, State
+from node.util.log_output import log_queue
 from node.zone.name import Name, plain, sort_key
 
 if TYPE_CHECKING:
@@ -121,6 +122,8 @@ def _node_metrics(context: NodeContext) -> Iterator[Metric]:
     yield _gauge("start_time_seconds", text, context.started_at_ms / 1000, prefix="process")
     text = "Problems of the status as this node sees them, at most a few seconds old."
     yield _gauge("problems", text, sorted(context.findings.counts.items()), "code", "severity")
+    text = "Log lines that were dropped because nothing read them, or the log file could not be written."
+    yield _counter("log_dropped_lines", text, log_queue.dropped)
     yield from _raft_metrics(context)
     probes = context.probes()
     yield _gauge("probe_endpoints", "Endpoints that this node probes.", probes.endpoints)

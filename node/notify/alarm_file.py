@@ -1,6 +1,7 @@
 """Keeps alarms across a restart, so that receivers get their end."""
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -8,6 +9,7 @@ import structlog
 
 from node.util.files import replace_file
 from node.util.tasks import start_task
+from node.util.threads import run_in_own_thread
 
 logger = structlog.get_logger()
 
@@ -50,7 +52,7 @@ class AlarmFile:
 
     async def _write(self, path: Path, data: bytes) -> None:
         try:
-            await asyncio.to_thread(replace_file, path, data)
+            await run_in_own_thread(path, partial(replace_file, path, data))
         except OSError as error:
             if not self._has_failed:
                 effect = "if all nodes restart, receivers may not be told when a problem is resolved"

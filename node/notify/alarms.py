@@ -329,9 +329,16 @@ class Alarms:
         is_shared = (alarm.key, alarm.version) in self._versions_of_peers
         return is_shared or self._age(alarm) >= SHARING_ROUNDS_MAX
 
+    def _is_still_due(self, alarm: Alarm, name: str) -> bool:
+        """While an alarm waits for the disk or for earlier ones, it may end, or another node may send it."""
+        stored = self._alarms.get(alarm.key)
+        return stored is not None and stored.version == alarm.version and name not in stored.delivered
+
     async def _record(self, alarms: list[Alarm]) -> None:
         await self._file.wait()
         for alarm in alarms:
+            if not self._is_still_due(alarm, _EVENT_LIST):
+                continue
             if not await self._record_node(alarm.subject, alarm.has_ended, event_text(alarm_event(alarm))):
                 return
             self._note_delivered([alarm], _EVENT_LIST)
@@ -341,7 +348,13 @@ class Alarms:
         settings = self._settings()
         size = settings.batch_max if isinstance(receiver.channel, Mail) else 1
         for start in range(0, len(alarms), size):
-            batch = alarms[start : start + size]
+            if self._settings().receivers.get(receiver.name) != receiver:
+                return
+            batch = [
+                alarm for alarm in alarms[start : start + size] if self._is_still_due(alarm, receiver.name)
+            ]
+            if not batch:
+                continue
             notifications = [Notification(settings.cluster, alarm_event(alarm)) for alarm in batch]
             try:
                 detail = await self._send(receiver, notifications, self._node)

@@ -8,13 +8,14 @@ import functools
 import importlib
 import logging
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from types import ModuleType
 from urllib.parse import quote
 
 from node.notify.settings import Chat
 from node.state.notification import Notification, NotificationError, event_phase, event_severity
 from node.util.text import one_line
+from node.util.threads import run_in_own_thread
 
 TIMEOUT_S = 12.0
 _REPLY_CHARACTERS_MAX = 150
@@ -25,7 +26,6 @@ _SERVICES = (
     "zulip",
 )  # fmt: skip
 """The permitted services. Others read local files or reach the machine itself, which an API token must not allow."""
-_threads = ThreadPoolExecutor(2, thread_name_prefix="notify-chat")
 
 
 @functools.cache
@@ -47,10 +47,9 @@ def service_name(url: str) -> str:
 
 async def send_chat(channel: Chat, notification: Notification) -> str:
     """Send one notification; return the name of the service. Raises ``NotificationError``."""
-    loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(TIMEOUT_S + 3):
-            return await loop.run_in_executor(_threads, _send, channel.url, notification)
+            return await run_in_own_thread(channel.url, partial(_send, channel.url, notification))
     except TimeoutError:
         raise NotificationError("the service did not respond in time") from None
 

@@ -157,14 +157,15 @@ class Notifier:
 
     async def _step(self, schedule: ReceiverSchedule) -> float:
         """Run the next step if it is due; return the seconds to wait otherwise."""
-        now = asyncio.get_running_loop().time()
-        step = next_step(
-            schedule, self._state(), self._node, self._reachable(), self._settings, self._maintenances, now
-        )
-        if step.action == "none":
-            return _POLL_S
-        if step.at > now:
-            return min(step.at - now, _POLL_S)
+        step, wait_s = self._next_step(schedule)
+        if step.action == "send" and not wait_s:
+            if not await self._is_current():
+                await asyncio.sleep(_POLL_S)
+                return 0.0
+            # Decide again: a node that has just caught up may find that others sent "down" and "up" long ago.
+            step, wait_s = self._next_step(schedule)
+        if wait_s:
+            return wait_s
         if step.action == "begin":
             await self._report(schedule, "started", 0, "")
         elif step.action == "report":
@@ -175,10 +176,15 @@ class Notifier:
             await self._send_due(schedule, step)
         return 0.0
 
+    def _next_step(self, schedule: ReceiverSchedule) -> tuple[NotificationStep, float]:
+        """Return the next step, and the seconds to wait; 0 if it is due."""
+        now = asyncio.get_running_loop().time()
+        step = next_step(
+            schedule, self._state(), self._node, self._reachable(), self._settings, self._maintenances, now
+        )
+        return step, _POLL_S if step.action == "none" else min(max(step.at - now, 0.0), _POLL_S)
+
     async def _send_due(self, schedule: ReceiverSchedule, step: NotificationStep) -> None:
-        if not await self._is_current():
-            await asyncio.sleep(_POLL_S)
-            return
         name, age_s = schedule.receiver.name, (self._wall_ms() - step.events[0].at_ms) / 1000
         if step.progress.failures and age_s > self._settings.give_up_s:
             await self._report(

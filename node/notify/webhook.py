@@ -9,13 +9,13 @@ import hashlib
 import hmac
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from node.notify.settings import Webhook
 from node.state.notification import Notification, NotificationError
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import one_line
+from node.util.threads import run_in_own_thread
 
 CONNECT_TIMEOUT_S = 3.0
 READ_TIMEOUT_S = 8.0
@@ -24,7 +24,6 @@ _REPLY_BYTES_MAX = 2_000
 _REPLY_CHARACTERS_MAX = 100
 _PERMANENT_STATUSES = (400, 413, 415, 422)
 _TOO_SLOW = "the receiver did not respond in time"
-_threads = ThreadPoolExecutor(4, thread_name_prefix="notify-http")
 
 
 def signature(secret: bytes, body: bytes, now_s: int) -> str:
@@ -49,9 +48,9 @@ async def send_webhook(
     limits = Limits(DEADLINE_S, _REPLY_BYTES_MAX, CONNECT_TIMEOUT_S, READ_TIMEOUT_S)
     post = partial(fetch, "POST", channel.url, limits, headers=headers, body=body, status_only=True)
     try:
-        # The request may also wait for a thread, or for the lookup of the host name.
+        # The request may also wait for the lookup of the host name.
         async with asyncio.timeout(DEADLINE_S):
-            response = await asyncio.get_running_loop().run_in_executor(_threads, post)
+            response = await run_in_own_thread(channel.url, post)
     except TimeoutError:
         raise NotificationError(_TOO_SLOW) from None
     except HttpError as error:

@@ -272,6 +272,8 @@ async def _run(
         return ProbeResult(False, 0, reason, tried=False)
     if check.kind == "composite":
         return await _run_parts(check, fqdn, address, timeout_s, resources)
+    if check.credentials:
+        await resources.credentials.refresh(check.credentials)
     clock_s = asyncio.get_running_loop().time
     started_s = clock_s()
     progress = Progress()

@@ -1,9 +1,12 @@
 """Feeds the history with the verdicts, and keeps it in ``DATA_DIR/history``. The work is done in a thread."""
 
 import asyncio
+import contextlib
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -13,6 +16,7 @@ from node.state.state import State
 from node.util.faults import Fault, faults
 from node.util.files import replace_file
 from node.util.tasks import start_task
+from node.util.threads import STOP_WAIT_S, run_in_own_thread
 from node.util.timers import next_period
 
 OBSERVE_S = 1.0
@@ -38,6 +42,8 @@ class HistoryRecorder:
         }
         self._files = {} if data_dir is None else {data_dir / "history" / name: tracks[name] for name in tracks}
         self._thread = ThreadPoolExecutor(1, "history")
+        self._writing = threading.Lock()
+        """A save that was cancelled may still write when the last one begins."""
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -49,7 +55,8 @@ class HistoryRecorder:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
-        await asyncio.wrap_future(self._thread.submit(self._save))
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._save(), STOP_WAIT_S)
         self._thread.shutdown(wait=False)
 
     async def _run(self) -> None:
@@ -57,7 +64,7 @@ class HistoryRecorder:
         while True:
             await asyncio.wrap_future(self._thread.submit(self._history.observe, self._current_state()))
             if time.monotonic() >= saved_s + SAVE_S:
-                await asyncio.wrap_future(self._thread.submit(self._save))
+                await self._save()
                 saved_s = time.monotonic()
             await next_period(OBSERVE_S)
 
@@ -76,15 +83,20 @@ class HistoryRecorder:
                 logger.warning("history.damaged", detail=text)
                 faults.begin(Fault("history_damaged", "note", text), path.name, for_s=_DAMAGE_SHOWN_S)
 
-    def _save(self) -> None:
-        self._history.settle()
+    async def _save(self) -> None:
+        await asyncio.wrap_future(self._thread.submit(self._history.settle))
         try:
             for path, tracks in self._files.items():
-                path.parent.mkdir(mode=0o700, exist_ok=True)
-                replace_file(path, tracks.dump())
+                content = await asyncio.wrap_future(self._thread.submit(tracks.dump))
+                await run_in_own_thread(path, partial(self._write, path, content))
         except OSError as error:
             text = f"cannot save the history of uptime and latency ({error.strerror}); a restart would lose it"
             logger.warning("history.not_saved", detail=text)
             faults.begin(Fault("history_not_saved", "warning", text))
         else:
             faults.end("history_not_saved")
+
+    def _write(self, path: Path, content: bytes) -> None:
+        with self._writing:
+            path.parent.mkdir(mode=0o700, exist_ok=True)
+            replace_file(path, content)

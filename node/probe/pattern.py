@@ -115,8 +115,8 @@ class Patterns:
             self._worker.close()
         try:
             argv = [sys.executable, "-IS", str(_WORKER)]
-            worker = self._worker = Program(argv, python_environment(), stdin=subprocess.PIPE, stderr=None)
             async with asyncio.timeout(_START_LIMIT_S):
+                worker = self._worker = await Program.start(argv, python_environment(), subprocess.PIPE, None)
                 await _exchange(worker, "a", "a")
         except (TimeoutError, OSError, EOFError) as error:
             await self._kill()

@@ -8,12 +8,12 @@ Servers accept or refuse a message as a whole. A refused message is split in hal
 all others are delivered. After a conflict, only the last attempt splits the message.
 """
 
-import asyncio
 import itertools
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from operator import itemgetter
 from typing import Literal, Protocol
 
@@ -23,6 +23,7 @@ from node.push.desired_rrsets import RRSETS_MAX, DesiredRRset, Key, ZonePlan, de
 from node.push.errors import PushError
 from node.state.model.command_types import Target
 from node.state.state import State, count_publishers
+from node.util.threads import run_in_own_thread
 from node.zone.name import BadName, Name, from_labels, iter_ancestors, iter_labels, to_text
 from node.zone.rrset import CNAME, DNAME, NS, TXT, A, RRset, lowercase_names, make_rrset, type_to_text
 from node.zone.zone import Zone
@@ -534,7 +535,7 @@ async def plan_zones(
     """Return the desired RRsets by zone; large states are processed in a thread."""
     size = sum(zone.rrset_count for zone in state.zones.values()) if target.records == "all" else 0
     if size + count_publishers(state) > _LARGE:
-        return await asyncio.to_thread(desired_rrsets, state, target, since, again)
+        return await run_in_own_thread(target.name, partial(desired_rrsets, state, target, since, again))
     return desired_rrsets(state, target, since, again)
 
 

@@ -36,7 +36,7 @@ from node.push.schedule import (
     verify_every_s,
 )
 from node.push.settings import PusherSettings
-from node.push.withdrawal_limit import Withdrawals
+from node.push.withdrawal_limit import SuspectWithdrawal, Withdrawals
 from node.state.apply.push_targets import FAILURES_MAX, TARGET, PushProgress
 from node.state.model.command import Command
 from node.state.model.command_types import HoldPush, RecordFailure, ReportPush, Target
@@ -55,6 +55,7 @@ CreateClient = Callable[[Target, PusherSettings], PushClient]
 _POLL_S = 1.0
 """Maximum seconds between two steps: the reachability of nodes changes without a log entry."""
 _FIRST_VERIFY_S = 2.0
+_NO_DELIVERY = Delivery()
 CURRENT_FOR_S = 1.0
 """Seconds after a linearizable read in which no other one is needed to send."""
 
@@ -113,13 +114,18 @@ class Pusher:
         """
         if not self._running:
             return
-        self._seen = self._state()
+        previous_index, self._seen = self._seen.index, self._state()
         self._withdrawals.observe(self._seen, fqdns, _now())
         targets = self._seen.targets
         for name in [name for name in self._schedules if name not in targets]:
             self._remove_target(name)
         for name in sorted(targets):
             self._add_target(targets[name].spec)
+            # A node that catches up sees the withdrawals of hours at once. Those that the target already has were
+            # within the limit of the node that pushed them.
+            delivered = self._seen.deliveries.get(name, _NO_DELIVERY).applied_index
+            if delivered > previous_index and delivered >= latest_change_index(self._seen, targets[name].spec):
+                self._schedules[name].caught_up_index = self._seen.index
         for wake in self._wakes.values():
             wake.set()
 
@@ -228,6 +234,7 @@ class Pusher:
         started = _now()
         if schedule.refresh:
             schedule.reset()
+        schedule.sent_plan = None
         schedule.next_serial_at = started + self._settings.serial_every_s * self._jitter()
         failure: PushError | None = None
         replaced = 0
@@ -278,6 +285,13 @@ class Pusher:
             plan + delivery.fence_base, target.ownership, target.fence, raise_fence=not verifying
         )
         replaced, tried = 0, set(retried)
+
+        async def check_before_sending() -> None:
+            await check_current()
+            if self._seen.deliveries.get(target.name, _NO_DELIVERY).applied_index > plan:
+                raise PushError("cut-off", "overtaken", "another node has pushed newer records in the meantime")
+            schedule.sent_plan = plan
+
         for zone_plan in await plan_zones(state, target, 0 if reads_all else schedule.verified, retried_names):
             zone = zone_plan.zone
             if (zone, zone, 0) in failed:
@@ -285,7 +299,7 @@ class Pusher:
             tried |= {(zone, *desired.key) for desired in zone_plan.rrsets}
             with collect_zone_errors(failed, zone):
                 delivered = await deliver(
-                    client, zone_plan, options, check_current, schedule.suspects.setdefault(zone, {})
+                    client, zone_plan, options, check_before_sending, schedule.suspects.setdefault(zone, {})
                 )
                 replaced += len(delivered.replaced)
                 failed |= {(zone, *key): error for key, error in delivered.failed.items()}
@@ -304,7 +318,11 @@ class Pusher:
 
     async def _hold_mass_withdrawal(self, schedule: TargetSchedule) -> bool:
         """Propose to hold the target after a mass withdrawal; return whether there is one."""
-        withdrawal = self._withdrawals.find(self._seen, schedule.target, _now())
+        if self._find_mass_withdrawal(schedule) is None:
+            return False
+        if not await self._is_current():
+            return True
+        withdrawal = self._find_mass_withdrawal(schedule)  # the State may have been old
         if withdrawal is None:
             return False
         name = schedule.target.name
@@ -318,26 +336,26 @@ class Pusher:
         )
         return True
 
+    def _find_mass_withdrawal(self, schedule: TargetSchedule) -> SuspectWithdrawal | None:
+        return self._withdrawals.find(self._seen, schedule.target, _now(), schedule.caught_up_index)
+
     def _check_current(self, schedule: TargetSchedule) -> CheckCurrent:
         """Return a check that raises ``PushError`` if this node may not send to the target now."""
         asked_at = -CURRENT_FOR_S
 
         async def check_current() -> None:
             nonlocal asked_at
-            if _now() < asked_at + CURRENT_FOR_S:
-                return
-            begun = _now()
-            if not await self._is_current():
-                text = "this node cannot reach the majority; another one pushes"
-                raise PushError("cut-off", "cut-off", text)
-            seen, name = self._seen, schedule.target.name
-            if seen.deliveries.get(name, Delivery()).is_stopped:
+            begun, name = _now(), schedule.target.name
+            if begun >= asked_at + CURRENT_FOR_S:
+                if not await self._is_current():
+                    text = "this node cannot reach the majority; another one pushes"
+                    raise PushError("cut-off", "cut-off", text)
+                if self._find_mass_withdrawal(schedule) is not None:
+                    text = "most of a zone's service records were withdrawn at once"
+                    raise PushError("cut-off", "mass-withdrawal", text)
+                asked_at = begun  # the read proves the majority only for the time at which it began
+            if self._seen.deliveries.get(name, _NO_DELIVERY).is_stopped:
                 raise PushError("cut-off", "stopped", f"{name} was paused or held in the meantime")
-            if self._withdrawals.find(seen, schedule.target, _now()) is not None:
-                raise PushError(
-                    "cut-off", "mass-withdrawal", "most of a zone's service records were withdrawn at once"
-                )
-            asked_at = begun  # the read proves the majority only for the time at which it began
 
         return check_current
 

@@ -15,6 +15,7 @@ import ipaddress
 import socket
 import ssl
 from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
+from functools import partial
 from itertools import takewhile
 from typing import Any
 
@@ -41,6 +42,7 @@ from node.push.delivery import PushReplacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.rfc2136_errors import REFUSALS, explain_failure, explain_rcode, explain_refusal
+from node.util.threads import look_up_host, run_in_own_thread
 from node.zone.name import Name, from_wire, is_within, iter_ancestors, parent, to_text, wildcard_of
 from node.zone.rrset import CNAME, DNAME, NS, SOA, RRset, dnspython_name, lowercase_names, make_rrset
 
@@ -217,7 +219,7 @@ class Rfc2136:
             return None
         address = await self._address()
         try:
-            return await asyncio.to_thread(_read_transfer, address, self._key, zone, keys)
+            return await run_in_own_thread(address, partial(_read_transfer, address, self._key, zone, keys))
         except (dns.exception.DNSException, OSError, EOFError, ValueError):
             self._untransferred.add(zone)
             return None
@@ -362,10 +364,9 @@ class Rfc2136:
         except ValueError:
             pass
         try:
-            addresses = await asyncio.get_running_loop().getaddrinfo(host, int(port), type=socket.SOCK_DGRAM)
+            return (await look_up_host(host, socket.SOCK_DGRAM))[0][1], int(port)
         except (OSError, ValueError, UnicodeError) as error:
             raise PushError("retryable", "no-address", f"{self._server}: {error}") from None
-        return str(addresses[0][4][0]), int(addresses[0][4][1])
 
 
 def _library_key(name: str, key: TsigSecret) -> dns.tsig.Key:

@@ -69,6 +69,10 @@ class TargetSchedule:
     failures: int = 0
     retry_at: float = 0.0
     sent_at: float | None = None
+    sent_plan: int | None = None
+    """The plan of the last attempt, if that has sent a message."""
+    caught_up_index: int = 0
+    """Withdrawals up to this log index were pushed by others before this node saw them."""
     unreported: int | None = None
     """A delivered plan that is not yet recorded in the log."""
     reported_code: str = ""
@@ -128,6 +132,8 @@ def next_step(
         schedule.behind_since = now
     schedule.delivered = delivery.applied_index
     if schedule.behind_since is None:
+        if schedule.sent_plan is not None and schedule.sent_plan < delivery.applied_index:
+            return "verify", schedule.retry_at  # this node's message may have arrived after the newer one
         if earlier_nodes:  # only the first working node verifies a target that is up to date
             return "none", now
         verify_at = min(schedule.next_verify_at, schedule.next_serial_at)

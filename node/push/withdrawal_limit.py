@@ -81,9 +81,11 @@ class Withdrawals:
             return None
         return SuspectWithdrawal(zone, withdrawn, total, self._index)
 
-    def find(self, state: State, target: Target, now_s: float) -> SuspectWithdrawal | None:
-        """Return the first mass withdrawal in the target's zones, or None."""
-        since_index = state.deliveries.get(target.name, Delivery()).released_index
+    def find(
+        self, state: State, target: Target, now_s: float, since_index: int = 0
+    ) -> SuspectWithdrawal | None:
+        """Return the first mass withdrawal in the target's zones after ``since_index`` and its last release, or None."""
+        since_index = max(since_index, state.deliveries.get(target.name, Delivery()).released_index)
         for zone in filter(target.covers, sorted(self._zones)):
             withdrawal = self.check_zone(zone, target.withdrawal_percent_max, since_index, now_s)
             if withdrawal is not None:

@@ -196,12 +196,26 @@ class _DeadlineResponse(http.client.HTTPResponse):
         self._reader.is_in_head = False
 
 
+def _check_deadline() -> None:
+    """Nothing interrupts the lookup of a host name. A request that went out long afterwards could undo a newer one."""
+    if time.monotonic() >= _deadline_s.get():
+        raise TimeoutError
+
+
 class _PlainConnection(HTTPConnection):
     response_class = _DeadlineResponse
+
+    def connect(self) -> None:
+        super().connect()
+        _check_deadline()
 
 
 class _TlsConnection(HTTPSConnection):
     response_class = _DeadlineResponse
+
+    def connect(self) -> None:
+        super().connect()
+        _check_deadline()
 
 
 class ConnectionPool(HTTPAdapter):

@@ -7,11 +7,9 @@ Fields in journald are ``MESSAGE``, ``PRIORITY``, ``SYSLOG_IDENTIFIER``, ``CODE_
 """
 
 import asyncio
-import contextlib
 import logging
 import os
 import re
-import socket
 import sys
 import threading
 import time
@@ -25,7 +23,8 @@ import structlog
 from structlog.processors import CallsiteParameter, CallsiteParameterAdder
 from structlog.typing import EventDict
 
-from node.util.faults import faults
+from node.util.faults import Fault, faults
+from node.util.log_output import JournalLogger, StderrLogger, log_queue, queue_standard_streams
 
 LogLevel = Literal["debug", "info", "warning", "error"]
 LEVELS: tuple[LogLevel, ...] = get_args(LogLevel)
@@ -83,7 +82,10 @@ KINDS_MAX = 1_000
 EVENT_LINES_MAX = 200
 """Warnings of one event per window, whatever their texts."""
 _REPEATED = "log.repeated"
+_DROPPED = "log.dropped"
 _REPORT_INTERVAL_S = 10.0
+_BLOCKED_S = 5.0
+"""Seconds from which a write to the log counts as blocked."""
 _LINE_CHARACTERS_MAX = 300
 _NOT_COMPARED = frozenset({"event", "level", "component", "pathname", "func_name"})
 _COUNTED = frozenset({"warning", "error", "exception", "critical"})
@@ -102,7 +104,7 @@ class RepeatLimit:
 
     def __call__(self, _logger: object, method: str, event: EventDict) -> EventDict:
         """The structlog processor."""
-        if method not in _COUNTED or event["event"] == _REPEATED:
+        if method not in _COUNTED or event["event"] in (_REPEATED, _DROPPED):
             return event
         now = self._clock_s()
         with self._lock:
@@ -148,11 +150,32 @@ repeats = RepeatLimit()
 
 
 async def log_omitted_lines() -> None:
-    """Log how many lines were omitted, until cancelled."""
+    """Log how many lines were omitted or dropped, until cancelled."""
+    reported = 0
     while True:
         await asyncio.sleep(_REPORT_INTERVAL_S)
         for line, count in repeats.omitted():
             logger.warning(_REPEATED, of=line[:_LINE_CHARACTERS_MAX], count=count, within_s=WINDOW_S)
+        reported = report_dropped_lines(reported)
+
+
+def report_dropped_lines(reported: int) -> int:
+    """Report a log that is blocked, or has dropped more lines than ``reported``; return the number for the next call.
+
+    If the log still fails, it drops this line, too. So the problem lasts until a line gets through.
+    """
+    dropped = log_queue.dropped
+    if log_queue.blocked_s() >= _BLOCKED_S:
+        text = "nothing reads its log, so lines wait or are dropped; check the reader of its standard error, or journald"
+    elif dropped > reported:
+        text = "it has dropped lines of its log; check the reader of its standard error, or the space for its log file"
+        logger.error(_DROPPED, lines_since_start=dropped)
+        reported = dropped
+    else:
+        faults.end("log_blocked")
+        return reported
+    faults.begin(Fault("log_blocked", "warning", text))
+    return reported
 
 
 def _key(event: EventDict) -> Key:
@@ -208,12 +231,10 @@ def component_of(path: str) -> str:
     return package if package in _COMPONENTS else "main"
 
 
-SOCKET = "/run/systemd/journal/socket"
 IDENTIFIER = "quorumdns"
 FIELD_BYTES_MAX = 32 * 1024
 _PRIORITIES = {"debug": 7, "info": 6, "warning": 4, "error": 3, "critical": 2}
 _OUTSIDE = re.compile(r"[^A-Z0-9_]")
-_TIMEOUT_S = 0.2
 
 
 def _is_journald(environ: Mapping[str, str] = os.environ) -> bool:
@@ -257,34 +278,6 @@ def _field(name: str, text: str) -> bytes:
     return name.encode() + b"\n" + len(data).to_bytes(8, "little") + data + b"\n"
 
 
-class StderrLogger(structlog.WriteLogger):
-    """Drops a line that cannot be written: a log file on a full disk must not make the caller fail."""
-
-    def msg(self, message: str) -> None:
-        with contextlib.suppress(OSError):
-            super().msg(message)
-
-    debug = info = warning = warn = error = exception = critical = fatal = log = msg
-
-
-class JournalLogger:
-    """Sends datagrams to journald; if that fails, writes the line to standard error."""
-
-    def __init__(self, path: str = SOCKET) -> None:
-        self._path = path
-        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
-        self._socket.settimeout(_TIMEOUT_S)
-
-    def msg(self, datagram: bytes) -> None:
-        try:
-            self._socket.sendto(datagram, self._path)
-        except OSError:
-            first = datagram.partition(b"\n")[0].removeprefix(b"MESSAGE=")
-            StderrLogger(sys.stderr).msg(first.decode("utf-8", "replace"))
-
-    debug = info = warning = warn = error = exception = critical = fatal = log = msg
-
-
 LogFormat = Literal["auto", "console", "journal", "json"]
 
 _EVENT_WIDTH = 26
@@ -295,9 +288,14 @@ _tracebacks = structlog.processors.ExceptionRenderer(
 
 
 def configure_logging(level: str = "info", log_format: LogFormat = "auto") -> None:
-    """Set up structlog. ``auto`` is console on a terminal, journald under systemd, else JSON."""
+    """Set up structlog. ``auto`` is console on a terminal, journald under systemd, else JSON.
+
+    From now on, no write to standard error or standard output waits or fails.
+    """
+    stderr = queue_standard_streams()
     set_level(cast(LogLevel, level))
     chosen = _chosen() if log_format == "auto" else log_format
+    output = JournalLogger(stderr) if chosen == "journal" else StderrLogger(stderr)
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,
@@ -310,7 +308,7 @@ def configure_logging(level: str = "info", log_format: LogFormat = "auto") -> No
             *_rendering(chosen),
         ],
         wrapper_class=structlog.make_filtering_bound_logger(0),
-        logger_factory=_factory(chosen),
+        logger_factory=lambda *_: output,
         cache_logger_on_first_use=True,
     )
 
@@ -319,14 +317,6 @@ def _chosen() -> LogFormat:
     if sys.stderr.isatty():
         return "console"
     return "journal" if _is_journald() else "json"
-
-
-def _factory(chosen: LogFormat) -> Any:
-    if chosen == "journal":
-        logger = JournalLogger()
-        return lambda *_: logger
-    stream = sys.stderr
-    return lambda *_: StderrLogger(stream)
 
 
 def _rendering(chosen: LogFormat) -> list[Any]:

@@ -9,8 +9,11 @@ import threading
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import Future
 
+from node.util.threads import run_in_own_thread
+
 _OUTPUT_BYTES_MAX = 4096
 _PIPE_BYTES = 65_536
+_KILL_S = 1.0
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -22,19 +25,32 @@ class Program:
     pipe transports used: they close their descriptor twice, and the number may belong to another file by then.
     """
 
-    def __init__(
-        self, argv: Sequence[str], environment: Mapping[str, str], stdin: int, stderr: int | None
-    ) -> None:
-        """Start the program without a shell. Raises ``OSError``."""
-        self._process = subprocess.Popen(  # noqa: S603 - from the node's configuration, or our own program
-            argv, stdin=stdin, stdout=subprocess.PIPE, stderr=stderr, env=environment, start_new_session=True
-        )
+    def __init__(self, process: "subprocess.Popen[bytes]") -> None:
+        self._process = process
         self._loop = asyncio.get_running_loop()
         for pipe in filter(None, (self._process.stdin, self._process.stdout)):
             os.set_blocking(pipe.fileno(), False)
         exit_code: Future[int] = Future()
         self._exit_code = asyncio.wrap_future(exit_code)
         threading.Thread(target=lambda: exit_code.set_result(self._process.wait()), daemon=True).start()
+
+    @classmethod
+    async def start(
+        cls, argv: Sequence[str], environment: Mapping[str, str], stdin: int, stderr: int | None
+    ) -> "Program":
+        """Start the program without a shell. That waits for its disk, so a thread does it. Raises ``OSError``."""
+
+        def spawn() -> "subprocess.Popen[bytes]":
+            return subprocess.Popen(  # noqa: S603 - from the node's configuration, or our own program
+                argv,
+                stdin=stdin,
+                stdout=subprocess.PIPE,
+                stderr=stderr,
+                env=environment,
+                start_new_session=True,
+            )
+
+        return cls(await run_in_own_thread(argv[0], spawn, _discard))
 
     @property
     def has_ended(self) -> bool:
@@ -82,6 +98,18 @@ class Program:
             self._process.stdout.close()
 
 
+def _discard(process: "subprocess.Popen[bytes]") -> None:
+    """Kill a program that has started after its caller gave up."""
+
+    def reap() -> None:
+        with process:  # closes the pipes, and waits
+            pass
+
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(process.pid, signal.SIGKILL)
+    threading.Thread(target=reap, daemon=True).start()
+
+
 async def _until_ready(
     descriptor: int, watch: Callable[[int, Callable[[], None]], None], unwatch: Callable[[int], object]
 ) -> None:
@@ -101,11 +129,13 @@ async def running_program(
 
     It gets PATH and ``environment`` only.
     """
-    program = Program(argv, {"PATH": os.environ.get("PATH", _PATH), **environment}, stdin, stderr)
+    program = await Program.start(argv, {"PATH": os.environ.get("PATH", _PATH), **environment}, stdin, stderr)
     try:
         yield program
     finally:
-        await program.kill()
+        with contextlib.suppress(TimeoutError):  # a program that waits for a disk does not even end on SIGKILL
+            async with asyncio.timeout(_KILL_S):
+                await program.kill()
 
 
 async def read_output(program: Program) -> str:

@@ -190,9 +190,9 @@ def test_the_journal_gets_fields(tmp_path: Path) -> None:
         journald.settimeout(30)
         code = f"""
 import structlog
-from node.util import logs
+from node.util import log_output
 from node.util.logs import configure_logging
-logs.JournalLogger.__init__.__defaults__ = ({str(tmp_path / "socket")!r},)
+log_output.JournalLogger.__init__.__defaults__ = ({str(tmp_path / "socket")!r},)
 configure_logging("info", "journal")
 log = structlog.get_logger()
 log.warning("push.failed", target="knot-eu", detail="a\\nb", **{{"odd key!": 1}})

@@ -47,6 +47,7 @@ from node.stats import memory
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
 from node.util.tasks import start_task
+from node.util.threads import STOP_WAIT_S
 from node.util.timers import next_period
 
 logger = structlog.get_logger()
@@ -289,7 +290,8 @@ class DnsComponent:
         await self._stop_capture()
         if self._home is not None:
             self._home.cleanup()
-        await self.freshness.save()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self.freshness.save(), STOP_WAIT_S)
 
     def state_changed(self, changed: Changed | None) -> None:
         """Send NOTIFY for changed zones; None: any zone may have changed."""

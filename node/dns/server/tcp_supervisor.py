@@ -12,7 +12,9 @@ import struct
 import subprocess
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, astuple, replace
-from itertools import count, islice
+from functools import partial
+from itertools import islice
+from pathlib import Path
 from typing import Any
 
 import structlog
@@ -28,6 +30,8 @@ from node.dns.worker.policy import Policy, to_row
 from node.dns.worker.process import describe_exit, is_stopped, log_sandbox, read_stderr, start_module
 from node.util.addresses import read_plain
 from node.util.faults import Fault, faults
+from node.util.tasks import start_task
+from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 
 logger = structlog.get_logger()
@@ -37,7 +41,7 @@ _UNANSWERED_PINGS_LATE, _UNANSWERED_PINGS_MAX = 4, 6
 """The worker is reported at the first of these numbers of unanswered pings, and replaced at the second."""
 _STARTING_PINGS = 24
 """This number of additional pings may stay unanswered at first: starting takes long on a busy machine."""
-_PINGS_PER_CERTIFICATE_CHECK = 10
+_CERTIFICATE_CHECK_S = 5.0
 _QUEUE_BYTES = 512 * 1024
 _RELAYS_PER_TURN = 100
 """Number of relays accepted at once, as in asyncio. One per turn would delay clients for seconds under load."""
@@ -75,14 +79,22 @@ class TcpSupervisor:
         self._send(ipc.POLICY, self._rules)
         paths = astuple(tls) if tls else ()
         self._certificate_paths = [path for path in paths if path]
-        self._follow_certificate()
+        self._use_certificate(_read_files(self._certificate_paths))
 
-    def _follow_certificate(self) -> None:
-        """Send the certificate if it has changed. The server of this process reports files that it cannot read."""
-        with suppress(OSError):
-            contents = [path.read_bytes() for path in self._certificate_paths]
-            if contents != self._certificate:
-                self._certificate = contents
+    async def _follow_certificate(self) -> None:
+        """Read the certificate in a thread, until cancelled."""
+        while True:
+            await next_period(_CERTIFICATE_CHECK_S)
+            if paths := self._certificate_paths:
+                contents = await run_in_own_thread(self, partial(_read_files, paths))
+                if paths is self._certificate_paths:  # else a reload has read newer ones
+                    self._use_certificate(contents)
+
+    def _use_certificate(self, contents: list[bytes] | None) -> None:
+        """Send the certificate if it has changed."""
+        if contents is not None and contents != self._certificate:
+            self._certificate = contents
+            with suppress(OSError):
                 self._send_certificate()
 
     def _send_certificate(self) -> None:
@@ -108,6 +120,7 @@ class TcpSupervisor:
 
     async def run(self) -> None:
         """Serve until cancelled."""
+        following = start_task(self._follow_certificate(), "sends the certificate to the TCP worker")
         try:
             while True:
                 await _until_readable(*self._sockets)
@@ -121,6 +134,7 @@ class TcpSupervisor:
             faults.begin(Fault("tcp_worker_failed", "warning", text))
             await self._server.accept_connections()
         finally:
+            following.cancel()
             os.close(self._counters_fd)
             await self._relayed.stop()
 
@@ -129,7 +143,6 @@ class TcpSupervisor:
         link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with link:
             with theirs:
-                self._follow_certificate()
                 theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _QUEUE_BYTES)
                 process = start_module("node.dns.server.tcp_worker", [ipc.version()], theirs.fileno())
             link.setblocking(False)
@@ -202,10 +215,7 @@ class TcpSupervisor:
 
     async def _ping(self, process: "subprocess.Popen[bytes]") -> None:
         """Kill a worker that hangs. Pings count, not seconds: it may be this process that did not run."""
-        pings = count(1)
         while self._unanswered < _UNANSWERED_PINGS_MAX:
-            if next(pings) % _PINGS_PER_CERTIFICATE_CHECK == 0:
-                self._follow_certificate()
             self._unanswered += 1
             self._send(ipc.PING, {})
             await next_period(_PING_INTERVAL_S)
@@ -232,6 +242,14 @@ def _read_client(message: bytes, fds: list[int]) -> dict[str, Any]:
     if client["address"]:  # empty if the client has already disconnected
         read_plain(client["address"])
     return client
+
+
+def _read_files(paths: list[Path]) -> list[bytes] | None:
+    """Return None if a file cannot be read. The server of this process reports that."""
+    try:
+        return [path.read_bytes() for path in paths]
+    except OSError:
+        return None
 
 
 def _log_stderr(process: "subprocess.Popen[bytes]") -> None:

@@ -281,7 +281,7 @@ class Supervisor:
                 slot.predecessor = slot.pid, slot.born
                 slot.link = None  # not closed: ``_read`` answers what the old worker forwards until it ends
                 process.start(slot, self._arguments(slot))
-                process.write_state(self.settings.directory, self.slots)
+                process.write_state_later(self.settings.directory, self.slots)
 
     @property
     def is_replacing(self) -> bool:
@@ -424,7 +424,7 @@ class Supervisor:
         self.on_gone(slot.number)
         faults.end("reader_rejected", str(slot.number))
         process.start(slot, self._arguments(slot))
-        process.write_state(self.settings.directory, self.slots)
+        process.write_state_later(self.settings.directory, self.slots)
 
     def _send(self, slot: WorkerSlot, message: bytes) -> None:
         if slot.link is not None:

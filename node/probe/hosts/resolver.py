@@ -22,6 +22,7 @@ from node.dns_client import (
     read_system_resolvers,
 )
 from node.util.addresses import host_of, join, port_of
+from node.util.threads import run_in_own_thread
 from node.zone.name import Name, from_text, is_within
 from node.zone.rrset import AAAA, CNAME, NS, SOA, A
 
@@ -116,7 +117,7 @@ class Resolver:
         if not self._configured:
             async with self._reading:
                 if time.monotonic() >= self._reread_at_s:
-                    self._system = await asyncio.to_thread(read_system_resolvers)
+                    self._system = await run_in_own_thread(self, read_system_resolvers)
                     self._reread_at_s = time.monotonic() + _REREAD_S
         return sorted(self._configured or self._system, key=lambda server: server != self._last_good)
 

@@ -5,9 +5,9 @@ import email.utils
 import json
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 from xml.etree import ElementTree as ET
 
@@ -17,6 +17,7 @@ from requests.auth import AuthBase
 from node.push.errors import PushError
 from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.util.text import one_line
+from node.util.threads import run_in_own_thread
 from node.zone.name import Name, to_text
 
 CONNECT_TIMEOUT_S = 3.0
@@ -29,7 +30,6 @@ _MESSAGE_CHARACTERS_MAX = 120
 _MESSAGE_KEYS = ("message", "detail", "error", "errors", "cause", "exception", "non_field_errors")
 _REFUSED_RECORDS = frozenset({400, 403, 405, 406, 409, 413, 415, 422, 500, 501})
 """Responses to a write that may refuse only its records; the same token has just read the zone."""
-_threads = ThreadPoolExecutor(4, thread_name_prefix="push-api")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,11 +87,10 @@ class HttpApi:
 
         Raises ``PushError``; its text never holds the token or the URL's query.
         """
-        loop = asyncio.get_running_loop()
         try:
-            # The request may also wait for a thread, or for the lookup of the host name.
+            # The request may also wait for the lookup of the host name.
             async with asyncio.timeout(DEADLINE_S):
-                response = await loop.run_in_executor(_threads, self._request, method, path, query, body)
+                response = await run_in_own_thread(self._url, partial(self._request, method, path, query, body))
         except TimeoutError:
             raise self._connection_error(HttpError("timeout", "timed out")) from None
         except HttpError as error:

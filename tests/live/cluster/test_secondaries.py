@@ -171,6 +171,6 @@ def test_update_through_a_follower(program: str, cluster: ClusterWithSecondaries
     assert "REFUSED" in refused.stderr + refused.stdout
     assert nodes.everywhere({"192.0.2.77"}, name=name)
     sentence = f"no grant of the key {TSIG_NAME} covers x.{name}. A"
-    assert sentence in nodes.log(follower)
+    wait_until(lambda: sentence in nodes.log(follower), "the refusal is logged")
     protected = run("update delete www.example.org. A\n")
     assert "REFUSED" in protected.stderr + protected.stdout

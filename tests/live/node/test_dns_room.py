@@ -96,7 +96,7 @@ def test_update_outside_the_grant_is_refused(node: tuple[Process, trustme.CA]) -
     refused = update(process, "www")
     sentence = "no grant of the key certbot covers www.example.org. TXT"
     assert (dns.rcode.REFUSED, [sentence]) == (refused.rcode(), [option.text for option in refused.options])
-    assert sentence in [row["reason"] for row in process.events("request.refused")]
+    wait_until(lambda: sentence in [row["reason"] for row in process.events("request.refused")], "it is logged")
 
 
 def test_zone_transfer_needs_the_listed_key(node: tuple[Process, trustme.CA]) -> None:

@@ -97,7 +97,7 @@ def test_real_workers_are_restricted(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_tcp_worker_gets_a_renewed_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It cannot watch the files itself."""
-    monkeypatch.setattr("node.dns.server.tcp_supervisor._PINGS_PER_CERTIFICATE_CHECK", 1)
+    monkeypatch.setattr("node.dns.server.tcp_supervisor._CERTIFICATE_CHECK_S", 0.5)
 
     async def test(served: Served) -> None:
         await served.address()

@@ -1,0 +1,157 @@
+"""Calls that may never return, such as a write to a disk that hangs or the lookup of a host name.
+
+A pool of threads does not suit them. A few such calls fill it, and then a push waits behind a file that nobody needs.
+Its threads also keep the process from ending.
+"""
+
+import asyncio
+import atexit
+import contextlib
+import contextvars
+import errno
+import socket
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import partial
+from itertools import groupby
+from operator import itemgetter
+from queue import SimpleQueue
+from typing import TypeVar
+
+T = TypeVar("T")
+
+ABANDONED_MAX = 8
+"""Maximum number of threads for one subject that still run although their callers have given up."""
+STOP_WAIT_S = 3.0
+"""Seconds for which a node that stops waits for a file that it can do without."""
+QUEUE_BYTES_MAX = 1024 * 1024
+EXIT_WAIT_S = 2.0
+"""Seconds for which a process that ends waits for a ``WriteQueue``."""
+_BATCH_BYTES = 64 * 1024
+_PAUSE_S = 0.005
+"""A ``WriteQueue`` pauses after a write, so that a busy node does not switch threads for each line."""
+
+_abandoned: Counter[object] = Counter()
+_abandoned_lock = threading.Lock()
+
+
+async def run_in_own_thread(
+    subject: object, call: Callable[[], T], discard: Callable[[T], object] = lambda _: None
+) -> T:
+    """Return the result of a call that runs at once, in a new thread.
+
+    ``subject`` is what the call may wait for, such as a path or a host name. Raises ``TimeoutError`` if ``ABANDONED_MAX``
+    earlier calls still wait for it. ``discard`` gets the result if the caller was cancelled.
+    """
+    if _abandoned[subject] >= ABANDONED_MAX:
+        raise TimeoutError(errno.ETIMEDOUT, "earlier attempts still hang")
+    outcome: Future[T] = Future()
+    outcome.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            outcome.set_result(call())
+        except Exception as error:
+            outcome.set_exception(error)
+
+    def forget(_: object) -> None:
+        _count_abandoned(subject, -1)
+        if outcome.exception() is None:
+            discard(outcome.result())
+
+    work = partial(contextvars.copy_context().run, run)
+    try:
+        threading.Thread(target=work, daemon=True).start()
+    except RuntimeError:  # at a limit of threads or memory, those of the pool still exist
+        asyncio.get_running_loop().run_in_executor(None, work)
+    try:
+        return await asyncio.wrap_future(outcome)
+    except asyncio.CancelledError:
+        _count_abandoned(subject, 1)
+        outcome.add_done_callback(forget)
+        raise
+
+
+def _count_abandoned(subject: object, change: int) -> None:
+    with _abandoned_lock:
+        _abandoned[subject] += change
+        if not _abandoned[subject]:
+            del _abandoned[subject]
+
+
+async def look_up_host(host: str, kind: socket.SocketKind) -> list[tuple[socket.AddressFamily, str]]:
+    """Return the addresses of a host name from the machine's resolver. Raises ``OSError`` and ``UnicodeError``.
+
+    The event loop's own ``getaddrinfo`` has two threads for the whole process.
+    """
+    rows = await run_in_own_thread(host, partial(socket.getaddrinfo, host, None, type=kind))
+    return [(family, str(address[0])) for family, _, _, _, address in rows]
+
+
+Write = Callable[[list[bytes]], int]
+"""A function that writes messages, waits as long as that takes, and returns how many it could not write."""
+
+
+class WriteQueue:
+    """Writes messages in order, in a thread. Any thread may add one, and never waits."""
+
+    def __init__(self, name: str) -> None:
+        self.dropped = 0
+        """Number of messages that did not fit into the queue, or could not be written."""
+        self._messages: SimpleQueue[tuple[Write, bytes]] = SimpleQueue()
+        self._bytes = 0
+        """Size of the messages that wait or are being written."""
+        self._writing_since_s: float | None = None
+        self._lock = threading.RLock()  # the garbage collector may log a warning while this thread has it
+        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+
+    def add(self, write: Write, message: bytes) -> None:
+        """Queue a message, or drop it if ``QUEUE_BYTES_MAX`` are waiting. Neighbours with the same ``write`` share a call."""
+        with self._lock:
+            if self._bytes >= QUEUE_BYTES_MAX:
+                self.dropped += 1
+                return
+            self._bytes += len(message)
+            self._messages.put((write, message))
+            if self._thread.ident is None:
+                with contextlib.suppress(RuntimeError):  # no thread is available; the next message tries again
+                    self._thread.start()
+                    atexit.register(self.flush)
+
+    def blocked_s(self) -> float:
+        """Return the seconds that the running write has taken; 0 if there is none."""
+        since_s = self._writing_since_s
+        return 0.0 if since_s is None else time.monotonic() - since_s
+
+    def flush(self) -> None:
+        """Wait until all is written, for at most ``EXIT_WAIT_S``. This happens by itself when the interpreter ends."""
+        until_s = time.monotonic() + EXIT_WAIT_S
+        while self._bytes and time.monotonic() < until_s:
+            time.sleep(_PAUSE_S)
+
+    def _run(self) -> None:
+        while True:
+            with contextlib.suppress(MemoryError):
+                self._write_batch()
+            if self._bytes < _BATCH_BYTES:
+                time.sleep(_PAUSE_S)
+
+    def _write_batch(self) -> None:
+        batch = [self._messages.get()]
+        size, written = len(batch[0][1]), 0
+        try:
+            while size < _BATCH_BYTES and not self._messages.empty():
+                batch.append(self._messages.get())
+                size += len(batch[-1][1])
+            self._writing_since_s = time.monotonic()
+            for write, neighbours in groupby(batch, key=itemgetter(0)):
+                messages = [message for _, message in neighbours]
+                written += len(messages) - write(messages)
+        finally:
+            self._writing_since_s = None
+            with self._lock:
+                self._bytes -= size
+                self.dropped += len(batch) - written

@@ -35,7 +35,7 @@ from raft.storage.stored_log import open_stored_log
 
 logger = structlog.get_logger()
 
-_STOP_S: Final = 10.0
+_STOP_S = 10.0
 """Seconds for the last checkpoint: the digest of a large State takes some, and the disk may hang."""
 FILE_NAME = "checkpoint"
 WAIT_S_MAX = 2 * INTERVAL_S

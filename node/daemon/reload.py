@@ -59,7 +59,7 @@ class Reloader:
         """The cluster's secret at the start; a new one needs a restart."""
 
     def _read(self) -> tuple[Config, Secrets]:
-        """This runs in a thread: it reads files, and may look up host names."""
+        """Read the files, in a thread: their disk may hang, and so may the lookup of a host name."""
         fresh = load(self._started.path, os.environ, self._started.node.name)
         return fresh, read_secrets(fresh)
 

@@ -1,6 +1,7 @@
 # The toolbox: short verbs, each used by people and by CI alike.
 PYTHON ?= python3
 SEEDS ?= 200
+MINUTES ?= 120
 WORKERS ?= auto
 PYTEST_ARGS ?=
 MARKERS ?= not live
@@ -8,7 +9,7 @@ DIST ?= dist
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types arrows docs test test-all durations check-python check-live check-deploy faults sim fuzz native openapi bench run lock dist clean
+.PHONY: check fmt lint types arrows docs test test-all durations check-python check-live check-deploy faults soak sim fuzz native openapi bench run lock dist clean
 
 check: lint  ## what must pass before each commit
 	$(MAKE) --no-print-directory -j3 types arrows docs test-all
@@ -60,6 +61,9 @@ check-deploy:  ## clusters under systemd and podman (as root, outside a containe
 
 faults:  ## faults in a real cluster under load (as root): make faults PYTEST_ARGS='-k disk'
 	$(PYTHON) -m pytest -q -m live --durations=0 $(PYTEST_ARGS) tests/live/test_faults.py
+
+soak:  ## hours of random faults in one real cluster (as root); not part of .ci/run: make soak MINUTES=120 SEED=7
+	$(PYTHON) -W "ignore:DSA is deprecated" -m tests.live.soak --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 sim:  ## the replicated log under seeded faults: make sim SEEDS=1000
 	PYTHONHASHSEED=0 $(PYTHON) scripts/sim.py --seeds $(SEEDS)

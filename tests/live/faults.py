@@ -59,7 +59,7 @@ def stop_leader(cluster: LoadedCluster) -> None:
         old, others = cluster.leader_and_others()
         cluster.nodes.signal(old, signal.SIGSTOP)
         begin_s = time.monotonic()
-        with _isolated(cluster, old) if is_cut else contextlib.nullcontext(), _waiting_reads(cluster, old):
+        with isolated(cluster, old) if is_cut else contextlib.nullcontext(), _waiting_reads(cluster, old):
             cluster.wait_writes(10, *others)
             wait_until(lambda: time.monotonic() - begin_s > (SILENT_S if is_cut else 1), "the time is over")  # noqa: B023
             cluster.nodes.signal(old, signal.SIGCONT)
@@ -95,7 +95,7 @@ def partition_network(cluster: LoadedCluster) -> None:
 
 
 def _isolate_leader(cluster: LoadedCluster, leader: int, follower: int, other: int) -> None:
-    with _isolated(cluster, leader):
+    with isolated(cluster, leader):
         cluster.wait_writes(10, follower, other)
         wait_until(lambda: not (cluster.nodes.status(leader) or {"leader": 1})["leader"], "it leads no more")
         client = Client(cluster.nodes.lab.address(leader))
@@ -104,31 +104,31 @@ def _isolate_leader(cluster: LoadedCluster, leader: int, follower: int, other: i
 
 
 def _isolate_follower(cluster: LoadedCluster, leader: int, follower: int, other: int) -> None:
-    with _no_election(cluster, leader), _isolated(cluster, follower):
+    with _no_election(cluster, leader), isolated(cluster, follower):
         cluster.wait_writes(10, leader, other)
 
 
 def _block_to_leader(cluster: LoadedCluster, leader: int, follower: int, other: int) -> None:
-    with _dropped(cluster, (follower, leader), (other, leader)):
+    with dropped(cluster, (follower, leader), (other, leader)):
         cluster.wait_writes(10, follower, other)
 
 
 def _block_from_leader(cluster: LoadedCluster, leader: int, follower: int, other: int) -> None:
-    with _dropped(cluster, (leader, follower), (leader, other)):
+    with dropped(cluster, (leader, follower), (leader, other)):
         cluster.wait_writes(10, follower, other)
 
 
 def _block_one_way(cluster: LoadedCluster, leader: int, follower: int, other: int) -> None:
     with _no_election(cluster, leader):
         for lost in ((leader, follower), (follower, leader)):
-            with _dropped(cluster, lost):
+            with dropped(cluster, lost):
                 cluster.wait_writes(10, leader, other)
 
 
 def _flapping_connection(cluster: LoadedCluster, leader: int, follower: int, other: int) -> None:
     with _no_election(cluster, leader):
         for _ in range(5):
-            with _dropped(cluster, (leader, follower), (follower, leader)):
+            with dropped(cluster, (leader, follower), (follower, leader)):
                 cluster.wait_writes(3, leader, other)
             cluster.wait_writes(3, leader, other)
 
@@ -274,7 +274,7 @@ FAULTS = {
 
 
 @contextlib.contextmanager
-def _isolated(cluster: LoadedCluster, node: int) -> Iterator[None]:
+def isolated(cluster: LoadedCluster, node: int) -> Iterator[None]:
     cluster.nodes.lab.isolate(node)
     try:
         yield
@@ -283,7 +283,7 @@ def _isolated(cluster: LoadedCluster, node: int) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _dropped(cluster: LoadedCluster, *ways: tuple[int, int]) -> Iterator[None]:
+def dropped(cluster: LoadedCluster, *ways: tuple[int, int]) -> Iterator[None]:
     for way in ways:
         cluster.nodes.lab.drop(*way)
     try:

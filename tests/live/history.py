@@ -26,11 +26,12 @@ Kind = Literal["write", "read", "swap"]
 class History:
     """The operations of all clients. Thread-safe."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: Nodes, pause_s: float = PAUSE_S, first_register: int = 0) -> None:
         self._nodes = nodes
+        self._pause_s = pause_s
         self._lock = threading.Lock()
         self._operations: list[Operation] = []
-        self._numbers = itertools.count()
+        self._numbers = itertools.count(first_register * OPERATIONS_PER_REGISTER)
         self._values: dict[str, str] = {}
         """The last value that a client was told it had written, by key."""
         self.certain = Counter[tuple[str, Kind]]()
@@ -39,7 +40,7 @@ class History:
     def use_names(self, node: int, over: threading.Event) -> None:
         """Write and read TXT records through one node until the event is set."""
         client, chance = Client(self._nodes.lab.address(node)), random.Random(node)
-        while not over.wait(PAUSE_S):
+        while not over.wait(self._pause_s):
             if chance.random() < 0.5:
                 self._write_name(client)
             else:
@@ -49,7 +50,7 @@ class History:
     def use_keys(self, node: int, over: threading.Event) -> None:
         """Write, swap and read keys of the etcd API through one node until the event is set."""
         client, chance = Client(self._nodes.lab.address(node)), random.Random(node)
-        while not over.wait(PAUSE_S):
+        while not over.wait(self._pause_s):
             self._use_key(client, chance.choice(("write", "swap", "read")))
         client.close()
 

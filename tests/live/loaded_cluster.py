@@ -110,12 +110,12 @@ class LoadedCluster:
 
 @contextlib.contextmanager
 def loaded_cluster(
-    folder: Path, raft: str = "", *, has_clocks: bool = False, more: str = ""
+    folder: Path, raft: str = "", *, has_clocks: bool = False, more: str = "", disk_bytes: int = DISK_BYTES
 ) -> Iterator[LoadedCluster]:
     """Start three nodes with small disks; ``raft`` are lines of that configuration table, ``more`` further tables."""
     data = folder / "cluster" / "data"
     clocks = Clocks(folder) if has_clocks else None
-    with SmallDisks([data / f"ns{number}" for number in (1, 2, 3)], DISK_BYTES) as disks:
+    with SmallDisks([data / f"ns{number}" for number in (1, 2, 3)], disk_bytes) as disks:
 
         def around(node: int) -> list[str]:
             return [*disks.command_prefix(), *(clocks.command_prefix(node) if clocks else ())]

@@ -21,8 +21,9 @@ TIMEOUT_S = 5.0
 class Queries:
     """Thread-safe."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: Nodes, pause_s: float = PAUSE_S) -> None:
         self._nodes = nodes
+        self._pause_s = pause_s
         self._away = Counter[int]()
         self._times_away = Counter[int]()
         self.answered = Counter[int]()
@@ -40,7 +41,7 @@ class Queries:
 
     def ask(self, node: int, stopped: threading.Event) -> None:
         """Send queries to one node until the event is set."""
-        while not stopped.wait(PAUSE_S):
+        while not stopped.wait(self._pause_s):
             was_away, times_away = self._away[node], self._times_away[node]
             problem = self._ask_once(self._nodes.lab.address(node))
             if not problem:

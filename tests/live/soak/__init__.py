@@ -1,0 +1,1 @@
+"""Hours of random faults in one real cluster: ``make soak``."""

@@ -250,3 +250,77 @@ def test_log_file_on_a_full_disk_does_not_fail_the_caller() -> None:
             check=False,
         )
     assert "went on\n" == done.stdout
+
+
+_FLOOD = """
+import logging, sys, threading, warnings
+import structlog
+from node.util import log_output, logs
+from node.util.faults import faults
+
+result = sys.stdout
+log_output.JournalLogger.__init__.__defaults__ = (sys.argv[2],)
+logs.configure_logging("info", sys.argv[1])
+logs._BLOCKED_S = 1e-9
+
+
+def report(reported):
+    reported = logs.report_dropped_lines(reported)
+    print(log_output.log_queue.dropped, *(fault.code for fault in faults.present()), file=result, flush=True)
+    return reported
+
+
+for _ in range(300):
+    structlog.get_logger().info("a.line", text="x" * 10_000)
+warnings.warn("of a library")
+logging.getLogger("library").error("of a library")
+thread = threading.Thread(target=lambda: 1 / 0)
+thread.start()
+thread.join()
+reported = report(0)
+for _ in sys.stdin:
+    log_output.log_queue.flush()
+    reported = report(reported)
+    structlog.get_logger().info("a.last")
+"""
+
+
+def flood(stderr: int, log_format: str = "json", journal: Path | str = "") -> "subprocess.Popen[str]":
+    """Start a process that logs 3 MB. It prints its dropped lines and faults then, and for each line of input."""
+    words = [sys.executable, "-c", _FLOOD, log_format, str(journal)]
+    return subprocess.Popen(
+        words, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, text=True
+    )
+
+
+@pytest.mark.parametrize("log_format", ["json", "journal"])
+def test_process_goes_on_and_ends_while_nothing_reads_its_log(tmp_path: Path, log_format: str) -> None:
+    unread, stderr = socket.socketpair()
+    with unread, stderr, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journald:
+        journald.bind(str(tmp_path / "socket"))
+        process = flood(stderr.fileno(), log_format, tmp_path / "socket")
+        dropped, problem = process.communicate(timeout=60)[0].split()
+        assert os.get_blocking(stderr.fileno())
+    assert (0, "log_blocked") == (process.returncode, problem)
+    assert int(dropped) > 100
+
+
+def test_log_that_is_read_again_says_what_it_dropped() -> None:
+    with flood(subprocess.PIPE) as process:
+        assert "log_blocked" in process.stdout.readline()
+        output, log = process.communicate("\n\n", timeout=60)
+    (dropped,) = output.splitlines()[-1].split()  # without a problem
+    lines = [json.loads(line) for line in log.splitlines() if line.startswith("{")]
+    assert [int(dropped)] == [line["lines_since_start"] for line in lines if line["event"] == "log.dropped"][
+        -1:
+    ]
+    assert "a.last" == lines[-1]["event"]
+
+
+def test_closed_pipe_stays_a_problem() -> None:
+    closed, stderr = os.pipe()
+    os.close(closed)
+    process = flood(stderr)
+    os.close(stderr)
+    output, _ = process.communicate("\n\n\n", timeout=60)
+    assert (0, 4) == (process.returncode, output.count("log_blocked"))

@@ -27,6 +27,7 @@ from node.state.state import Accepted, FormerRecords
 from node.zone.name import from_text
 from raft.consensus.clocks import ClockStatus
 from raft.proposal import Committed, NotCommitted, Outcome
+from raft.status import RaftStatus
 from tests.node.state.conftest import SETTINGS, WWW, service
 from tests.support.cluster.fake_log import LEADER, PEER, SEED, Clock, FakeLog
 
@@ -184,3 +185,26 @@ def test_nothing_ends_without_an_agreed_time(clock: Clock) -> None:
     log.role = LEADER
     asyncio.run(leader_tasks(log, clock).run_once())
     assert log.state.services[WWW].maintenance is None
+
+
+@pytest.mark.parametrize("later", [LEADER, replace(LEADER, role="follower", peers=())])
+def test_votes_stay_if_the_status_changes_during_a_proposal(clock: Clock, later: RaftStatus) -> None:
+    """The silent node comes back, or another one leads."""
+
+    class SlowLog(FakeLog):
+        async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
+            if command == ClearVotes("ns2"):
+                self.role = replace(later, peers=tuple(replace(PEER, name="ns3") for _ in later.peers))
+            return await super().propose(command)
+
+    log = SlowLog(
+        replace(LEADER, peers=tuple(replace(PEER, name=name, last_contact_s=60.0) for name in ("ns2", "ns3")))
+    )
+    asyncio.run(log.propose(SEED))
+    for node in ("ns2", "ns3"):
+        asyncio.run(log.propose(CastVotes(node, (HealthVote(WWW, "192.0.2.1", False),))))
+    tasks = leader_tasks(log, clock)
+    asyncio.run(tasks.run_once())
+    clock.now_s += 7.0
+    asyncio.run(tasks.run_once())
+    assert [ClearVotes("ns2")] == [command for command in log.proposed if isinstance(command, ClearVotes)]

@@ -387,3 +387,19 @@ def test_the_old_algorithm_signs_again_without_pauses_when_its_ds_returns() -> N
     scene.run()
     signatures = [rrset for rrset in scene.state.zones[ZONE].iter_rrsets() if rrset.type == RRSIG]
     assert all(old.algorithm in {rdata[2] for rdata in rrset.rdatas} for rrset in signatures)
+
+
+def test_ds_is_not_judged_by_the_step_from_before_the_query() -> None:
+    """A foreign DS would count as none, and the zone would lose its signatures while resolvers expect them."""
+
+    class SlowParent(Scene):
+        async def find_ds(self, zone: Name, servers: Sequence[str]) -> ParentDs:
+            if self.state.signing[ZONE].step == "signed":
+                assert isinstance(self.do(UnsignZone(ZONE, self.now_s)), Accepted)
+            return await super().find_ds(zone, servers)
+
+    scene = SlowParent(ds=frozenset({KEYRING.new_key(ZONE).ds(ZONE)}))
+    scene.sign()
+    assert NoteDs not in scene.run() + scene.run(60)
+    assert ("withdraw-ds", 0) == (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s)
+    faults.end_all("ds_mismatch")

@@ -305,3 +305,31 @@ def test_thousands_of_problems_are_a_few_notifications() -> None:
     assert SUBJECTS_MAX + 1 == len(nodes.run(10, *problems))
     assert f"soon (and {2_000 - SUBJECTS_MAX - 1} more)" in [body["text"] for body in nodes.received]
     assert [("ns1", "problem.ended", "signatures_end z0.test")] == nodes.run(10, *problems[1:])
+
+
+def test_alarm_that_ends_behind_a_slow_one_is_not_sent_as_begun() -> None:
+    sent: list[tuple[str, str]] = []
+
+    async def main() -> None:
+        is_accepted, tracker = asyncio.Event(), ProblemTracker()
+        settings = NotifierSettings("prod", {"ops": Receiver("ops", HOOK)})
+
+        async def send(_receiver: Receiver, notifications: Sequence[Notification], _node: str) -> str:
+            await is_accepted.wait()
+            sent.append((notifications[0].name, notifications[0].event.data["code"]))
+            return "HTTP 200"
+
+        async def run(*problems: SeenProblem) -> None:
+            for _ in range(LONG):
+                tracker.update(problems)
+                alarms.update(ClusterView(0, True, {}))
+                await asyncio.sleep(0)
+
+        alarms = Alarms("ns1", tracker, lambda: settings, send, None, itertools.count(1_000).__next__)
+        await run(NO_QUORUM, SLOW)
+        await run(NO_QUORUM)
+        is_accepted.set()
+        await run(NO_QUORUM)
+
+    asyncio.run(main())
+    assert [("quorum.lost", "no_quorum"), ("problem.ended", "table_failed")] == sent

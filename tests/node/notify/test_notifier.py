@@ -8,6 +8,7 @@ import pytest
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
+from node.notify.notifier import Notifier
 from node.notify.schedule import assignment_order
 from node.notify.settings import NotifierSettings, Receiver, Subscription
 from node.state.apply.notification_progress import RECEIVERS_MAX
@@ -15,6 +16,7 @@ from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote,
 from node.state.model.command_types import PutRRset, ReportNotification, SetMaintenance
 from node.state.notification import NotificationError
 from node.zone.name import from_text
+from raft.proposal import Committed, Outcome
 from tests.node.notify.world import HOOK, MAIL, World
 from tests.node.push.memory_target import NODES, WWW, run_virtually, until
 from tests.node.state.conftest import SETTINGS, rrset
@@ -303,3 +305,37 @@ def test_reload_of_receivers() -> None:
 
     run_notifiers(world, scenario)
     assert 1 == len(world.accepted)
+
+
+def test_node_that_catches_up_does_not_send_what_others_have_sent() -> None:
+    world = World()
+    states = []
+
+    async def scenario() -> None:
+        world.log.vote("192.0.2.1", up=False)
+        states.append(world.log.state)  # all that the node knows when it restarts
+        world.log.vote("192.0.2.1", up=True)
+        await until(lambda: len(world.accepted) == 2, "down and up are sent")
+        sent = []
+
+        async def catch_up() -> bool:
+            states.append(world.log.state)
+            return True
+
+        async def propose(command: Command) -> Outcome:
+            return Committed(world.log.state.index + 1, world.log.do(command).result)
+
+        async def send(_receiver: Receiver, notifications: Any, _node: str) -> str:
+            sent.extend(notifications)
+            return "HTTP 200"
+
+        await asyncio.sleep(1)
+        restarted = Notifier(
+            FIRST, lambda: states[-1], propose, catch_up, lambda: NODES, world.settings, send=send
+        )
+        await restarted.start()
+        await asyncio.sleep(30)
+        await restarted.stop()
+        assert (2, []) == (len(states), sent)
+
+    run_notifiers(world, scenario, *[node for node in NODES if node != FIRST])

@@ -26,6 +26,7 @@ from tests.node.push.memory_target import (
     ZONE,
     A,
     Log,
+    MemoryClient,
     MemoryServer,
     addresses,
     rrset,
@@ -465,3 +466,58 @@ def test_progress_can_be_read_in_a_thread() -> None:
         assert 5 == pytest.approx(progress.behind_s, abs=1)
 
     run_pushers(scenario)
+
+
+@pytest.mark.parametrize("slow_call", ["read", "replace"])
+def test_slow_node_does_not_undo_a_newer_push(monkeypatch: pytest.MonkeyPatch, slow_call: str) -> None:
+    """It sends nothing after a slow read. After a slow message, which an API takes without conditions, it repairs."""
+    original, slow_nodes = getattr(MemoryClient, slow_call), set()
+
+    async def call(client: MemoryClient, zone: Any, items: Any) -> Any:
+        if client.node in slow_nodes:
+            slow_nodes.clear()
+            await asyncio.sleep(20)
+            if slow_call == "replace":
+                items = [
+                    msgspec.structs.replace(item, before=client.server.rrsets.get(item.key)) for item in items
+                ]
+        return await original(client, zone, items)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        slow_nodes.add(FIRST)
+        nodes.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(1)
+        nodes.log.vote("192.0.2.1", up=True)
+        nodes.log.vote("192.0.2.2", up=False)
+        await asyncio.sleep(21)
+        assert addresses("192.0.2.1", "192.0.2.3") == nodes.server.rdatas()
+
+    monkeypatch.setattr(MemoryClient, slow_call, call)
+    nodes = run_pushers(scenario, serial_every_s=600.0, verify_every_s=600.0)
+    assert {"read": 2, "replace": 4}[slow_call] == len(nodes.server.updates)
+
+
+def test_node_that_catches_up_sees_no_mass_withdrawal() -> None:
+    all_addresses = [f"192.0.2.{number}" for number in range(1, 9)]
+    log = with_target(*all_addresses, withdrawal_percent_max=50)
+    nodes = PusherNodes(log, MemoryServer())
+
+    async def main() -> None:
+        away = nodes.pushers[FIRST]
+        async with nodes.running():
+            await until(nodes.is_synced, "synced")
+            log.listeners.remove(away.state_changed)
+            nodes.without_quorum.add(FIRST)
+            for count in (6, 4, 3):
+                log.do(PutService(service(*all_addresses[:count])))
+                await asyncio.sleep(100)
+            assert 3 == len(nodes.server.rdatas())
+            nodes.without_quorum.clear()
+            log.listeners.append(away.state_changed)
+            away.state_changed()
+            away.refresh("far")
+            await asyncio.sleep(10)
+
+    run_virtually(main())
+    assert log.state.deliveries["far"].held is None

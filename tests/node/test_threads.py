@@ -1,0 +1,94 @@
+"""Calls that hang hold up nothing else."""
+
+import asyncio
+import os
+import socket
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+from node.notify.alarm_file import AlarmFile
+from node.util.http_client import HttpError, Limits, fetch
+from node.util.programs import running_program
+from node.util.threads import ABANDONED_MAX, run_in_own_thread
+from tests.support.wait import wait_until
+
+
+def test_calls_that_hang_are_limited_for_each_subject() -> None:
+    release, discarded = threading.Event(), []
+
+    async def main() -> None:
+        for _ in range(ABANDONED_MAX):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(run_in_own_thread("disk", release.wait, discarded.append), 0.01)
+        with pytest.raises(TimeoutError, match="still hang"):
+            await run_in_own_thread("disk", int)
+        assert 0 == await run_in_own_thread("other disk", int)
+        release.set()
+        await asyncio.to_thread(wait_until, lambda: len(discarded) == ABANDONED_MAX, "the calls end")
+        assert 0 == await run_in_own_thread("disk", int)
+
+    asyncio.run(main())
+
+
+def test_files_that_hang_leave_the_pool_free_and_the_process_ends(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "alarms.new")
+    code = f"""
+import asyncio, pathlib
+from {AlarmFile.__module__} import AlarmFile
+
+async def main():
+    files = [AlarmFile(pathlib.Path("{tmp_path}/alarms.json")) for _ in range(40)]
+    for file in files:
+        file.save([1])
+    await asyncio.sleep(0.01)
+    await asyncio.to_thread(print, "free")
+
+asyncio.run(main())
+"""
+    assert (
+        b"free\n"
+        == subprocess.run([sys.executable, "-c", code], capture_output=True, check=True, timeout=60).stdout
+    )
+
+
+def test_program_that_starts_late_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
+    release, popen, started = threading.Event(), subprocess.Popen, []
+
+    def start_late(*arguments: object, **options: object) -> object:
+        assert release.wait(30), "the event loop has waited"
+        started.append(popen(*arguments, **options))
+        return started[0]
+
+    async def main() -> None:
+        with pytest.raises(TimeoutError):
+            async with (
+                asyncio.timeout(0.01),
+                running_program(["sleep", "60"], {}, subprocess.DEVNULL, subprocess.DEVNULL),
+            ):
+                pass
+
+    monkeypatch.setattr(subprocess, "Popen", start_late)
+    asyncio.run(main())
+    release.set()
+    wait_until(lambda: started and started[0].returncode == -9, "the program is killed")
+
+
+def test_no_request_after_a_lookup_that_outlasts_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    look_up = socket.getaddrinfo
+
+    def look_up_slowly(*arguments: object) -> object:
+        time.sleep(0.3)
+        return look_up(*arguments)
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(30)
+        monkeypatch.setattr(socket, "getaddrinfo", look_up_slowly)
+        with pytest.raises(HttpError, match="timed out"):
+            fetch("POST", f"http://127.0.0.1:{server.getsockname()[1]}/", Limits(0.2, 100, 5, 5), body=b"down")
+        with server.accept()[0] as connection:
+            assert b"" == connection.recv(100)

@@ -101,7 +101,7 @@ class LeaderTasks:
             await self._cluster.propose(ClearVotes(name), actor=status.node, reason="no contact")
 
     def _next_silent_voter(self, cleared: set[str]) -> str | None:
-        """Look at the status anew: while a proposal waits, a node may come back, or this one may lose its leadership."""
+        """Read the status again: while a proposal waits, a node may come back, or this one may lose its leadership."""
         status = self._cluster.status()
         if not _is_leader(status) or status.term != self._term:
             return None

@@ -1,4 +1,4 @@
-"""Standard error, standard output and journald, without waiting for whoever reads them.
+"""Standard error, standard output and journald, without waiting for their readers.
 
 The descriptors stay blocking. Other processes share that flag, such as the shell of a terminal, and it has no effect on a
 file whose disk hangs. So one thread does the writes.

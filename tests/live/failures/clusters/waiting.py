@@ -21,7 +21,7 @@ NUMBERS = (1, 2, 3)
 ENDPOINTS = [Lab.extra(number) for number in (2, 3, 4)]
 PORT = 8081
 _reading = Lock()
-"""Whoever holds it keeps the logs from being read."""
+"""The logs are not read while a scenario holds it."""
 
 
 def _pipe(folder: Path, node: int) -> Path:

@@ -11,7 +11,7 @@ from raft.consensus.membership_changes import MembershipChanges
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
 from raft.consensus.request_dispatcher import RequestDispatcher
 from raft.consensus.snapshot_sender import SnapshotSender
-from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, DiskFault, RaftError, Refusal
+from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, DiskFault, RaftError, Refusal, rejoin_advice
 from raft.identity import LocalIdentity, is_loopback, peer_node
 from raft.membership import Membership
 from raft.network.transport import ClosedTransport, SecureTransport
@@ -184,7 +184,7 @@ class Driver:
                 self._journal.onOneSecondTimer()  # the next start must find the commit index
             raise RaftError(
                 f"{self._settings.node} was removed from the cluster at index {removed_at}. To let it join again, "
-                f"empty its data directory and run `qdns node add {self._settings.node} --raft HOST:PORT` on a node of the cluster.",
+                f"{rejoin_advice(self._settings.node)}.",
                 exit_code=EXIT_WRONG_SETUP,
             )
 

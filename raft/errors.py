@@ -29,11 +29,22 @@ class DiskFault(RaftError):
 
 def recovery_advice(node: str = "NODE") -> str:
     """Return what to do with a node whose data directory cannot be used."""
+    # The replacement comes first. It needs a majority, which proves that other nodes have the data.
     return (
-        f"Stop this node, move the contents of its data directory away, run `qdns node replace {node}` on another node, "
-        "and start it again. If the other voters do not form a majority, use `qdns node force-new-cluster` on one of them instead. "
-        "If there is no other voter, start it with `qdns restore FILE`. Do not put back an older copy of the "
-        "directory or a VM snapshot: the cluster could lose acknowledged writes."
+        f"Stop this node, and run `qdns node replace {node}` on another one. When that has succeeded, run "
+        "`qdns node set-aside` here, and start this node. If the other voters are no majority, start them first; "
+        "only if they are lost for good, use `qdns node force-new-cluster` on one that is left. "
+        "If there is no other voter, save what can be read with `qdns backup create FILE --data DIR`; then run "
+        "`qdns node set-aside` and `qdns restore FILE`, with that or a newer backup. Do not put back an older copy of "
+        "the directory or a VM snapshot: the cluster could lose acknowledged writes."
+    )
+
+
+def rejoin_advice(node: str) -> str:
+    """Return how a node that is no longer a member becomes one again."""
+    return (
+        f"run `qdns node create {node} --raft HOST:PORT` on a node of the cluster, then `qdns node set-aside` "
+        f"on the stopped {node}, and start it"
     )
 
 
@@ -90,8 +101,8 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "cluster": "belongs to another cluster; correct its address or its cluster name",
     "duplicate-name": "has the same name as this node; give every node a unique name",
     "wrong-name": "is not the node that the configuration lists at this address; correct the addresses",
-    "not-a-member": "is not a known member of this cluster; add it with `qdns node add`. The configuration of a new or "
-    "emptied node must list some of the current members",
+    "not-a-member": "is not a known member of this cluster; add it with `qdns node create`. The configuration of a "
+    "node without data must list some of the current members",
     "data-directory": "lost its data. Check that its data directory is mounted, or run `qdns node replace` for it; "
     "do not restore an older copy",
     "cluster-id": "has the data of another cluster with the same name; to let it join this one, empty its data directory "

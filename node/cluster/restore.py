@@ -26,6 +26,7 @@ from node.util.progress import show_progress
 from node.zone.dnssec.keys import NO_KEYRING, CannotSign, Keyring
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
+from raft.storage.set_aside import data_names
 
 logger = structlog.get_logger()
 
@@ -40,6 +41,10 @@ STALLED_S = 2.0
 SERIALS_PER_S = 100
 SERIAL_STEP_MIN = 65_536
 LOG_INTERVAL_S = 1.0
+_START_OVER = (
+    "To go back to the backup, stop all nodes, run qdns node set-aside on each, and start this one first, "
+    "with qdns restore."
+)
 
 
 class CannotRestore(Exception):
@@ -104,13 +109,13 @@ def claim_data_dir(data_dir: Path, backup: BackupFile) -> None:
     mark = data_dir / MARK
     try:
         data_dir.mkdir(0o700, parents=True, exist_ok=True)
-        present = sorted(path.name for path in data_dir.iterdir() if path.name != "lost+found")
+        present = data_names(data_dir)
         if not present:
             mark.write_text(f"{backup.checksum}\n", "ascii")
         elif MARK not in present or mark.read_text("ascii").strip() != backup.checksum:
             raise CannotRestore(
                 f"the data directory {data_dir} contains {present[0]}, but a backup can only be restored into an empty cluster. Start "
-                "with qdns run to keep this data, or empty the data directories of all nodes."
+                f"with qdns run to go on with this data. {_START_OVER}"
             )
     except (OSError, UnicodeDecodeError) as error:
         raise CannotRestore(f"the data directory {data_dir} cannot be used: {error}.") from None
@@ -166,8 +171,7 @@ class Restorer:
             self._parts.close()
         if self._cluster.state.restored != self._backup.checksum:
             raise CannotRestore(
-                "the cluster has already been seeded, so the backup was not restored. Stop all nodes, empty their data "
-                "directories, and start this one with qdns restore first, or all of them."
+                f"the cluster has already been seeded, so the backup was not restored. {_START_OVER}"
             )
         logger.info("restore.finished", source=self._backup.source)
 

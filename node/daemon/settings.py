@@ -158,7 +158,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
     )
     node_token = _node_token(config.cluster.name, node_secrets.cluster_secret)
     renewal = _renewal_settings(config, tls, node_secrets.api_certificate)
-    return NodeSettings(config, node_secrets, raft, _keyring(config, environ), node_token, renewal=renewal)
+    return NodeSettings(config, node_secrets, raft, read_keyring(config, environ), node_token, renewal=renewal)
 
 
 def check_certificates(settings: NodeSettings) -> None:
@@ -192,7 +192,7 @@ def _renewal_settings(
     return RenewalSettings(identity, raft, tls.ca_key, api, tuple(node_hosts(node.name, node.raft, node.api)))
 
 
-def _keyring(config: Config, environ: Mapping[str, str]) -> Keyring:
+def read_keyring(config: Config, environ: Mapping[str, str]) -> Keyring:
     """Return the keys of this node for signed zones. Raises ``SecretError``."""
     references = config.encryption.secret
     try:

@@ -2,7 +2,7 @@
 
 Entries that only the lost nodes had are gone. The new membership is an entry of a later term, with this
 node as its only voter and a new cluster ID, so that a lost node cannot join by mistake. The node must be
-stopped; its journal gets one more entry.
+stopped; its files are set aside, and its journal gets one more entry.
 """
 
 import secrets
@@ -10,10 +10,11 @@ from dataclasses import dataclass
 
 from raft.consensus.member_tracker import initial_membership
 from raft.consensus.pysyncobj_adapter import NO_OPERATION
-from raft.errors import EXIT_WRONG_SETUP, RaftError
+from raft.errors import EXIT_WRONG_SETUP, DiskFault, RaftError
 from raft.membership import MEMBERSHIP, Membership, RaftMember, decode_membership, encode_membership
 from raft.settings import RaftSettings
 from raft.storage.journal import WalJournal
+from raft.storage.set_aside import set_aside
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
 
 
@@ -44,6 +45,11 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
     journal, membership, snapshot_index = _open(settings)
     try:
         recovered = _recover(settings, journal, membership, snapshot_index)
+        assert settings.data_dir is not None
+        try:
+            set_aside(settings.data_dir, "force-new-cluster")
+        except OSError as error:
+            raise DiskFault(f"The data in {settings.data_dir} could not be set aside", error) from error
         member = RaftMember(settings.node, settings.members[settings.node], "voter", journal.data_dir_id)
         term = recovered.term + 1
         cluster_id = secrets.token_hex(8)  # random: another node may be forced, too
@@ -58,8 +64,8 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
 def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
     if settings.data_dir is None or not (settings.data_dir / "journal").exists():
         raise RaftError(
-            f"There is no journal in {settings.data_dir}: nothing to recover. Start the node as usual, or "
-            "with `qdns restore FILE`.",
+            f"There is no journal in {settings.data_dir}: nothing to recover. Check that the data directory is "
+            "mounted, or run this on another node.",
             exit_code=EXIT_WRONG_SETUP,
         )
     journal = WalJournal(settings.data_dir / "journal", settings.cluster, settings.node)
@@ -85,7 +91,7 @@ def _reset_log(journal: WalJournal, meta: SnapshotMeta) -> None:
     """Let a log that does not match the snapshot start with the snapshot's end, as the next start would."""
     position = meta.last_index - journal[0][1] if len(journal) else 0
     if position >= len(journal) or (position >= 0 and journal[position][2] != meta.last_term):
-        journal.reset(
+        journal.reset_at_start(
             [
                 (NO_OPERATION, meta.prev_index, meta.prev_term),
                 (NO_OPERATION, meta.last_index, meta.last_term),

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, overload
 
+import structlog
 from pysyncobj.journal import Journal
 
 from raft.consensus.pysyncobj_adapter import now_s
@@ -40,6 +41,8 @@ from raft.storage.journal_records import (
     read_header,
     replay,
 )
+
+logger = structlog.get_logger()
 
 _BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024
 _COPY_BYTES: Final = 4 * 1024 * 1024
@@ -249,6 +252,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def reset_at_start(self, entries: Sequence[Entry]) -> None:
         """Like ``reset``, but if the disk fails, only memory changes. The next write raises the error."""
+        if self._entries:
+            self._set_aside("journal-replaced")
         try:
             self.reset(entries)
         except DiskFault:
@@ -304,11 +309,21 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         with suppress(DiskFault), self._faults("opened for writing"):
             self._disk.remove(self._new_path)
             if replayed.end < size:
+                self._set_aside("torn-write")
                 self._disk.truncate(self._path, replayed.end)
             self._file = self._disk.open_append(self._path)
             # A killed process may have synced neither its writes nor the name of a new file.
             self._file.fdatasync()
             self._disk.sync_directory(self._path.parent)
+
+    def _set_aside(self, reason: str) -> None:
+        """Keep the files before a start drops entries that, by the rules of the log, nobody needs."""
+        try:
+            folder = self._disk.set_aside(self._path.parent, reason)
+        except OSError as error:  # a full disk tears writes, and the node must still come back
+            logger.warning("data.not_set_aside", reason=reason, detail=error.strerror)
+        else:
+            logger.info("data.set_aside", reason=reason, folder=str(folder))
 
     def _take(self, header: Header, replayed: Replayed) -> None:
         self._header = header

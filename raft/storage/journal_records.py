@@ -61,6 +61,7 @@ class Damaged(Exception):
 
     def __init__(self, offset: int, what: str) -> None:
         super().__init__(f"at offset {offset}: {what}")
+        self.offset = offset
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -4,6 +4,7 @@ Each copy is a folder such as ``set-aside/3-20260114T093000Z-repair``, with the 
 the data directory, because that may be a mount point, or the only place where the node can write.
 """
 
+import errno
 import os
 import re
 import shutil
@@ -20,7 +21,8 @@ LOG_FILES: Final = ("commit", "snapshot", "journal")
 BYTES_MAX: Final = 1024**3
 DISK_SHARE_MAX: Final = 0.1
 COPIES_MAX: Final = 20
-_STAYING: Final = (FOLDER, "journal.lock", "lost+found")
+LOCK_NAME: Final = "journal.lock"
+_STAYING: Final = (FOLDER, LOCK_NAME, "lost+found")
 _INCOMPLETE: Final = "incomplete"
 _NAME: Final = re.compile(r"(\d+)-\d{8}T\d{6}Z-(.+)")
 _DIRECTORY_MODE: Final = 0o700
@@ -125,6 +127,9 @@ def _copy_file(source: Path, target: Path, *, may_link: bool) -> None:
         with suppress(OSError):  # some file systems have no hard links
             target.hardlink_to(source)
     if not target.exists():
+        # A node needs space for another journal to cut it, and to go on after a full disk.
+        if shutil.disk_usage(target.parent).free < 2 * source.stat().st_size:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         shutil.copy2(source, target)
     _sync(target)
 

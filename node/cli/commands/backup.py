@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from node.cli import terminal
+from node.cli.api_address import load_config
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.machine.atomic_files import PRIVATE, is_special, is_standard_output, replacing
 from node.cli.main import Group
 from node.cli.options import client_options, output_options
-from node.cli.output import Printer, size
+from node.cli.output import Printer, size, write_stderr
 from node.cli.session import Session
 from node.cli.times import grouped
 from node.responses.status import ClusterStatus
@@ -135,18 +136,44 @@ def backup() -> None:
 @click.argument("file", type=click.Path(path_type=Path, allow_dash=True))
 @_node_option
 @_stale_option
+@click.option(
+    "--data",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DIR",
+    help="Read this folder instead of asking a node.",
+)
 @client_options
-def create_backup(session: Session, file: Path, node: str | None, stale: bool) -> None:
+def create_backup(session: Session, file: Path, node: str | None, stale: bool, data: Path | None) -> int:
     """Back up the cluster to a file.
 
     FILE has mode 0600 and is replaced only after the new backup was verified; use - for standard output. The token needs
     the scope admin.
+
+    With --data, no node has to run. DIR is a data directory, or a copy in its folder set-aside. Of damaged files, the
+    backup has the changes before the damage, and the exit code is 10.
     """
     to_pipe = is_standard_output(file)
-    fetch = backup_fetch(session, node, stale=stale)
+    losses: list[str] = []
+    if data is None:
+        fetch = backup_fetch(session, node, stale=stale)
+    elif stale or node is not None or session.settings.api is not None:
+        raise usage("--data cannot be combined with --node, --stale or --api")
+    else:
+        fetch = _folder_fetch(session, data, losses)
     header, survey, size_bytes = send(fetch, sys.stdout.buffer) if to_pipe else save(file, fetch)
     out = _error_printer(session) if to_pipe else session.out
     show(out, str(file), header, survey, size_bytes)
+    for loss in losses:
+        write_stderr(f"warning: changes after log index {header.index} may be missing: {loss}")
+    return ExitCode.DEGRADED if losses else ExitCode.DONE
+
+
+def _folder_fetch(session: Session, folder: Path, losses: list[str]) -> Fetch:
+    """Return a function that makes a backup from a folder, and adds to ``losses`` what it could not read."""
+    from node.cli.machine.stored_data import write_backup
+
+    config = load_config(session.settings.config, session.environ, None, needs_node=False)
+    return lambda write: losses.extend(write_backup(folder, config, session.environ, write))
 
 
 @backup.command("verify", example="qdns backup verify /var/backups/quorumdns/today.qdns")

@@ -1,5 +1,6 @@
 """The command ``qdns doctor``."""
 
+import contextlib
 import os
 import resource
 import shutil
@@ -16,7 +17,7 @@ from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.main import Command
 from node.cli.node_lookup import dns_server
 from node.cli.options import client_options
-from node.cli.output import Column
+from node.cli.output import Column, size
 from node.cli.session import Session
 from node.cli.status_view import read_pushes, running_text
 from node.responses.node_status import NodeStatus
@@ -99,6 +100,7 @@ def check_machine(config: "Config | None") -> Iterator[CheckResult]:
         )
         return
     yield _data_directory(config)
+    yield from _set_aside_copies(config)
     yield from _check_workers(config)
 
 
@@ -125,6 +127,14 @@ def _data_directory(config: "Config") -> CheckResult:
     if free < FREE_BYTES_MIN:
         return CheckResult("data directory", "critical", text, "free up disk space")
     return CheckResult("data directory", "ok", text)
+
+
+def _set_aside_copies(config: "Config") -> Iterator[CheckResult]:
+    from raft.storage.set_aside import list_copies
+
+    with contextlib.suppress(OSError):  # the check of the data directory says why
+        for copy in list_copies(config.data_dir):
+            yield CheckResult("set aside", "ok", f"{copy.path}: {size(copy.size())}")
 
 
 def check_cluster(status: ClusterStatus) -> Iterator[CheckResult]:

@@ -3,6 +3,7 @@
 import os
 import time
 from collections.abc import Sequence
+from pathlib import Path
 
 import click
 
@@ -138,7 +139,7 @@ def delete_node(session: Session, name: str) -> None:
     """Remove a node from the cluster.
 
     Refused if the other nodes would have no majority.
-    A voter keeps the key of an online CA: erase its disk, or replace the CA with qdns cert new-ca.
+    Its data stays on its disk. So does a voter's key of an online CA; qdns cert new-ca makes that key useless.
     """
     session.confirm("remove node", name)
     report(session.out, "removed", f"node {name}", session.client.write_once("DELETE", _path(name)))
@@ -153,7 +154,7 @@ def replace_node(session: Session, name: str, raft: str | None, url: str | None)
     """Replace a node that lost its data."""
     body = {key: value for key, value in (("raft", raft), ("api", _api_url(url))) if value is not None}
     reply = session.client.write_once("POST", f"{_path(name)}/replace", body)
-    note = "start it with an empty data directory; it votes after it has caught up"
+    note = "if it still has data, stop it and run qdns node set-aside there; then start it"
     report(session.out, "replaced", f"node {name}", reply, note=note)
 
 
@@ -251,30 +252,68 @@ def force_new_cluster(session: Session, name: str | None) -> None:
     """Recover after losing the majority for good.
 
     Creates a new cluster from the data of one node. Stop the node and run this on its machine. Writes that this node never
-    received are lost. The other nodes can join again with empty data directories.
+    received are lost. A copy of its former files stays in the folder set-aside of its data directory.
     """
+    from node.cli.machine.stored_data import as_data_owner
     from node.daemon.settings import node_settings
+    from raft.errors import rejoin_advice
     from raft.storage.force_new_cluster import force_new_cluster, inspect
 
     config = load_config(session.settings.config, os.environ, name)
     settings = node_settings(config).raft
-    out, survey = session.out, inspect(settings)
+    with as_data_owner(config.data_dir):
+        out, survey = session.out, inspect(settings)
     lost = ", ".join(survey.lost) or "nobody"
     out.line(f"{settings.node} has the log up to index {survey.last_index}; committed: {survey.commit_index}.")
     out.line(f"Removed nodes: {lost}. Their writes after index {survey.last_index} are lost.")
     if session.settings.dry_run:
         raise click.exceptions.Exit(ExitCode.DIFFERENT)
     session.confirm("create a new cluster from", settings.node)
-    force_new_cluster(settings)
+    with as_data_owner(config.data_dir):
+        force_new_cluster(settings)
     out.line(f"{settings.node} is now a cluster of one node, starting at index {survey.last_index + 1}")
     out.line(out.commands(f"  start it:            qdns run --node {settings.node}"))
     if config.cluster.node is not None:
         out.line(out.commands("  to let a machine join again: qdns node join-token"))
         return
     for other in survey.lost:
-        out.line(
-            f"  to let {other} rejoin: empty its data directory, run qdns node create {other} --raft HOST:PORT, and start it"
-        )
+        out.line(f"  to let {other} join again: {rejoin_advice(other)}")
+
+
+@node.command("set-aside", example="qdns node set-aside\nqdns node set-aside --data /var/lib/quorumdns/ns1")
+@click.option("--node", "name", metavar="NAME", help="Node of this machine (LOCAL_NODE, or by address).")
+@click.option(
+    "--data",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    metavar="DIR",
+    help="Data directory (that of the node).",
+)
+@CONFIG
+@click.pass_obj
+def set_data_aside(session: Session, name: str | None, data: Path | None) -> None:
+    """Let a stopped node start without its data.
+
+    The files go into the folder set-aside of its data directory. To get the data out again, use
+    qdns backup create FILE --data DIR.
+    """
+    from node.cli.machine.stored_data import empty_data_dir
+    from raft.storage.set_aside import FOLDER, LOG_FILES, list_copies
+
+    if data is not None and (name is not None or session.settings.config is not None):
+        raise usage("--data cannot be combined with --node or --config")
+    if data is not None and os.access(data, os.X_OK) and not any((data / file).exists() for file in LOG_FILES):
+        raise Failure(f"{data} has no data of a node", ExitCode.NOT_FOUND)
+    data_dir = data or load_config(session.settings.config, os.environ, name).data_dir
+    earlier = list_copies(data_dir) if os.access(data_dir / FOLDER, os.R_OK) else []
+    folder = empty_data_dir(data_dir, "manual")
+    if folder is None:
+        session.out.line(f"{data_dir} has no data to set aside")
+        return
+    session.out.line(f"The data is now in {folder}")
+    session.out.line(session.out.commands(f"  to read it: qdns backup create FILE --data {folder}"))
+    for copy in earlier:
+        if not copy.path.exists():
+            write_stderr(f"warning: the older copy {copy.path} was beyond the limit, and is gone")
 
 
 def _path(name: str) -> str:

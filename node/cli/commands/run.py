@@ -77,8 +77,8 @@ def run(session: Session, node: str | None) -> int:
 def restore(session: Session, file: Path, node: str | None, cluster: str | None) -> int:
     """Start an empty cluster from a backup.
 
-    Stop all nodes and empty their data directories first; a node that has data is never overwritten. Run this on one voter.
-    When its log says restore.waiting, start the other nodes as usual. Machines that came with qdns join must join again.
+    First stop all nodes, and run qdns node set-aside on each; a node that has data is never overwritten. Run this on one
+    voter. When its log says restore.waiting, start the other nodes as usual. Machines that came with qdns join must join again.
 
     The node keeps running, as with qdns run, which is also the command for its next start. To see what a restore would
     change, use qdns backup diff FILE.

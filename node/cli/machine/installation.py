@@ -5,7 +5,6 @@ import ipaddress
 import os
 import pwd
 import shlex
-import shutil
 import socket
 import subprocess
 import time
@@ -22,6 +21,7 @@ from node.cli.client import Client
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
 from node.cli.machine import local_cluster
 from node.cli.machine.atomic_files import PRIVATE, NewFile, create_folder, remove_files, unwritable, write_new
+from node.cli.machine.stored_data import empty_data_dir
 from node.cli.options import combine_options
 from node.cli.output import Printer
 from node.config.errors import ConfigError
@@ -33,6 +33,7 @@ from node.config.reader import load_source
 from node.responses.node_status import NodeStatus
 from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address, port_of
 from node.util.field_types import WORD
+from raft.storage.set_aside import data_names
 
 CONFIG_NAME: Final = "cluster.toml"
 ADMIN_TOKEN: Final = "admin-token"  # noqa: S105 - a file name
@@ -153,6 +154,15 @@ class Installation:
             return f"systemctl enable --now {SERVICE}"
         return f"qdns cluster up --detach{self.config_option}"
 
+    @property
+    def start_over_advice(self) -> str:
+        """How the operator makes room for another node. The old files stay, because their secret decrypts the old data."""
+        folder = shlex.quote(str(self.directory))
+        return (
+            f"stop the node, run `qdns node set-aside{self.config_option}`, "
+            f"then `mv --backup=numbered -T {folder} {folder}.old`"
+        )
+
     def show_control(self, out: Printer) -> None:
         """Print how the running node is stopped and started."""
         if self.uses_systemd:
@@ -193,10 +203,11 @@ class Installation:
             raise Failure(
                 f"this machine already has a node: {self.config_path} exists",
                 ExitCode.CONFLICT,
-                hint=f"to start again, stop that node, and move {self.directory} and {self.data_root} away",
+                hint=f"to go on with it: {self.start_command}; to set up another node here: {self.start_over_advice}",
             )
-        if data_dir.is_dir() and any(data_dir.iterdir()):
-            raise Failure(f"{data_dir} has the data of an earlier node", ExitCode.CONFLICT, hint="move it away")
+        if data_names(data_dir):
+            hint = f"qdns node set-aside --data {shlex.quote(str(data_dir))}"
+            raise Failure(f"{data_dir} has the data of an earlier node", ExitCode.CONFLICT, hint=hint)
         if len(bytes(self._socket(machine.name))) > _SOCKET_PATH_BYTES_MAX:
             raise usage(
                 f"the path {self._socket(machine.name)} is too long for a Unix socket", "use a shorter --out"
@@ -296,12 +307,13 @@ class Installation:
         raise self._start_failure(reason)
 
     def remove(self, name: str, files: Collection[Path]) -> None:
-        """Stop a node that was just set up, and delete its files and data."""
+        """Stop a node that was just set up, delete its files, and set its data aside."""
         if self.uses_systemd:
             _systemctl("disable", "--now", SERVICE)
         elif self.config_path in files:
             self._local_cluster.stop()
-        shutil.rmtree(self.data_root / name, ignore_errors=True)
+        with contextlib.suppress(Failure):  # the next attempt names the data that is left
+            empty_data_dir(self.data_root / name, "join-undone")
         remove_files(files, self.directory)
 
     def client(self, name: str) -> Client:

@@ -237,6 +237,15 @@ def test_restore_into_a_seeded_cluster_is_refused(backup: tuple[Path, Node], tmp
         late = new.start("ns3", "restore", str(path))
         assert 3 == late.wait()
         assert "the cluster has already been seeded" in late.log()
+        new.stop()
+        for name in new.names:
+            done = qdns(late, "node", "set-aside", "-c", str(tmp_path / f"{name}.toml"), "--node", name)
+            assert 0 == done.returncode, done.stderr
+        first = new.start("ns3", "restore", str(path))
+        wait_until(lambda: "restore.waiting" in first.log(), "it waits for the others")
+        for node in (new.start("ns1"), new.start("ns2"), first):
+            node.wait_ready()
+            node.wait_answer("a.old.test", "A", {"192.0.2.1"})
     finally:
         new.stop()
 

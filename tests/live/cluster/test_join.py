@@ -2,8 +2,10 @@
 
 import json
 import os
+import re
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,8 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import tomli
 
 from node.cli.machine import local_cluster
+from node.config.toml import toml_document
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import ask
 from tests.support.wait import wait_until
@@ -131,6 +135,53 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
     machines.run(4, "qdns record set a.example.org A 192.0.2.1 --wait all")
     with machines.lab.entered():
         assert [{"192.0.2.1"}] * 4 == [ask(Lab.address(number), 53, "a.example.org") for number in (2, 3, 4, 5)]
+
+
+def prepare_again(machines: Machines, number: int, command: str) -> None:
+    """Run the commands with which ``qdns join`` refuses a machine that has a node."""
+    set_aside, move = re.findall(r"`(.+?)`", machines.run(number, command, 7))
+    machines.stop(number)
+    assert set_aside.startswith("qdns node set-aside")
+    machines.run(number, set_aside)
+    subprocess.run(shlex.split(move), check=True)
+
+
+def test_machines_are_used_again_after_a_mishap(machines: Machines) -> None:
+    """The steps of docs/operations.md for a lost majority and a restore."""
+    second, _ = create_cluster(machines)
+    machines.run(2, f"{second} --name ns2")
+    machines.run(1, "qdns zone create example.org --sign")
+    machines.run(1, "qdns record set a.example.org A 192.0.2.1 --wait all")
+    backup = machines.folder / "today.qdns"
+    machines.run(1, f"qdns backup create {backup}")
+
+    def join_again(number: int, through: int) -> None:
+        command = f"{machines.join_command(through)} --name ns{number}"
+        prepare_again(machines, number, command)
+        machines.run(number, command)
+        with machines.lab.entered():
+            wait_until(lambda: ask(Lab.address(number), 53, "a.example.org") == {"192.0.2.1"}, "its answer")
+
+    for number in (1, 2):
+        machines.stop(number)
+    machines.run(2, "qdns node force-new-cluster --yes")
+    machines.run(2, "qdns cluster up --detach")
+    join_again(1, through=2)
+
+    for number in (1, 2):
+        machines.stop(number)
+        machines.run(number, "qdns node set-aside")
+    config = tomli.loads(machines.config(1).read_text())
+    machines.config(1).write_text(toml_document(config | {"nodes": config["nodes"][:1]}))
+    with machines.spawn(1, f"qdns restore {backup}") as restore:
+        assert restore.stdout is not None
+        is_restored = any("restore.finished" in line for line in restore.stdout)
+        restore.send_signal(signal.SIGINT)
+        restore.communicate(timeout=240)
+    assert is_restored
+    machines.run(1, "qdns cluster up --detach")
+    join_again(2, through=1)
+    assert 2 == len(list(machines.folder.glob("2.old/data/ns2/set-aside/*/journal")))
 
 
 def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> None:

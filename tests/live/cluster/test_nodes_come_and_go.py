@@ -47,6 +47,13 @@ def start_three_nodes(cluster: LocalCluster) -> None:
     cluster.wait_for("ns1", ns1="voter", ns2="voter", ns3="voter")
 
 
+def join_again(cluster: LocalCluster, name: str, by: str) -> None:
+    """Follow the advice for a stopped node that is no longer a member."""
+    cluster.qdns("node", "create", name, "--raft", f"{cluster.address(name)}:7300", by=by)
+    cluster.qdns("node", "set-aside", "-c", f"{name}.toml", "--node", name)
+    cluster.start(name)
+
+
 def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     start_three_nodes(cluster)
     wait_for_answer(cluster, "ns3", f"w{RECORDS - 1}.example.org")
@@ -90,6 +97,10 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     assert 3 == cluster.exit_code("ns3")
     assert "was removed from the cluster" in (cluster.folder / "ns3.log").read_text()
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns4="replica")
+    join_again(cluster, "ns3", by="ns2")
+    cluster.wait_for("ns2", ns1="voter", ns2="voter", ns3="voter", ns4="replica")
+    wait_for_answer(cluster, "ns3", "w0.example.org")
+    cluster.kill("ns3")
     cluster.kill("ns1")
     assert "no connection" not in cluster.qdns("query", "w0.example.org", "A", by="ns2")
     wait_until(lambda: not cluster.status("ns2")["quorum"], "the loss of the quorum")
@@ -119,7 +130,12 @@ def test_force_new_cluster(cluster: LocalCluster) -> None:
         "the refusal of old data",
     )
     cluster.kill("ns1")
-    shutil.rmtree(cluster.folder / "data" / "ns1")
+    output = cluster.qdns("node", "set-aside", "-c", "ns1.toml", "--node", "ns1")
     cluster.start("ns1")
     cluster.wait_for("ns3", ns1="voter", ns3="voter")
     wait_for_answer(cluster, "ns1", "after.example.org")
+    cluster.qdns("backup", "create", "old.qdns", "-c", "ns1.toml", "--data", output.split()[-1])
+    assert "- after.example.org. A" in cluster.qdns("backup", "diff", "old.qdns", by="ns3", code=12)
+    join_again(cluster, "ns2", by="ns3")
+    cluster.wait_for("ns3", ns1="voter", ns2="voter", ns3="voter")
+    wait_for_answer(cluster, "ns2", "after.example.org")

@@ -15,6 +15,7 @@ from node.dns.worker.native import load_library
 from node.dns.worker.process import stop_orphans
 from node.dns.worker.udp_workers import is_supported
 from raft.errors import EXIT_DISK_FAULT
+from raft.storage.journal_records import decode_header, replay
 from tests.live.cluster.local_cluster import LocalCluster
 from tests.live.processes import stopped, worker_pid
 from tests.support.wait import wait_until
@@ -89,15 +90,15 @@ def cut_power(cluster: LocalCluster, *names: str) -> None:
 
 
 def damage_journal(cluster: LocalCluster, name: str) -> str:
-    """Damage the journal of a node; return the log of its failed start, and move its data away as that advises."""
+    """Damage the journal of a node; return the log of its failed start."""
     cluster.terminate(name)
     data = cluster.folder / "data" / name
     journal = bytearray((data / "journal").read_bytes())
-    journal[len(journal) // 2] ^= 0xFF
+    header, begin = decode_header(bytes(journal))
+    journal[replay(data, bytes(journal), begin, header.salt).offsets[-1] + 20] ^= 0xFF  # in the last entry
     (data / "journal").write_bytes(journal)
     cluster.start(name)
     assert EXIT_DISK_FAULT == cluster.exit_code(name)
-    data.rename(data.with_suffix(".damaged"))
     return (cluster.folder / f"{name}.log").read_text()
 
 
@@ -173,7 +174,9 @@ def test_stopped_worker_is_reported_and_replaced(cluster: LocalCluster, module: 
 
 def test_advice_for_a_damaged_single_node_works(cluster: LocalCluster) -> None:
     start(cluster, "ns1")
-    cluster.qdns("backup", "create", "today.qdns", by="ns1")
+    cluster.qdns("record", "set", "last.example.org", "A", ADDRESS, by="ns1")
     assert "qdns restore FILE" in damage_journal(cluster, "ns1")
+    cluster.qdns("backup", "create", "today.qdns", "-c", "ns1.toml", "--data", "data/ns1", code=10)
+    cluster.qdns("node", "set-aside", "-c", "ns1.toml", "--node", "ns1")
     cluster.start("ns1", command=("restore", "today.qdns"))
     wait_for_answer(cluster, "ns1", ADDRESS)

@@ -144,11 +144,12 @@ class Incident:
         response = self.nodes.api("PUT", node, _rrset_path("refused"), json={"rdatas": [ADDRESS]}, timeout_s=60)
         assert 503 == response.status_code, response.text
 
-    def qdns(self, *words: str, by: int) -> None:
-        """Run a command that must succeed."""
+    def qdns(self, *words: str, by: int | None = None) -> None:
+        """Run a command that must succeed; without ``by``, it asks no node."""
+        api = () if by is None else ("--api", f"http://{Lab.address(by)}:{API_PORT}")
         environ = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
         done = subprocess.run(
-            [sys.executable, "-m", "node", *words, "--api", f"http://{Lab.address(by)}:{API_PORT}"],
+            [sys.executable, "-m", "node", *words, *api],
             check=False,
             capture_output=True,
             text=True,

@@ -12,6 +12,7 @@ import dns.zone
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from raft.errors import EXIT_DISK_FAULT
+from raft.storage.set_aside import list_copies
 from tests.live.cluster.faulty_endpoints import Endpoint
 from tests.live.failures.incident import ADDRESS, Incident, wait_for
 from tests.live.failures.scenario import Steps, scenario
@@ -157,13 +158,14 @@ def data_damaged(incident: Incident) -> None:
     incident.write("after-damage", 1, 3)
     incident.confirm("ns2", by=1)
     _replace(incident, 2)
+    assert journal == (list_copies(path.parent)[-1].path / "journal").read_bytes()
     incident.expect_answer("after-damage", ADDRESS, 2)
 
 
 def _replace(incident: Incident, node: int) -> None:
     """Follow the advice of the table for a stopped node, and wait until it votes again."""
-    _empty(incident.cluster.data(node))
     incident.qdns("node", "replace", f"ns{node}", by=1)
+    incident.qdns("node", "set-aside", "--data", str(incident.cluster.data(node)))
     incident.nodes.start(node)
 
     def is_voter() -> bool:

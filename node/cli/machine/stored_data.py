@@ -1,0 +1,82 @@
+"""The data directory of a node that does not run: set its data aside, or make a backup from it."""
+
+import os
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from node.cli.errors import ExitCode, Failure, os_reason
+from node.cli.machine.atomic_files import as_folder_owner
+from node.dns.worker.process import stop_orphans
+from raft.errors import RaftError
+from raft.storage.disk import RealDisk
+from raft.storage.set_aside import FOLDER, LOCK_NAME, data_names, set_aside
+
+if TYPE_CHECKING:
+    from node.config.model import Config
+
+
+def as_data_owner(data_dir: Path) -> AbstractContextManager[None]:
+    """Let root work as the node's user, who must be able to use new files, and must gain nothing from a symbolic link."""
+    journal = data_dir / "journal"
+    has_run_as_root = not data_dir.is_symlink() and os.path.lexists(journal) and journal.lstat().st_uid == 0
+    return nullcontext() if has_run_as_root else as_folder_owner(data_dir / FOLDER, Path("/"))
+
+
+def empty_data_dir(data_dir: Path, reason: str) -> Path | None:
+    """Set all data aside and return its folder; None if there is none. Raises ``Failure``."""
+    try:
+        with as_data_owner(data_dir), ExitStack() as locks:
+            if not data_names(data_dir):
+                return None
+            locks.callback(RealDisk().lock(data_dir / LOCK_NAME))
+            stop_orphans(data_dir / "udp_workers")
+            return set_aside(data_dir, reason, empty=True)
+    except BlockingIOError:
+        raise Failure(f"a node is running with {data_dir}", ExitCode.CONFLICT, hint="stop it first") from None
+    except OSError as error:
+        raise Failure(
+            f"cannot set the data in {data_dir} aside: {os_reason(error)}",
+            ExitCode.CONFLICT,
+            hint="run this as root or as the user of the node, on a disk that can be written",
+        ) from None
+
+
+def write_backup(
+    folder: Path, config: "Config", environ: Mapping[str, str], write: Callable[[bytes], object]
+) -> list[str]:
+    """Pass a backup of the data in a folder to ``write``; return why later changes may be missing. Raises ``Failure``."""
+    from node.cluster.cluster import Machine
+    from node.config.secret import SecretError
+    from node.daemon.settings import read_keyring
+    from node.state import backup, snapshot
+    from node.util.version import version
+    from raft.storage.salvage import open_salvaged_log
+
+    try:
+        if not (files := [path for name in ("journal", "snapshot") if (path := folder / name).exists()]):
+            hint = f"name a data directory, or a folder in its {FOLDER}"
+            raise Failure(f"{folder} has no journal and no snapshot", ExitCode.NOT_FOUND, hint=hint)
+        # A restore raises the serials by the age of the backup, so that is the age of the data.
+        written_ms = max(path.stat().st_mtime_ns for path in files) // 1_000_000
+        machine = Machine(lambda _: None, keyring=read_keyring(config, environ))
+        with open_salvaged_log(folder, config.cluster.name) as salvaged:
+            for _ in salvaged.log.replay(machine):
+                pass
+    except (SecretError, RaftError) as error:
+        raise Failure(str(error), ExitCode.CONFIG) from None
+    except OSError as error:
+        message = f"cannot read {error.filename or folder}: {os_reason(error)}"
+        raise Failure(message, ExitCode.CONFIG, hint="run this as root, or as the user of the node") from None
+    state, losses = machine.state, salvaged.losses
+    if not state.seeded:
+        raise Failure(f"{folder} has no data of a cluster", ExitCode.NOT_FOUND, facts=losses)
+    if machine.skipped is not None:
+        losses.append(f"the change at log index {machine.skipped.index} caused an internal error")
+    header = backup.make_header(
+        state, salvaged.cluster, salvaged.node or "an unknown node", version(), written_ms
+    )
+    for piece in backup.encode(header, snapshot.dump(state)):
+        write(piece)
+    return losses

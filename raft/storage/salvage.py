@@ -1,0 +1,73 @@
+"""Reads as much as possible from files that were set aside, or are damaged."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from raft.consensus.pysyncobj_adapter import REGULAR
+from raft.errors import EXIT_DISK_FAULT, RaftError
+from raft.membership import MEMBERSHIP
+from raft.storage.journal_records import BadHeader, Damaged, Entry, Torn, decode_header, replay, scan
+from raft.storage.snapshot_file import SnapshotStore
+from raft.storage.stored_log import OpenSnapshot, StoredLog
+
+
+@dataclass(frozen=True, slots=True)
+class SalvagedLog:
+    """The readable data of a folder."""
+
+    cluster: str
+    node: str
+    """Empty if the journal does not say."""
+    log: StoredLog
+    """It also has the entries that the node did not know to be committed: a client may have their confirmation."""
+    losses: list[str]
+    """Why later changes may be missing."""
+
+
+@contextmanager
+def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
+    """Read a folder without changing it; ``cluster`` counts if the journal has no name. Raises ``RaftError`` and ``OSError``."""
+    losses: list[str] = []
+    node, entries = "", list[Entry]()
+    try:
+        data = (folder / "journal").read_bytes()
+        header, begin = decode_header(data)
+    except FileNotFoundError:
+        losses.append("the journal is missing")
+    except BadHeader as error:
+        losses.append(f"the journal cannot be used: {error}")
+    else:
+        cluster, node = header.cluster, header.node
+        try:
+            for _ in scan(data, begin, header.salt):
+                pass
+        except Torn:
+            pass
+        except Damaged as damage:
+            losses.append(f"the journal is damaged {damage}")
+            data = data[: damage.offset]
+        entries = replay(folder / "journal", data, begin, header.salt).entries
+
+    with ExitStack() as files:
+        index, term, pieces = 0, 0, None
+        if (path := folder / "snapshot").exists():
+            try:
+                disk = OpenSnapshot(files.enter_context(path.open("rb")).fileno())
+                snapshot = SnapshotStore(path, cluster, disk).read()
+                assert snapshot is not None
+                index, term, pieces = snapshot[0].last_index, snapshot[0].last_term, snapshot[1]
+            except RaftError:
+                pass  # a journal that was never cut has everything
+        if pieces is None and not (entries and entries[0][1] == 1):
+            raise RaftError(
+                f"{folder} has neither a usable snapshot nor a journal that begins with the first change",
+                exit_code=EXIT_DISK_FAULT,
+            )
+        later = [entry for entry in entries if entry[1] > index]
+        if index and later and (index, term) not in (entry[1:] for entry in entries):
+            losses.append("the journal does not continue the snapshot")
+            later = []
+        changes = [entry for entry in later if entry[0][:1] in (REGULAR, MEMBERSHIP)]
+        yield SalvagedLog(cluster, node, StoredLog(index, pieces, changes), losses)

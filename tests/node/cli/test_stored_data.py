@@ -1,0 +1,106 @@
+"""``qdns node set-aside`` and ``qdns backup create --data``."""
+
+import dataclasses
+import os
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from node.cli.errors import Failure
+from node.cli.machine.stored_data import empty_data_dir
+from raft.settings import RaftSettings
+from raft.storage.force_new_cluster import force_new_cluster
+from raft.storage.journal import WalJournal
+from raft.storage.journal_records import decode_header, replay
+from raft.storage.set_aside import data_names, list_copies
+from tests.node.cli.conftest import Qdns
+from tests.node.cli.test_upgrade_check import CONFIG
+from tests.node.cluster.test_replay_guard import PUT_ZONE, SEED, run_node, wait_for_compaction
+
+DATA = Path("data")
+BACKUP = ("backup", "create", "old.qdns", "-c", "cluster.toml", "--data")
+SET_ASIDE = ("node", "set-aside", "-c", "cluster.toml")
+NOBODY = 65534
+
+
+@pytest.fixture(name="settings")
+def _settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RaftSettings:
+    monkeypatch.chdir(tmp_path)
+    Path("cluster.toml").write_text(CONFIG)
+    return RaftSettings("ns1", {"ns1": "127.0.0.1:0"}, "127.0.0.1:0", "test", tmp_path / DATA, None)
+
+
+def flip_byte(path: Path, offset: int) -> None:
+    data = bytearray(path.read_bytes())
+    data[offset] ^= 0xFF
+    path.write_bytes(data)
+
+
+def test_data_that_was_set_aside_can_be_found_and_read(qdns: Qdns, settings: RaftSettings) -> None:
+    assert "no data to set aside" in qdns(*SET_ASIDE).out
+    run_node(settings, SEED, PUT_ZONE)
+    result = qdns(*SET_ASIDE)
+    (copy,) = list_copies(DATA.absolute())
+    assert (0, True, []) == (result.code, f"--data {copy.path}" in result.out, data_names(DATA))
+    assert copy.path.name in qdns("doctor", "-c", "cluster.toml", "-o", "json").out
+    backup = qdns(*BACKUP, str(copy.path))
+    assert (0, True) == (backup.code, "test   1 zone," in backup.out), backup.err
+    assert 6 == qdns(*BACKUP, "data").code
+
+
+def test_running_node_and_other_folders_are_left_alone(qdns: Qdns, settings: RaftSettings) -> None:
+    journal = WalJournal(DATA / "journal", settings.cluster, settings.node)
+    result = qdns(*SET_ASIDE)
+    journal.close()
+    assert (7, True, ["journal"]) == (result.code, "a node is running" in result.err, data_names(DATA))
+    assert 6 == qdns("node", "set-aside", "--data", ".").code
+    assert 0 == qdns("node", "set-aside", "--data", "data").code
+
+
+def test_damaged_journal_gives_the_changes_before_the_damage(qdns: Qdns, settings: RaftSettings) -> None:
+    run_node(settings, SEED, PUT_ZONE)
+    data = (DATA / "journal").read_bytes()
+    header, begin = decode_header(data)
+    flip_byte(DATA / "journal", replay(DATA, data, begin, header.salt).offsets[-1] + 20)
+    backup = qdns(*BACKUP, "data")
+    assert (10, True) == (backup.code, "test   0 zones," in backup.out), backup.err
+    assert "may be missing: the journal is damaged at offset" in backup.err
+
+
+def test_snapshot_alone_and_uncut_journal_alone_are_enough(qdns: Qdns, settings: RaftSettings) -> None:
+    run_node(dataclasses.replace(settings, snapshot_entries=1), SEED, PUT_ZONE, then=wait_for_compaction)
+    (DATA / "journal").rename("journal")
+    backup = qdns(*BACKUP, "data")
+    assert (10, True) == (backup.code, "1 zone," in backup.out), backup.err
+    flip_byte(DATA / "snapshot", -1)
+    assert "neither a usable snapshot" in qdns(*BACKUP, "data").err
+    Path("journal").rename(DATA / "journal")
+    backup = qdns(*BACKUP, "data")
+    assert (0, True) == (backup.code, "1 zone," in backup.out), backup.err
+
+
+def test_new_cluster_and_torn_write_keep_the_former_journal(settings: RaftSettings) -> None:
+    run_node(settings, SEED, PUT_ZONE)
+    whole = (DATA / "journal").read_bytes()
+    (DATA / "journal").write_bytes(whole + b"torn")
+    force_new_cluster(settings)
+    copies = [(copy.reason, (copy.path / "journal").read_bytes()) for copy in list_copies(DATA)]
+    assert ("torn-write", whole + b"torn") == copies[0]
+    assert ("force-new-cluster", whole) == (copies[1][0], copies[1][1][: len(whole)])
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_root_works_with_the_rights_of_the_node() -> None:
+    with tempfile.TemporaryDirectory() as name:  # only its owner can enter tmp_path
+        home = Path(name)
+        for folder in (home / "ns1", home / "roots"):
+            folder.mkdir()
+            (folder / "journal").touch()
+        for path in (home, home / "ns1", home / "ns1/journal"):
+            os.chown(path, NOBODY, NOBODY)
+        empty_data_dir(home / "ns1", "manual")
+        assert {NOBODY} == {path.stat().st_uid for path in (home / "ns1").rglob("*")}
+        (home / "link").symlink_to("roots")
+        with pytest.raises(Failure, match="ermission denied"):
+            empty_data_dir(home / "link", "manual")

@@ -241,8 +241,9 @@ def test_restore_into_a_seeded_cluster_is_refused(backup: tuple[Path, Node], tmp
         for name in new.names:
             done = qdns(late, "node", "set-aside", "-c", str(tmp_path / f"{name}.toml"), "--node", name)
             assert 0 == done.returncode, done.stderr
+        earlier = len(late.log())
         first = new.start("ns3", "restore", str(path))
-        wait_until(lambda: "restore.waiting" in first.log(), "it waits for the others")
+        wait_until(lambda: "restore.waiting" in first.log()[earlier:], "it waits for the others")
         for node in (new.start("ns1"), new.start("ns2"), first):
             node.wait_ready()
             node.wait_answer("a.old.test", "A", {"192.0.2.1"})

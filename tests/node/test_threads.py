@@ -8,13 +8,17 @@ import sys
 import threading
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from node.health.check import Check
 from node.notify.alarm_file import AlarmFile
+from node.probe.credentials import REREAD_S, CheckCredentials, CredentialSource, CredentialStore
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.programs import running_program
 from node.util.threads import ABANDONED_MAX, run_in_own_thread
+from node.zone.name import from_text
 from tests.support.wait import wait_until
 
 
@@ -92,3 +96,25 @@ def test_no_request_after_a_lookup_that_outlasts_the_deadline(monkeypatch: pytes
             fetch("POST", f"http://127.0.0.1:{server.getsockname()[1]}/", Limits(0.2, 100, 5, 5), body=b"down")
         with server.accept()[0] as connection:
             assert b"" == connection.recv(100)
+
+
+def test_checks_keep_their_credentials_while_the_file_hangs() -> None:
+    release, clock = threading.Event(), [0.0]
+
+    def read() -> CheckCredentials:
+        if clock[0]:
+            release.wait(30)
+        return CheckCredentials(f"Bearer {clock[0]:g}")
+
+    store = CredentialStore({"shop": CredentialSource(Mock(problem=lambda *_: None), read)}, lambda: clock[0])
+
+    async def main() -> None:
+        for clock[0] in (0.0, REREAD_S, 2 * REREAD_S):
+            await store.refresh("shop")
+            assert (
+                "Bearer 0"
+                == store.find(Check("http", 80, credentials="shop"), from_text("a.test")).authorization
+            )
+
+    asyncio.run(main())
+    release.set()

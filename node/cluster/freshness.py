@@ -98,6 +98,8 @@ class Freshness:
         if is_in_contact(status) or not self.has_data() or self.is_expired():
             return ""
         why = "still catching up with the leader" if status.has_quorum else "no contact with a leader"
+        if status.stuck_s:
+            why = f"no progress in catching up with the leader for {status.stuck_s:.0f} s"
         return f"{why}; answering from data that was current {self._contact.age_s():.0f} s ago"
 
     def update(self) -> None:

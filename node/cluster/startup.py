@@ -35,6 +35,11 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
         return replica.halt.reason
     if replica.leader is None or not replica.has_quorum:
         return _majority_problem(replica)
+    if replica.stuck_s:
+        return f"no progress in catching up with the leader {replica.leader}; check the logs of both"
+    received, total = replica.snapshot_bytes
+    if total:
+        return f"received {100 * received // total} % of the leader's snapshot"
     if state.seeded:
         return f"applied {replica.applied_index} of {replica.commit_index} log entries"
     others = {peer.name: decode(peer.tags) for peer in replica.voting_peers if peer.connected}

@@ -115,6 +115,12 @@ def shared_files(config: Config, role: str) -> list[Path]:
     return sorted(path for path in below if path.is_file())
 
 
+def files_in_data_dir(config: Config) -> list[Path]:
+    """Return the files of the configuration, such as keys and certificates, that are in the data directory."""
+    paths = (config.path, *_iter_paths(config.tables_of(config.node.name)))
+    return [path for path in paths if path is not None and path.is_relative_to(config.data_dir)]
+
+
 def _iter_paths(value: object) -> Iterator[Path]:
     if isinstance(value, Path):
         yield value

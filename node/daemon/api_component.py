@@ -42,6 +42,11 @@ class ApiComponent:
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
+    def server(self) -> ApiServer | None:
+        """None before the start."""
+        return self._server
+
+    @property
     def url(self) -> str:
         """URL with the real port."""
         assert self._server is not None

@@ -55,6 +55,8 @@ nodes = [{ name = "dev", raft = "127.0.0.1:7300" }]
 dns = { udp_workers = 1 }
 """
 
+DEV_SECRET_FILE = "encryption-secret"  # noqa: S105 - the name of a file
+
 
 class StartError(Exception):
     """The node cannot start; the message says why and what to do, ``exit_code`` how to end."""
@@ -324,7 +326,7 @@ def _dev_secret(data_dir: Path | None) -> bytes:
     """Return a new secret for signed zones, or the one in the data directory. Raises ``OSError``."""
     if data_dir is None:
         return secrets.token_bytes(32)
-    path = data_dir / "encryption-secret"
+    path = data_dir / DEV_SECRET_FILE
     if not path.exists():
         data_dir.mkdir(0o700, parents=True, exist_ok=True)
         path.touch(0o600)

@@ -107,6 +107,8 @@ class Store:
         with self._lock:
             batch, self._batch = self._batch, _Batch()
         try:
+            if not self._path.exists():  # a deleted file would take writes without an error
+                self.close()
             if self._connection is None:
                 self._open()
             assert self._connection is not None

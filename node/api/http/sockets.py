@@ -59,7 +59,7 @@ def _open_unix_socket(path: str) -> socket.socket:
         bound.close()
         raise ApiError(
             f"the API cannot listen on {UNIX}{path}: {(error.strerror or str(error)).lower()}"
-        ) from None
+        ) from error
     return bound
 
 

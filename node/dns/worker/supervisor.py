@@ -13,6 +13,7 @@ Workers keep answering from their table while the main process restarts. The nex
 4. It kills the workers that have not connected in time, and starts new ones for the free slots.
 
 Workers whose directory was deleted cannot be adopted. They end after a second, and new ones start only then.
+While the directory cannot be written to, a temporary one takes its place.
 """
 
 import asyncio
@@ -20,6 +21,7 @@ import contextlib
 import os
 import signal
 import socket
+import tempfile
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -28,7 +30,7 @@ from pathlib import Path
 import structlog
 
 from node.dns.rate_limit import Limiter
-from node.dns.sockets import ListenAddress, read_address, shared_datagram, wait_until_unused
+from node.dns.sockets import ListenAddress, ListenFailed, read_address, shared_datagram, wait_until_unused
 from node.dns.time_share import TimeShare
 from node.dns.worker import ipc, process
 from node.dns.worker.native import BATCH
@@ -44,6 +46,8 @@ _ADOPT_S = 2.0
 """Maximum time to wait for the workers of the previous main process."""
 _RELEASE_S = 8.0
 """Maximum time to wait for workers that cannot be adopted to release an address."""
+_TEMPORARY_LIFE_S = 3.0
+"""The next main process cannot find workers in a temporary directory, so they must end within ``_RELEASE_S``."""
 _CHECK_INTERVAL_S = 0.25
 _ENDING_S = 0.05
 """A process closes its connection a moment before it has ended."""
@@ -93,6 +97,8 @@ class Supervisor:
         self._identity = ""
         self._address_count = 0
         self._registration: WorkerRegistration | None = None
+        self._directory = settings.directory
+        self._temporary: tempfile.TemporaryDirectory[str] | None = None
         self._expected: dict[int, str] = {}
         """The start times of the workers that the previous main process left, by process ID."""
         self._supervision: asyncio.Task[None] | None = None
@@ -112,11 +118,10 @@ class Supervisor:
         ``given`` are bound sockets by address, used instead of new ones; they are closed here.
         """
         try:
-            self._registration = WorkerRegistration(self.settings.directory, self._register)
             self._identity = f"{self.node}|{'|'.join(addresses)}"
             self._address_count = len(addresses)
             self._expected = process.still_running(process.read_state(self.settings.directory))
-            self._registration.open()
+            self._listen()
             listen_addresses = [read_address(text) for text in addresses]
             await self._wait_for_orphans()
             await self._wait_for_addresses(listen_addresses, given or {})
@@ -130,6 +135,63 @@ class Supervisor:
                 bound.close()
         self._supervision = start_task(self._supervise(), "supervises the UDP workers")
         return adopted
+
+    def _listen(self) -> None:
+        """Accept workers in the runtime directory, else in a temporary one. Raises ``ListenFailed`` and ``OSError``."""
+        try:
+            self._listen_in(self.settings.directory)
+        except ListenFailed:
+            raise
+        except OSError as error:
+            if self._temporary is not None and self._registration is not None:
+                return
+            logger.warning(
+                "udp_worker.directory_failed", folder=str(self.settings.directory), detail=error.strerror
+            )
+            try:
+                self._temporary = tempfile.TemporaryDirectory(prefix="quorumdns-", ignore_cleanup_errors=True)
+            except OSError:  # the root of a container is often read-only
+                self._temporary = tempfile.TemporaryDirectory(
+                    prefix="quorumdns-", dir="/dev/shm", ignore_cleanup_errors=True
+                )
+            self._listen_in(Path(self._temporary.name))
+        else:
+            self._remove_temporary()
+
+    def _listen_in(self, directory: Path) -> None:
+        registration = WorkerRegistration(directory, self._register)
+        try:
+            registration.open()
+        except OSError:
+            registration.close()
+            raise
+        self._close_registration()
+        self._registration, self._directory = registration, directory
+
+    def _close_registration(self) -> None:
+        registration, self._registration = self._registration, None
+        if registration is not None:
+            registration.close()
+
+    def _remove_temporary(self) -> None:
+        temporary, self._temporary = self._temporary, None
+        if temporary is not None:
+            temporary.cleanup()
+
+    def is_lost(self) -> bool:
+        """Say whether the socket is missing from the runtime directory. Any thread may ask."""
+        registration = self._registration
+        return self._temporary is not None or registration is None or not registration.is_there()
+
+    async def listen_again(self) -> None:
+        """Create the runtime directory and its socket again, if that is possible now. Connected workers stay."""
+        former = self._registration
+        if former is not None and not former.is_there():
+            self._close_registration()  # it may still have the lock
+        with contextlib.suppress(ListenFailed, OSError):
+            self._listen()
+        if self._registration is not former:
+            process.write_state_later(self._directory, self.slots)
 
     async def leave(self) -> None:
         """Disconnect from the workers, which continue until the next main process adopts them."""
@@ -151,8 +213,8 @@ class Supervisor:
         for slot in self.slots:
             process.close_stderr(slot)
         self.resources.close()
-        if self._registration is not None:
-            self._registration.close()
+        self._close_registration()
+        self._remove_temporary()
 
     async def stop(self) -> None:
         await self._stop_supervising()
@@ -168,7 +230,7 @@ class Supervisor:
             self._unlink(slot)
             for bound in slot.sockets:
                 bound.close()
-        process.delete_state(self.settings.directory)
+        process.delete_state(self._directory)
         self._close()
 
     def _abandon(self) -> None:
@@ -281,7 +343,7 @@ class Supervisor:
                 slot.predecessor = slot.pid, slot.born
                 slot.link = None  # not closed: ``_read`` answers what the old worker forwards until it ends
                 process.start(slot, self._arguments(slot))
-                process.write_state_later(self.settings.directory, self.slots)
+                process.write_state_later(self._directory, self.slots)
 
     @property
     def is_replacing(self) -> bool:
@@ -352,12 +414,12 @@ class Supervisor:
                 for address in addresses:  # appended one by one, so that they are closed if the next one fails
                     slot.sockets.append(shared_datagram(address, given.get(str(address))))
                 process.start(slot, self._arguments(slot))
-        process.write_state(self.settings.directory, self.slots)
+        process.write_state(self._directory, self.slots)
 
     def _arguments(self, slot: WorkerSlot) -> list[str]:
-        life = self.settings.orphan_life_s
+        life = self.settings.orphan_life_s if self._temporary is None else _TEMPORARY_LIFE_S
         return [
-            str(self.settings.directory.absolute()),
+            str(self._directory.absolute()),
             str(slot.number),
             self._identity,
             "-" if life is None else str(life),
@@ -424,7 +486,7 @@ class Supervisor:
         self.on_gone(slot.number)
         faults.end("reader_rejected", str(slot.number))
         process.start(slot, self._arguments(slot))
-        process.write_state_later(self.settings.directory, self.slots)
+        process.write_state_later(self._directory, self.slots)
 
     def _send(self, slot: WorkerSlot, message: bytes) -> None:
         if slot.link is not None:

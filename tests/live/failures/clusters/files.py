@@ -1,0 +1,87 @@
+"""Files that are damaged or deleted under running nodes, and a read-only disk."""
+
+import shutil
+import subprocess
+
+from tests.live.failures.incident import ADDRESS, Incident, wait_for
+from tests.live.failures.scenario import Steps, scenario
+
+
+def _damaged_files(incident: Incident, node: int) -> str:
+    row = incident.nodes.status(node) or {}
+    return " ".join(fault["text"] for fault in row.get("faults", ()) if "has written" in fault["text"])
+
+
+def _write_snapshots(incident: Incident, *nodes: int) -> None:
+    """A quiet node takes a snapshot after entries of 1 MiB."""
+    rdatas = [f'"{number:03}{"x" * 240}"' for number in range(200)]
+    for number in range(25):
+        incident.put(nodes[0], "/v1/zones/example.org/rrsets/big.example.org/TXT", {"rdatas": rdatas[number:]})
+    incident.put(nodes[0], "/v1/zones/example.org/rrsets/big.example.org/TXT", {"rdatas": rdatas})
+    for node in nodes:
+        wait_for((incident.cluster.data(node) / "snapshot").exists, f"ns{node} has a snapshot")
+
+
+@scenario("a snapshot is damaged under a running node")
+def snapshot_damaged(incident: Incident) -> None:
+    nodes = incident.nodes
+    incident.write("in-snapshot")
+    _write_snapshots(incident, *nodes.numbers)
+    incident.terminate(3)
+    for node in (1, 2):  # either may lead
+        with (incident.cluster.data(node) / "snapshot").open("r+b") as file:
+            file.seek(1000)
+            file.write(b"damage")
+    incident.write("after-damage", 1, 2)
+    nodes.start(3)
+    incident.expect_answer("after-damage", ADDRESS)
+    incident.confirm("ns1", by=1)
+    for node in (1, 2):
+        wait_for(lambda n=node: "snapshot" in _damaged_files(incident, n), f"ns{node} has a new snapshot")
+        (kept,) = incident.cluster.data(node).glob("set-aside/*-damaged/snapshot")
+        assert b"damage" in kept.read_bytes()
+
+
+@scenario("data directories are deleted under running nodes")
+def directories_deleted(incident: Incident) -> None:
+    nodes = incident.nodes
+    incident.write("before-deletion")
+    for node in nodes.numbers:
+        for path in list(incident.cluster.data(node).iterdir()):  # the directory itself is a mount point
+            if path.is_dir():
+                shutil.rmtree(path, ignore_errors=True)
+            else:
+                path.unlink(missing_ok=True)
+    incident.write("after-deletion")
+    incident.confirm("ns3", by=1)
+    for node in nodes.numbers:
+        wait_for(lambda n=node: "file journal in" in _damaged_files(incident, n), f"ns{node} has a new journal")
+        wait_for((incident.cluster.data(node) / "udp_workers" / "workers.sock").exists, "the socket is back")
+    nodes.kill(*nodes.numbers)
+    nodes.start()
+    nodes.wait_ready()
+    incident.write("after-restart")
+    for label in ("before-deletion", "after-deletion"):
+        incident.expect_answer(label, ADDRESS)
+
+
+@scenario("a disk is read-only")
+def disk_read_only(incident: Incident) -> None:
+    def remount(mode: str) -> bool:
+        command = ["mount", "-o", f"remount,{mode}", str(incident.nodes.folder / "data" / "ns2")]
+        return subprocess.run([*incident.cluster.disks.command_prefix(), *command], check=False).returncode == 0
+
+    incident.write("before-read-only")
+    incident.terminate(2)
+    wait_for(lambda: remount("ro"), "no process has a file open for writing")
+    incident.nodes.start(2)
+    incident.write("while-read-only", 1, 3)
+    incident.expect_answer("before-read-only", ADDRESS, 2)
+    incident.confirm("ns2", by=1)
+    incident.expect_answer("while-read-only", "NXDOMAIN", 2)
+    assert remount("rw")
+    incident.expect_answer("while-read-only", ADDRESS, 2)
+    wait_for((incident.cluster.data(2) / "udp_workers" / "workers.sock").exists, "the socket is back")
+
+
+STEPS: Steps = [[snapshot_damaged], [directories_deleted], [disk_read_only]]

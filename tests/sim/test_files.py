@@ -181,6 +181,7 @@ def test_transfer_ends_although_the_log_after_it_is_gone(monkeypatch: pytest.Mon
         cluster.wait(has_restored, 10.0)
         engine = cluster.driver(leader).core.engine
         assert cluster.driver(away).core.engine.applied_index < engine.base_index
+        monkeypatch.undo()  # at 5 KB a second, the next snapshots would only take long
         cluster.wait(lambda: cluster.driver(away).core.engine.applied_index == engine.last_index, 20.0)
 
 

@@ -20,6 +20,7 @@ class SmallDisks:
         self._folders = folders
         self._size_bytes = size_bytes
         self._keeper: subprocess.Popen[str] | None = None
+        self._held_files: dict[Path, contextlib.ExitStack] = {}
 
     def __enter__(self) -> Self:
         for folder in self._folders:
@@ -45,6 +46,8 @@ class SmallDisks:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        for held in self._held_files.values():
+            held.close()
         assert self._keeper is not None
         self._keeper.communicate("", timeout=10)
 
@@ -59,9 +62,20 @@ class SmallDisks:
         return Path(f"/proc/{self._keeper.pid}/root{folder}")
 
     def fill(self, folder: Path) -> Path:
-        """Fill a disk; return the file that uses the space."""
+        """Fill a disk; return the file that uses the space. The disk stays full until that file is deleted.
+
+        A node frees space by itself: after a failed write of the statistics, SQLite deletes its write-ahead log.
+        So all files are held open, which keeps their pages.
+        """
+        held = self._held_files.setdefault(folder, contextlib.ExitStack())
+        held.close()
         ballast = self.path(folder) / "ballast"
-        with ballast.open("ab", buffering=0) as file, contextlib.suppress(OSError):
-            while file.write(b"x" * PAGE_BYTES):
-                pass
+        for _ in range(2):  # a file may have been created during the first round
+            for path in self.path(folder).rglob("*"):
+                with contextlib.suppress(FileNotFoundError):
+                    if path.is_file() and path != ballast:
+                        held.enter_context(path.open("rb"))
+            with ballast.open("ab", buffering=0) as file, contextlib.suppress(OSError):
+                while file.write(b"x" * PAGE_BYTES):
+                    pass
         return ballast

@@ -11,6 +11,7 @@ from raft.consensus.membership_changes import MembershipChanges
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
 from raft.consensus.request_dispatcher import RequestDispatcher
 from raft.consensus.snapshot_sender import SnapshotSender
+from raft.data_survey import DataSurveyor
 from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, DiskFault, RaftError, Refusal
 from raft.identity import LocalIdentity, is_loopback, peer_node
 from raft.membership import Membership
@@ -20,6 +21,7 @@ from raft.state_comparison import StateComparison
 from raft.state_machine import CannotApply, StateMachine
 from raft.state_repair import RepairStatus, StateRepair
 from raft.status import StatusBuilder
+from raft.storage.bootstrap_mark import BootstrapMark
 from raft.storage.commit_file import CommitFile
 from raft.storage.compaction import Compaction
 from raft.storage.disk_recovery import DiskRecovery
@@ -119,6 +121,7 @@ class Driver:
             lambda: self.core.members.members_index,
             self._note_refusal,
             settings.tags,
+            lambda: self._surveyor.summarize(),  # noqa: PLW0108  # there is no surveyor yet
         )
         self._transport = make_transport(settings, peers, self._loop, local)
         own = peer_node(settings.node, settings.members[settings.node])
@@ -133,6 +136,8 @@ class Driver:
         self.compaction.load()
         self._disk_recovery = DiskRecovery(self.core, self.compaction)
         self._load_commit_index()
+        self._surveyor: DataSurveyor = DataSurveyor(settings, self.core, self._transport)
+        self._bootstrap_mark = BootstrapMark(settings.data_dir, self.core.members)
         self.comparison = StateComparison(self.core, self._machine, self.wake)
         self.repair = None
         if store is not None:
@@ -166,12 +171,15 @@ class Driver:
 
     def _note_refusal(self, name: str, refusal: Refusal) -> None:
         """Remember why a node and this one cannot connect."""
-        self._refusals[name] = refusal.reason
+        members = self.core.members
+        if any(node.id == name for node in members.voters | members.learners):
+            self._refusals[name] = refusal.reason
+        self._surveyor.note_refusal(name, refusal)
         # Only a member of a cluster refuses like this, so this node must not bootstrap another one.
         if refusal.by_peer and refusal.code in MEMBER_CODES:
-            self.core.members.cluster_exists = True
+            members.cluster_exists = True
         if refusal.code == "initial-members" and not refusal.by_peer:
-            self.core.members.note_bootstrap_conflict(name)
+            members.note_bootstrap_conflict(name)
 
     def _require_member(self) -> None:
         """Raise ``RaftError`` if the cluster has removed this node."""
@@ -235,6 +243,7 @@ class Driver:
         self.dispatcher.run()
         self.changes.run()
         self._disk_recovery.run()
+        self._bootstrap_mark.run()
         if not self.core.halts.reason:
             self.compaction.run()
             self.comparison.run()
@@ -383,4 +392,5 @@ class Driver:
             refusals,
             self.comparison.divergence,
             repair,
+            self._surveyor.survey(),
         )

@@ -4,6 +4,10 @@ import errno
 from collections.abc import Callable
 from typing import Final, Literal, get_args
 
+import msgspec
+
+from raft.cluster_summary import ClusterSummary
+
 EXIT_WRONG_SETUP: Final = 3
 """The configuration, or the identity of a file or peer, is wrong. A restart does not help."""
 EXIT_DISK_FAULT: Final = 70
@@ -79,7 +83,7 @@ RefusalCode = Literal[
 MEMBER_CODES: Final[frozenset[RefusalCode]] = frozenset({"not-a-member", "data-directory", "cluster-id"})
 """Refusals that only a node sends which knows the members of its cluster."""
 
-_MUTUAL_CODES: Final[frozenset[RefusalCode]] = frozenset({"secret", "version"})
+_MUTUAL_CODES: Final[frozenset[RefusalCode]] = frozenset({"secret", "version", "cluster-id"})
 """Differences that read the same on both sides, whichever noticed them."""
 
 _REASONS: Final[dict[RefusalCode, str]] = {
@@ -94,8 +98,7 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "emptied node must list some of the current members",
     "data-directory": "lost its data. Check that its data directory is mounted, or run `qdns node replace` for it; "
     "do not restore an older copy",
-    "cluster-id": "has the data of another cluster with the same name; to let it join this one, empty its data directory "
-    "and run `qdns node replace` for it",
+    "cluster-id": "has the data of another cluster with the same name; `qdns status` compares the two while both run",
     "initial-members": "lists different voters in its configuration than this node, so the cluster cannot be created. "
     "Correct the wrong configuration and restart that node",
     "role": "has a different role than the configuration says",
@@ -117,21 +120,50 @@ _REASONS: Final[dict[RefusalCode, str]] = {
 }
 
 
-class Refusal(Exception):
-    """A connection ends because of the peer's identity, message or behaviour."""
+_REFUSED_AS_EMPTY: Final = (
+    "refuses this node, which lost its data. Check that the data directory of this node is mounted; if it is, "
+    "`qdns status` on a node with data shows the next step"
+)
+"""In place of the reason for ``data-directory``, whose "it" could be read as the node that has the data."""
 
-    def __init__(self, code: RefusalCode, detail: str, *, by_peer: bool = False) -> None:
+
+class Refusal(Exception):
+    """A connection ends because of the peer's identity, message or behaviour.
+
+    ``is_peer_empty`` says that the peer has the data of no cluster. The summaries are for the code ``cluster-id``.
+    """
+
+    def __init__(
+        self,
+        code: RefusalCode,
+        detail: str,
+        *,
+        by_peer: bool = False,
+        is_peer_empty: bool = False,
+        peer_cluster: ClusterSummary | None = None,
+        own_cluster: ClusterSummary | None = None,
+    ) -> None:
         super().__init__(code, detail)
         self.code: RefusalCode = code
         self.detail = detail[:100]
         self.by_peer = by_peer
+        self.is_peer_empty = is_peer_empty
+        self.peer_cluster = peer_cluster
+        self.own_cluster = own_cluster
+
+    def encode(self) -> bytes:
+        """Return what the peer is told: the code, and perhaps a zero byte and a summary."""
+        summary = b"" if self.own_cluster is None else b"\0" + msgspec.msgpack.encode(self.own_cluster)
+        return self.code.encode() + summary
 
     @classmethod
     def from_peer(cls, body: bytes) -> "Refusal":
-        """Decode the refusal code that the peer sent. An unknown code is not repeated in logs."""
+        """Decode the refusal that the peer sent. An unknown code is not repeated in logs."""
+        word, _, summary = body.partition(b"\0")
         for code in get_args(RefusalCode):
-            if body == code.encode():
-                return cls(code, "", by_peer=True)
+            if word == code.encode():
+                peer_cluster = _decode_summary(summary) if code == "cluster-id" else None
+                return cls(code, "", by_peer=True, peer_cluster=peer_cluster)
         return cls("protocol", "it refuses this node without a known reason")
 
     @property
@@ -140,9 +172,18 @@ class Refusal(Exception):
         text = _REASONS[self.code]
         if self.by_peer and self.code in _MUTUAL_CODES:
             return text
+        if self.by_peer and self.code == "data-directory":
+            return _REFUSED_AS_EMPTY
         if self.by_peer:
             return f"refuses this node: it {text}"
         return f"{text} ({self.detail!r})" if self.detail else text
+
+
+def _decode_summary(data: bytes) -> ClusterSummary | None:
+    try:
+        return msgspec.msgpack.decode(data, type=ClusterSummary)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return None
 
 
 REPEAT_S: Final = 10.0

@@ -9,6 +9,7 @@ from typing import Final, Literal
 
 from pysyncobj.node import Node
 
+from raft.cluster_summary import ClusterSummary
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal
 
 Role = Literal["voter", "replica", "admin"]
@@ -44,6 +45,8 @@ class LocalIdentity:
     """Called for every refusal of, or by, a node whose name is known."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """See ``RaftSettings.tags``."""
+    cluster_summary: Callable[[], ClusterSummary | None] = lambda: None
+    """Age and size of this node's data; None without data, or before it is loaded."""
     instance: bytes = field(default_factory=lambda: secrets.token_bytes(16))
     """Random bytes of this process. They distinguish a restarted node from two nodes with one name."""
 

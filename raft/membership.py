@@ -49,6 +49,8 @@ class Membership(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """Extra data for the state machine."""
     at_ms: int = 0
     """The cluster's time, milliseconds since 1970 UTC; only for display."""
+    created_ms: int = 0
+    """``at_ms`` of the first membership of this log; ``force_new_cluster`` keeps it."""
 
     def member(self, name: str) -> RaftMember | None:
         return self._by_name.get(name)

@@ -56,6 +56,8 @@ class RaftSettings:
     """Members that hold the log but never vote."""
     may_bootstrap: bool = True
     """Whether ``members`` may create a cluster. If not, they only lead this node to an existing one."""
+    is_bootstrap_forced: bool = False
+    """Whether a majority of the voters may create the cluster. Otherwise it takes all ``members``."""
     tls: TlsFiles | None = None
     """Certificates; if given, the secret is not used."""
     proposals_max: int = 10_000
@@ -67,6 +69,8 @@ class RaftSettings:
     address_hints: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """IP addresses by host name, to try if the lookup of a member's name fails."""
     lookup: Lookup = field(default=system_lookup, repr=False)
+    count_data: Callable[[], tuple[int, int]] = field(default=lambda: (0, 0), repr=False)
+    """Returns the numbers of zones and RRsets for a ``ClusterSummary``. It runs in the Raft thread."""
 
     @property
     def role(self) -> Literal["voter", "replica"]:

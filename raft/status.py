@@ -10,6 +10,7 @@ from raft.consensus.core import Core
 from raft.consensus.halt import Halt
 from raft.consensus.member_tracker import by_name
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
+from raft.data_survey import DataSurvey
 from raft.membership import RaftMember
 from raft.network.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 from raft.settings import RaftSettings
@@ -92,6 +93,7 @@ class RaftStatus:
     """The commit index that this node found on its disk at its start; None if it found no committed entry."""
     divergence: Divergence = field(default_factory=Divergence)
     repair: RepairStatus = field(default_factory=RepairStatus)
+    survey: DataSurvey = field(default_factory=DataSurvey)
 
     @property
     def is_diverged(self) -> bool:
@@ -138,6 +140,7 @@ class StatusBuilder:
         refusals: tuple[tuple[str, str], ...],
         divergence: Divergence,
         repair: RepairStatus,
+        survey: DataSurvey,
     ) -> RaftStatus:
         core, settings = self._core, self._settings
         self._note_ready()
@@ -174,6 +177,7 @@ class StatusBuilder:
             stalled_s=stalled_s,
             divergence=divergence,
             repair=repair,
+            survey=survey,
             stored_commit_index=self._stored_commit_index,
         )
 

@@ -167,7 +167,9 @@ class LeaderTasks:
         if newest > state.format:
             command = SetFormat(newest, only_if_empty=True)
             await self._cluster.propose(command, actor=status.node, reason="first start")
-        has_backup = any(tags.restore_format for tags in all_tags)
+        # A node that was killed at the start of its restore comes back with the backup.
+        absent_tags = [decode(peer.last_tags) for peer in peers if not peer.connected]
+        has_backup = any(tags.restore_format for tags in (*all_tags, *absent_tags))
         if self._cluster.state.format >= newest and not has_backup:
             await self._seed_cluster()
 

@@ -6,6 +6,7 @@ leader if it has the file, else the first such node by name, and any of them whe
 """
 
 import asyncio
+import os
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
@@ -29,7 +30,7 @@ from raft.status import RaftStatus
 
 logger = structlog.get_logger()
 
-MARK = "restoring"
+RESTORE_MARK = "restoring"
 """File in the data directory with the checksum of the backup that is being restored."""
 PIECES_PER_ENTRY = 2
 """Pieces in one log entry. Two hold a thousand RRsets, which is small enough not to delay heartbeats."""
@@ -101,13 +102,21 @@ def claim_data_dir(data_dir: Path, backup: BackupFile) -> None:
 
     Raises ``CannotRestore`` if it contains anything else.
     """
-    mark = data_dir / MARK
+    mark = data_dir / RESTORE_MARK
     try:
         data_dir.mkdir(0o700, parents=True, exist_ok=True)
         present = sorted(path.name for path in data_dir.iterdir() if path.name != "lost+found")
-        if not present:
-            mark.write_text(f"{backup.checksum}\n", "ascii")
-        elif MARK not in present or mark.read_text("ascii").strip() != backup.checksum:
+        if present in ([], [RESTORE_MARK]):  # the mark alone may be incomplete, and nothing depends on it yet
+            with mark.open("w", encoding="ascii") as file:
+                file.write(f"{backup.checksum}\n")
+                file.flush()
+                os.fsync(file.fileno())
+        elif RESTORE_MARK in present and mark.read_text("ascii").strip() != backup.checksum:
+            raise CannotRestore(
+                f"the restore of another backup into {data_dir} was interrupted. Continue with that file, or stop "
+                "all nodes and move the contents of their data directories away."
+            )
+        elif RESTORE_MARK not in present:
             raise CannotRestore(
                 f"the data directory {data_dir} contains {present[0]}, but a backup can only be restored into an empty cluster. Start "
                 "with qdns run to keep this data, or empty the data directories of all nodes."
@@ -118,7 +127,7 @@ def claim_data_dir(data_dir: Path, backup: BackupFile) -> None:
 
 def release_data_dir(data_dir: Path) -> None:
     """Remove the mark after the restore."""
-    (data_dir / MARK).unlink(missing_ok=True)
+    (data_dir / RESTORE_MARK).unlink(missing_ok=True)
 
 
 def serial_step(taken_at_ms: int, now_ms: int) -> int:

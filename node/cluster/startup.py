@@ -1,7 +1,7 @@
 """Explain why a starting node has not caught up yet, for the log, the status and the health endpoints."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import structlog
 
@@ -34,7 +34,9 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
     if replica.halt is not None:
         return replica.halt.reason
     if replica.leader is None or not replica.has_quorum:
-        return _majority_problem(replica)
+        if replica.survey.empty_voters:
+            return describe_empty_majority(replica)
+        return _describe_bootstrap_wait(replica) if replica.survey.awaited else _majority_problem(replica)
     if state.seeded:
         return f"applied {replica.applied_index} of {replica.commit_index} log entries"
     others = {peer.name: decode(peer.tags) for peer in replica.voting_peers if peer.connected}
@@ -51,10 +53,55 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
     too_old = [name for name, tags in deciding.items() if tags.reads_format < needed]
     if too_old:
         return f"a backup cannot be restored before {', '.join(too_old)} runs the version that wrote it: upgrade it"
+    for peer in replica.voting_peers:
+        if not peer.connected and decode(peer.last_tags).restore_format:
+            return f"{peer.name} was to restore a backup, and has stopped; start it with qdns restore again"
     missing = [peer.name for peer in replica.voting_peers if not peer.connected]
     if missing:
         return f"the leader {replica.leader} is waiting a few seconds for {', '.join(missing)}"
     return f"the leader {replica.leader} has not created the cluster yet; check its log if this takes long"
+
+
+def describe_empty_majority(status: RaftStatus) -> str:
+    """Return which nodes have the data if too many have lost it, and how the cluster goes on with it."""
+    empty, holders = status.survey.empty_voters, status.survey.holders
+    voters = [name for name in holders if name not in status.replica_names]
+    if not voters:
+        recovery = f"run qdns backup create FILE --stale on the replica {holders[0]}, and restore that backup"
+    else:
+        # An unreachable voter may have later changes than those that are known here.
+        candidates = [name for name in status.voters if name not in empty]
+        chosen = (
+            candidates[0]
+            if len(candidates) == 1
+            else f"the one of {', '.join(candidates)} with the longest log"
+        )
+        recovery = f"stop {chosen}, and run qdns node force-new-cluster there"
+    return (
+        f"{', '.join(empty)} lost {'its' if len(empty) == 1 else 'their'} data, and the other voters are no majority; "
+        f"keep the data of {', '.join(holders)}. If a data directory is only not mounted, mount it and restart its "
+        f"node. Otherwise {recovery}"
+    )
+
+
+def _describe_bootstrap_wait(status: RaftStatus) -> str:
+    awaited = ", ".join(status.survey.awaited)
+    text = (
+        f"this node has no data and waits for {awaited}, which may have it: a new cluster needs all listed nodes; "
+        f"{_connection_advice(status, status.survey.awaited)}. If this node had data, mount its data directory and "
+        "restart it"
+    )
+    if 2 * status.reached_voters > len(status.voters):
+        text += f". Only if the cluster is new, qdns node bootstrap creates it without {awaited}"
+    return text
+
+
+def _connection_advice(status: RaftStatus, missing: Sequence[str]) -> str:
+    refusals = dict(status.refusals)
+    silent = [name for name in missing if name not in refusals]
+    advice = [f"start {', '.join(silent)}"] if silent else []
+    advice += [f"no connection to {name} ({refusals[name]})" for name in missing if name in refusals]
+    return "; ".join(advice)
 
 
 def _majority_problem(replica: RaftStatus) -> str:
@@ -62,10 +109,7 @@ def _majority_problem(replica: RaftStatus) -> str:
     missing = [peer.name for peer in replica.peers if not peer.connected]
     needed = voters // 2 + 1
     if reached >= needed:
-        return "no contact with a leader yet"
-    refusals = dict(replica.refusals)
-    silent = [name for name in missing if name not in refusals]
-    advice = [f"start {', '.join(silent)}"] if silent else []
-    advice += [f"no connection to {name} ({refusals[name]})" for name in missing if name in refusals]
+        refused = [name for name in missing if name in dict(replica.refusals)]
+        return "; ".join(filter(None, ("no contact with a leader yet", _connection_advice(replica, refused))))
     are = "is" if reached == 1 else "are"
-    return f"{needed} of {voters} nodes must be connected, but {reached} {are}; {'; '.join(advice)}"
+    return f"{needed} of {voters} nodes must be connected, but {reached} {are}; {_connection_advice(replica, missing)}"

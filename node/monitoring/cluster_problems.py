@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from node.monitoring.bootstrap_problems import explained_nodes, find_bootstrap_problems
 from node.monitoring.class_problems import find_class_problems
 from node.monitoring.context import NodeContext
 from node.monitoring.delivery_problems import (
@@ -97,6 +98,7 @@ def find_problems(
         failing = {(problem.code, problem.subject) for problem in receiver_problems}
         fault_problems = [fault for fault in fault_problems if (fault.code, fault.subject) not in failing]
     problems = [
+        *find_bootstrap_problems(replica),
         *find_digest_problems(nodes),
         *find_consistency_problems(nodes),
         *find_restore_problems(state),
@@ -106,7 +108,7 @@ def find_problems(
         *(_summarize(replica_problems) if is_for_people else replica_problems),
         *fault_problems,
         *find_upgrade_problems(state.format, nodes),
-        *find_trust_problems(nodes),
+        *find_trust_problems(nodes, explained_nodes(replica)),
         *find_clock_problems(replica),
         *find_token_problems(state, context.file.tokens, now_ms),
         *find_config_problems(context, state, nodes),

@@ -236,6 +236,9 @@ def node_rows(
     """Return a row for each node; for an unreachable one it says why."""
     state, replica = context.state(), context.cluster.status()
     peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
+    # Indexes, digests and problems of another cluster say nothing about this one.
+    foreign = PeerAnswer(error="it belongs to another cluster with the same name")
+    answers = {**answers, **dict.fromkeys(replica.survey.other_clusters, foreign)}
     # This node may itself be behind, so lags are measured against the highest commit index that any node
     # reports.
     commit_index = max(

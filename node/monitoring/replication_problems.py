@@ -147,10 +147,15 @@ def find_quorum_problems(replica: RaftStatus, own: NodeStatus) -> Iterator[Statu
     if replica.halt is not None:  # it hears no leader, so it cannot tell whether there is a quorum
         text = "this node has halted; the zones and services it shows are outdated"
         yield problem_row("data_outdated", "critical", text, "qdns node show", replica.node)
+    elif replica.survey.awaited and replica.leader is None:
+        text = f"no cluster yet: this node has no data and waits for {', '.join(replica.survey.awaited)}; {answers}"
+        yield problem_row("nodes_awaited", "critical", text, "qdns node list")
     elif not replica.has_quorum and not replica.stalled_s:
         reached, count = replica.reached_voters, len(replica.voters)
         is_late = 2 * reached > count  # a majority is connected, and still there is no quorum
         why = "the other nodes reply too late" if is_late else f"this node reaches {reached} of {count} nodes"
+        if replica.survey.empty_voters:
+            why = "too few voters have data"
         text = f"no quorum: {why}; {answers}, and failover is frozen"
         yield problem_row("no_quorum", "critical", text, "qdns node list")
     elif replica.leader is None:

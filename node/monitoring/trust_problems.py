@@ -1,7 +1,7 @@
 """Problems of certificates, refused connections and admin tokens."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Literal
 
 from node.monitoring.context import Token
@@ -18,14 +18,15 @@ EXPIRY_DAYS = 30
 """A certificate that expires sooner is a problem. An earlier expiry of the last admin token is a warning, not a note."""
 
 
-def find_trust_problems(rows: Sequence[NodeStatus]) -> Iterator[StatusProblem]:
-    """Yield problems with certificates and connections."""
+def find_trust_problems(rows: Sequence[NodeStatus], explained: Collection[str] = ()) -> Iterator[StatusProblem]:
+    """Yield problems with certificates and connections, except for refusals between two ``explained`` nodes."""
     for row in rows:
         yield from _certificate_problems(row.name, row.certificate)
     seen_by: dict[tuple[str, str], list[str]] = defaultdict(list)
     for row in rows:
         for name, reason in row.refusals.items():
-            seen_by[name, reason].append(row.name)
+            if name not in explained or row.name not in explained:
+                seen_by[name, reason].append(row.name)
     for (name, reason), observers in seen_by.items():
         if reason.startswith("lost its data"):
             text, command = (

@@ -114,7 +114,9 @@ class Leadership:
         """Append a membership, which is valid at once; return its index and term."""
         members = self._members
         index, term = self._engine.last_index + 1, self._engine.term
-        membership = msgspec.structs.replace(membership, at_ms=self._clocks.compare().now_ms())
+        now_ms = self._clocks.compare().now_ms()
+        created_ms = members.log.current.created_ms or now_ms
+        membership = msgspec.structs.replace(membership, at_ms=now_ms, created_ms=created_ms)
         removed = {member.name for member in members.log.current.members if not membership.member(member.name)}
         self._engine.log.add(encode_membership(membership), index, term)
         members.log.append(index, membership)

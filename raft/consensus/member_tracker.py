@@ -7,6 +7,9 @@ changes, any number at once, and loses them at a restart.)
 A voter whose data directory was emptied has forgotten its votes. It votes only if its own log, or the
 candidate's, contains its current data directory ID: the leader that wrote that entry was elected without
 it, and so has all entries that it lost. Only during bootstrap no node has a recorded directory.
+
+So empty nodes cannot tell a first start from the loss of their volumes. A bootstrap therefore needs all listed
+nodes: one that is missing may have the data.
 """
 
 import hashlib
@@ -26,7 +29,7 @@ from raft.membership import (
 from raft.settings import RaftSettings
 
 BOOTSTRAP_WAIT_S: Final = 3.0
-"""A new node waits this long for all initial members before it bootstraps a cluster with a majority of them."""
+"""Even a forced bootstrap waits this long for all listed nodes, so that it meets a running one that has data."""
 BOOTSTRAP_CONFLICT_S: Final = 10.0
 """A conflict of initial members blocks the bootstrap for this long; nodes reconnect much more often."""
 REMOVED_S: Final = 3.0
@@ -64,6 +67,7 @@ class MemberTracker:
         """Identity of this node's data directory; empty without one."""
         self.cluster_exists = not settings.may_bootstrap
         """Whether a node of an existing cluster was met: then this node must not bootstrap another one."""
+        self.is_bootstrap_forced = settings.is_bootstrap_forced
         self._name = settings.node
         self._is_replica = settings.role == "replica"
         self._engine = engine
@@ -351,10 +355,21 @@ class MemberTracker:
         return not self.data_dir_id or member.data_dir_id == self.data_dir_id
 
     def _may_bootstrap(self) -> bool:
-        """Return whether all initial members are connected, or had time to connect: one may belong to a cluster."""
+        """Return whether all listed nodes are connected and belong to no cluster, or the operator does without some."""
         if self.cluster_exists or self.has_bootstrap_conflict:
             return False
-        return self.voters <= self.connected or now_s() - self._started_s > BOOTSTRAP_WAIT_S
+        return not self._missing_names() or (
+            self.is_bootstrap_forced and now_s() - self._started_s > BOOTSTRAP_WAIT_S
+        )
+
+    def _missing_names(self) -> tuple[str, ...]:
+        return tuple(str(node.id) for node in by_name((self.voters | self.learners) - self.connected))
+
+    @property
+    def awaited_for_bootstrap(self) -> tuple[str, ...]:
+        """The listed nodes without which this voter creates no cluster; empty if it does not wait for a bootstrap."""
+        is_waiting = self.log.is_bootstrapping and self.is_voter and not self.cluster_exists
+        return self._missing_names() if is_waiting and not self.is_bootstrap_forced else ()
 
 
 def initial_membership(settings: RaftSettings) -> Membership:

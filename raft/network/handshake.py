@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from raft.cluster_summary import ClusterSummary
 from raft.errors import Refusal
 from raft.formats import FORMAT, OLDEST_FORMAT
 from raft.identity import LocalIdentity, NodeIdentity, Role
@@ -39,6 +40,7 @@ class Hello(msgspec.Struct, array_like=True, frozen=True):
     cluster_id: str
     initial_members: str
     tags: dict[str, str]
+    cluster_summary: ClusterSummary | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class HandshakeReply:
 
 
 def refusal_payload(refusal: Refusal) -> bytes:
-    return _REFUSED + refusal.code.encode()
+    return _REFUSED + refusal.encode()
 
 
 class Handshake:
@@ -107,6 +109,7 @@ class Handshake:
             local.cluster_id(),
             local.initial_members(),
             dict(local.tags),
+            local.cluster_summary(),
         )
         return _HELLO + _MAGIC + bytes((OLDEST_FORMAT, FORMAT)) + msgspec.msgpack.encode(hello)
 
@@ -127,6 +130,8 @@ class Handshake:
             raise Refusal("wrong-name", hello.node if self._dialled is not None else hello.target)
         role = self._role_of(hello.node)
         if role is None:
+            if hello.role == "voter":  # two clusters of one name need not list each other's nodes
+                self._check_cluster_id(hello)
             raise Refusal("not-a-member", hello.node)
         if role != hello.role:
             raise Refusal("role", f"{hello.node} as {hello.role}")
@@ -135,10 +140,15 @@ class Handshake:
 
     def _check_claims(self, hello: Hello) -> None:
         """Refuse a node of another cluster, or one that has lost its data directory."""
-        if hello.cluster_id and self._local.cluster_id() not in ("", hello.cluster_id):
-            raise Refusal("cluster-id", hello.node)
+        self._check_cluster_id(hello)
         if not self._local.accepts_data_dir(hello.node, hello.data_dir_id, hello.members_index):
-            raise Refusal("data-directory", hello.node)
+            raise Refusal("data-directory", hello.node, is_peer_empty=not hello.cluster_id)
+
+    def _check_cluster_id(self, hello: Hello) -> None:
+        if hello.cluster_id and self._local.cluster_id() not in ("", hello.cluster_id):
+            self._check_certificate(hello)  # the status will name this node
+            own_cluster = self._local.cluster_summary()
+            raise Refusal("cluster-id", hello.node, peer_cluster=hello.cluster_summary, own_cluster=own_cluster)
 
     def _check_dialled(self, certified: NodeIdentity) -> None:
         if certified.cluster != self._local.cluster:

@@ -254,6 +254,9 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
     def refused(self, connection: Connection, refusal: Refusal) -> None:
         if connection.peer is not None:
             self._report(connection.peer, connection.address, refusal)
+        elif refusal.code == "cluster-id" and not refusal.by_peer:
+            # Only that node may be dialling. The detail is the name in its hello.
+            self._report(refusal.detail, connection.address, refusal)
         else:
             is_stranger = connection.tls.peer_certificate is None
             self._refusals.log(connection.address, refusal.code, refusal.reason, is_stranger=is_stranger)

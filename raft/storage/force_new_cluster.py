@@ -16,6 +16,11 @@ from raft.settings import RaftSettings
 from raft.storage.journal import WalJournal
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
 
+_NO_DATA_ADVICE = (
+    "Run this command on a node that has the data. If none has, use `qdns restore FILE`; for a new cluster without "
+    "some of its listed nodes, `qdns node bootstrap`."
+)
+
 
 @dataclass(frozen=True, slots=True)
 class RecoveredLog:
@@ -48,7 +53,8 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
         term = recovered.term + 1
         cluster_id = secrets.token_hex(8)  # random: another node may be forced, too
         journal.setCurrentTerm(term, None)
-        journal.add(encode_membership(Membership(cluster_id, (member,))), recovered.last_index + 1, term)
+        alone = Membership(cluster_id, (member,), created_ms=membership.created_ms)
+        journal.add(encode_membership(alone), recovered.last_index + 1, term)
         journal.sync()
         return recovered
     finally:
@@ -58,8 +64,7 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
 def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
     if settings.data_dir is None or not (settings.data_dir / "journal").exists():
         raise RaftError(
-            f"There is no journal in {settings.data_dir}: nothing to recover. Start the node as usual, or "
-            "with `qdns restore FILE`.",
+            f"There is no journal in {settings.data_dir}: nothing to recover. {_NO_DATA_ADVICE}",
             exit_code=EXIT_WRONG_SETUP,
         )
     journal = WalJournal(settings.data_dir / "journal", settings.cluster, settings.node)
@@ -98,7 +103,7 @@ def _recover(
 ) -> RecoveredLog:
     if not len(journal) or (journal[-1][1] <= 1 and not snapshot_index):
         raise RaftError(
-            f"The journal in {settings.data_dir} is empty: nothing to recover.",
+            f"The journal in {settings.data_dir} is empty: nothing to recover. {_NO_DATA_ADVICE}",
             exit_code=EXIT_WRONG_SETUP,
         )
     lost = tuple(name for name in membership.voters if name != settings.node)

@@ -120,9 +120,11 @@ class RaftCluster:
             members[unreachable] = "127.0.0.1:9"
         return RaftSettings(name, members, members[name], "test", self.folder / name, SECRET)
 
-    def start(self, name: str, *known: str, replica: str = "", unreachable: str = "") -> RaftNode:
+    def start(
+        self, name: str, *known: str, replica: str = "", unreachable: str = "", is_forced: bool = False
+    ) -> RaftNode:
         """``unreachable`` is a node with a wrong address in this one's configuration."""
-        settings = self.settings(name, known, unreachable)
+        settings = replace(self.settings(name, known, unreachable), is_bootstrap_forced=is_forced)
         if replica:
             settings = replace(settings, replicas=frozenset({replica}))
         self.state_machines[name] = RecordingStateMachine()

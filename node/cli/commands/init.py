@@ -18,6 +18,7 @@ from node.cli import times
 from node.cli.errors import Failure, usage
 from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.machine.ca import CA_KEY, REVOKED_HEAD
+from node.cli.machine.init_attempt import INIT_ATTEMPT, attempt_file, recover_attempt
 from node.cli.machine.installation import (
     ADMIN_TOKEN,
     CONFIG_NAME,
@@ -294,6 +295,8 @@ def init(
 
     With --node, it only writes the files of all nodes, for you to copy. The key of the certificate authority (CA) then stays
     offline, and you renew the certificates with qdns cert. Existing files are never overwritten.
+
+    If the command is interrupted, run it again.
     """
     options, cluster = MachineOptions(**values), parse_name(cluster, "--cluster")
     if not nodes:
@@ -338,18 +341,27 @@ def _create_first_node(
     session: Session, cluster: str, options: MachineOptions, installation: Installation
 ) -> None:
     machine, dns_port = installation.machine(options, _only_address), options.dns_port or DNS_PORT
-    installation.require_unused(machine)
-    if not options.no_start:
-        installation.require_free_ports(machine, dns_port)
-    admin_token, setup_code = _new_admin_token(), _new_setup_code()
-    tables = tomli.loads(_cluster(cluster) + _api(admin_token, setup_code))
-    tables["cluster"]["tls"]["ca_key"] = "tls/ca.key"
-    text = for_machine(tables, machine, dns_port, "voter", ())
-    config = check_config(text, installation.directory)
-    files = _first_node_files(config)
-    files[installation.directory / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
-    files[installation.config_path] = NewFile(text.encode())
-    installation.write(files)
+    attempt_options = repr((cluster, machine, dns_port))
+    new_paths: list[Path] = []
+    if attempt := recover_attempt(installation.config_path, attempt_options):
+        setup_code = attempt.setup_code
+    else:
+        installation.require_unused(machine)
+        if not options.no_start:
+            installation.require_free_ports(machine, dns_port)
+        admin_token, setup_code = _new_admin_token(), _new_setup_code()
+        tables = tomli.loads(_cluster(cluster) + _api(admin_token, setup_code))
+        tables["cluster"]["tls"]["ca_key"] = "tls/ca.key"
+        text = for_machine(tables, machine, dns_port, "voter", ())
+        config = check_config(text, installation.directory)
+        files = _first_node_files(config)
+        files[installation.directory / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
+        files[installation.config_path] = NewFile(text.encode())
+        files = attempt_file(installation.directory, attempt_options, setup_code, files) | files
+        installation.write(files)
+        mark = created_mark(config)
+        assert mark is not None
+        new_paths = [*files, mark]
 
     say = session.out.line
     if options.no_start:
@@ -362,9 +374,8 @@ def _create_first_node(
             installation.wait_ready(machine.name)
             tokens = [create_join_token(installation.client(machine.name), {})[0] for _ in range(_FIRST_TOKENS)]
         except (Failure, KeyboardInterrupt):
-            mark = created_mark(config)
-            assert mark is not None
-            installation.remove(machine.name, [*files, mark])
+            if new_paths:  # the node of an earlier attempt may have been in use since
+                installation.remove(machine.name, new_paths)
             raise
         say(f"Created the cluster {cluster}. {machine.name} answers DNS at {join(machine.host, dns_port)}.")
         installation.show_control(session.out)
@@ -377,6 +388,12 @@ def _create_first_node(
     say("")
     _show_setup_link(session, installation.directory, machine.api, setup_code)
     say(f"Keep a copy of {installation.directory / 'secrets/encryption'} with your backups.")
+    _end_attempt(session, installation.directory)
+
+
+def _end_attempt(session: Session, directory: Path) -> None:
+    session.out.flush()  # the file has the only other copy of the setup link
+    (directory / INIT_ATTEMPT).unlink()
 
 
 def _rehearsal_options(machine: LocalMachine, installation: Installation, number: int) -> str:
@@ -418,7 +435,22 @@ def _show_setup_link(session: Session, out: Path, api_url: str, setup_code: str)
 
 
 def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
-    admin_token, setup_code = _new_admin_token(), _new_setup_code()
+    config_path = out / CONFIG_NAME
+    if attempt := recover_attempt(config_path, repr(new)):
+        setup_code, paths = attempt.setup_code, [out / name for name in attempt.digests]
+    else:
+        setup_code = _new_setup_code()
+        files = _cluster_files(new, out, setup_code)
+        paths = list(files)
+        attempt_first = attempt_file(out, repr(new), setup_code, files)
+        config_last = {config_path: files.pop(config_path)}
+        write_new(attempt_first | files | config_last)
+    _show_created(session, new, out, paths, setup_code)
+    _end_attempt(session, out)
+
+
+def _cluster_files(new: NewCluster, out: Path, setup_code: str) -> dict[Path, NewFile]:
+    admin_token = _new_admin_token()
     text = cluster_toml(new, admin_token, setup_code)
     check_config(text, out)
     ca = create_ca(new.cluster)
@@ -437,8 +469,7 @@ def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
         files[out / f"{API_FOLDER}/{node.name}.key"] = NewFile(pair.key, PRIVATE)
     files |= _secret_files(out)
     files[out / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
-    write_new(files)
-    _show_created(session, new, out, list(files), setup_code)
+    return files
 
 
 def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[Path], setup_code: str) -> None:
@@ -475,6 +506,7 @@ def _show_next_remote(session: Session, new: NewCluster, out: Path) -> None:
     say(f"  chown -R quorumdns: {HOME} && systemctl enable --now quorumdns")
     say(f"Or start it by hand, as root or as the owner of {HOME}:")
     say("  qdns config check && qdns run")
+    say("The cluster begins when all nodes run.")
     say(f"Keep {out / ADMIN_TOKEN} on this machine: the nodes have only its hash. Show the state from here:")
     options = f"--api https://{new.nodes[0].api_authority} --ca {shlex.quote(str(out / 'tls/ca.pem'))}"
     say(f"  QDNS_TOKEN_FILE={shlex.quote(str(out / ADMIN_TOKEN))} qdns status {options}")

@@ -2,16 +2,18 @@
 
 The machine chooses a secret for its attempt, and keeps it in a file until it has joined. The cluster binds the token to
 that secret. So the token works for one machine only, which can repeat a join that was interrupted at any point.
+The configuration names the token, so a join that is repeated after its end only starts the node.
 """
 
 import base64
+import contextlib
 import dataclasses
 import secrets
 import ssl
 import sys
 import time
 import warnings
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -183,15 +185,14 @@ def join(
     options, token = MachineOptions(**values), _read_token(session, token_text)
     installation = Installation(out, session.environ)
     attempt_path = installation.directory / ATTEMPT_NAME
-    if attempt_path.exists() and installation.config_path.exists():
-        # The configuration is written last. The cluster is not asked again: this node may be needed for its majority.
+    if _has_written_files(installation, token):
+        # The cluster is not asked again: this node may be needed for its majority.
         name = check_config(installation.config_path.read_text(), installation.directory).node.name
         if not options.no_start:
-            installation.start()
-            installation.wait_ready(name)
+            _start_again(installation, name, voter_address, token)
     else:
         name = _join(installation, ContactVoter(voter_address, token), token, options)
-    attempt_path.unlink()
+    attempt_path.unlink(missing_ok=True)
     if options.no_start:
         session.out.line(f"{name} was added to the cluster. Start it: {installation.start_command}")
     else:
@@ -205,6 +206,39 @@ def _read_token(session: Session, text: str | None) -> JoinTokenText:
     if not text:
         raise usage("the join token is missing", "create one on a node of the cluster: qdns node join-token")
     return parse_join_token(text)
+
+
+def _token_line(token: JoinTokenText) -> str:
+    return f"# This machine has joined with the token {token.name}.\n"
+
+
+def _has_written_files(installation: Installation, token: JoinTokenText) -> bool:
+    """Return whether an earlier run of this join has written the configuration, which comes last."""
+    try:
+        text = installation.config_path.read_text()
+    except (OSError, UnicodeDecodeError):
+        return False
+    return _token_line(token) in text or (installation.directory / ATTEMPT_NAME).exists()
+
+
+def _start_again(installation: Installation, name: str, voter_address: str, token: JoinTokenText) -> None:
+    """Start the node of an earlier run. Raises ``Failure``.
+
+    That run may have been killed while it undid the join. Then the node is no member, and only a new join helps.
+    """
+    try:
+        installation.start()
+        installation.wait_ready(name)
+    except Failure:
+        if (installation.directory / ATTEMPT_NAME).exists():
+            with contextlib.suppress(Failure):
+                voter = ContactVoter(voter_address, token)
+                write_stderr(_cancel(installation, voter, token, name, [installation.config_path]))
+        raise
+
+
+def _credentials(installation: Installation, token: JoinTokenText) -> Json:
+    return {"token": token.secret, "attempt": (installation.directory / ATTEMPT_NAME).read_text("ascii")}
 
 
 def _join(
@@ -221,7 +255,7 @@ def _join(
     is_repeated = attempt_path.exists()
     if not is_repeated:
         write_new({attempt_path: NewFile(secrets.token_hex(32).encode(), PRIVATE)})
-    credentials = {"token": token.secret, "attempt": attempt_path.read_text("ascii")}
+    credentials = _credentials(installation, token)
     raft_key, api_key = create_key(), create_key()
     requests = {
         "raft_request": signing_request(raft_key, machine.name).decode(),
@@ -242,6 +276,8 @@ def _join(
         except (AttributeError, KeyError, TypeError, ValueError, SecretError, msgspec.ValidationError) as error:
             message = f"the cluster sent settings that this machine cannot use: {_printable(error)}"
             raise Failure(message, ExitCode.CONFLICT, hint="join through another voter") from None
+        text = _token_line(token).encode() + files[installation.config_path].content
+        files[installation.config_path] = NewFile(text)
         if is_repeated:
             remove_files(_leftovers(files, machine.name), installation.directory)
         installation.write(files)
@@ -250,7 +286,7 @@ def _join(
             installation.start()
             installation.wait_ready(machine.name)
     except (Failure, KeyboardInterrupt):
-        write_stderr(_cancel(installation, voter, credentials, machine, written))
+        write_stderr(_cancel(installation, voter, token, machine.name, written))
         raise
     return machine.name
 
@@ -312,23 +348,19 @@ def _leftovers(files: dict[Path, NewFile], name: str) -> Iterator[Path]:
     """Yield what an interrupted attempt has written. Other content stays: it may be the secret of an earlier cluster."""
     for path, file in files.items():
         is_own_key_or_certificate = path.stem == name and path.suffix in (".key", ".pem")
-        if path.is_file() and (is_own_key_or_certificate or file.content.startswith(path.read_bytes())):
+        if path.is_file() and (is_own_key_or_certificate or file.content == path.read_bytes()):
             yield path
 
 
 def _cancel(
-    installation: Installation,
-    voter: ContactVoter,
-    credentials: Json,
-    machine: LocalMachine,
-    files: dict[Path, NewFile],
+    installation: Installation, voter: ContactVoter, token: JoinTokenText, name: str, files: Collection[Path]
 ) -> str:
     """Undo a join that has failed, if the cluster agrees; return what the operator can do next."""
     try:
-        voter.request("POST", "/v1/join/cancel", credentials)
+        voter.request("POST", "/v1/join/cancel", _credentials(installation, token))
     except Failure as failure:
         return f"The join is not complete, and cannot be undone ({failure.message}). To complete it, {_REPEAT}."
-    installation.remove(machine.name, files)
+    installation.remove(name, files)
     return f"The join was undone. Correct the error, and {_REPEAT}."
 
 

@@ -241,6 +241,29 @@ def transfer_leader(session: Session, name: str) -> None:
     session.out.line(f"{name} is the leader (term {status.term})")
 
 
+@node.command("bootstrap", example="qdns node bootstrap -c cluster.toml --node ns1")
+@click.option("--node", "name", metavar="NAME", help="Node that waits (LOCAL_NODE, or by address).")
+@yes_option
+@CONFIG
+@click.pass_obj
+def bootstrap(session: Session, name: str | None) -> None:
+    """Create a cluster without some listed nodes.
+
+    The first start of a cluster waits for all nodes in the configuration, because a missing one may have data. Run this on
+    the machine of one voter that waits. A majority of the voters is then enough, and the others join when they start.
+    """
+    from node.daemon.settings import node_settings
+    from raft.storage.bootstrap_mark import require_empty_voter, write_mark
+
+    settings = node_settings(load_config(session.settings.config, os.environ, name)).raft
+    require_empty_voter(settings)
+    session.out.line("If a missing node has data, this creates a second cluster that denies its names.")
+    session.confirm("create an empty cluster with", settings.node)
+    write_mark(settings)
+    session.out.line(f"{settings.node} creates the cluster as soon as it reaches a majority of the voters")
+    session.out.line(session.out.commands("  watch it: qdns status --watch"))
+
+
 @node.command("force-new-cluster", example="qdns node force-new-cluster -c cluster.toml --node ns1")
 @click.option("--node", "name", metavar="NAME", help="Node to recover (LOCAL_NODE, or by address).")
 @dry_run_option

@@ -141,10 +141,10 @@ def write_new(files: Mapping[Path, NewFile], base: Path | None = None) -> None:
                 _write(path, file)
                 written.append(path)
     except OSError as error:
-        remove_files(written, base)
-        raise unwritable(error) from None
+        remove_files(reversed(written), base)
+        raise unwritable(error, path) from None
     except KeyboardInterrupt:
-        remove_files(written, base)
+        remove_files(reversed(written), base)
         raise
 
 
@@ -172,16 +172,22 @@ _PRIVATE_FOLDERS = ("offline", "secrets", "old")
 
 
 def _write(path: Path, file: NewFile) -> None:
-    """Create a file; remove it after an error. Raises ``OSError``."""
-    opened = open_new(path, file.mode)
+    """Create a file, whole or not at all, even if the process is killed. Raises ``OSError``."""
+    # The name is fixed, so that the next attempt removes what a killed one has left.
+    temporary = path.with_name(f".{path.name}.new")
+    temporary.unlink(missing_ok=True)
+    opened = open_new(temporary, file.mode)
     try:
         with opened:
             os.fchmod(opened.fileno(), file.mode)
             opened.write(file.content)
             opened.flush()
             os.fsync(opened.fileno())
+        temporary.rename(path)
+        sync_folder(path.parent)
     except (OSError, KeyboardInterrupt):
         path.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         raise
 
 

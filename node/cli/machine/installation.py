@@ -22,6 +22,7 @@ from node.cli.client import Client
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
 from node.cli.machine import local_cluster
 from node.cli.machine.atomic_files import PRIVATE, NewFile, create_folder, remove_files, unwritable, write_new
+from node.cli.machine.init_attempt import INIT_ATTEMPT
 from node.cli.options import combine_options
 from node.cli.output import Printer
 from node.config.errors import ConfigError
@@ -193,7 +194,8 @@ class Installation:
             raise Failure(
                 f"this machine already has a node: {self.config_path} exists",
                 ExitCode.CONFLICT,
-                hint=f"to start again, stop that node, and move {self.directory} and {self.data_root} away",
+                hint=f"to use that node, start it: {self.start_command}; to set up another one instead, stop it, "
+                f"and move {self.directory} and {self.data_root} away",
             )
         if data_dir.is_dir() and any(data_dir.iterdir()):
             raise Failure(f"{data_dir} has the data of an earlier node", ExitCode.CONFLICT, hint="move it away")
@@ -238,13 +240,17 @@ class Installation:
                 self._give_to_service(folder)
         except OSError as error:
             raise unwritable(error) from None
-        write_new(files, self.directory)
-        for path in files:
-            if path.parent == self.directory and path.name not in (
-                CONFIG_NAME,
-                ADMIN_TOKEN,
-            ):  # these stay root's
-                self._give_to_service(path)
+        others = {path: file for path, file in files.items() if path != self.config_path}
+        write_new(others, self.directory)
+        try:
+            for path in others:
+                if path.parent == self.directory and path.name not in (ADMIN_TOKEN, INIT_ATTEMPT):  # root's
+                    self._give_to_service(path)
+            # The configuration comes last: a node that has one can start.
+            write_new({self.config_path: files[self.config_path]})
+        except (Failure, KeyboardInterrupt):
+            remove_files(reversed(others), self.directory)
+            raise
 
     def _give_to_service(self, path: Path) -> None:
         if not self.is_system_wide:
@@ -302,7 +308,8 @@ class Installation:
         elif self.config_path in files:
             self._local_cluster.stop()
         shutil.rmtree(self.data_root / name, ignore_errors=True)
-        remove_files(files, self.directory)
+        # The configuration goes before the files that it needs, in case this command is killed.
+        remove_files(reversed(list(files)), self.directory)
 
     def client(self, name: str) -> Client:
         """Return a client of the node's Unix socket."""

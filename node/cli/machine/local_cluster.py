@@ -60,7 +60,7 @@ class NodeProcess:
         """Start the process in its own session, so that Ctrl-C does not reach it."""
         self.pid_path.parent.mkdir(parents=True, exist_ok=True)
         self.forget()
-        with self.log_path.open("ab") as log:
+        with self.log_path.open("ab") as log, self.pid_path.open("wb") as pid_file:
             process = subprocess.Popen(  # noqa: S603
                 self.words,
                 stdin=subprocess.DEVNULL,
@@ -69,8 +69,9 @@ class NodeProcess:
                 cwd=directory,
                 env=dict(environ),
                 start_new_session=True,
+                # The child does it, so no node runs without a pid file if this command is killed.
+                preexec_fn=lambda: os.write(pid_file.fileno(), b"%d\n" % os.getpid()),  # noqa: PLW1509
             )
-        self.pid_path.write_text(f"{process.pid}\n", "ascii")
         self._wait_visible(process)
         return process
 

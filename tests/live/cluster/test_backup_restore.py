@@ -214,6 +214,8 @@ def test_restore_continues_after_the_leader_fails(tmp_path: Path) -> None:
         new.nodes[died].kill()
         left = [new.nodes[name] for name in new.names if name != died]
         assert not any("restore.finished" in node.log() for node in left)
+        refused = new.start(died)
+        assert (3, True) == (refused.wait(), "run `qdns restore FILE` again" in refused.log())
         again = new.start(died, "restore", str(path))
         for node in (*left, again):
             wait_until(lambda n=node: "restore.finished" in n.log(), f"it is restored\n{node.log()}", 120)
@@ -231,12 +233,18 @@ def test_restore_into_a_seeded_cluster_is_refused(backup: tuple[Path, Node], tmp
     try:
         for name in ("ns1", "ns2"):
             new.start(name)
+        wait_until(lambda: "waits for ns3," in (new.nodes["ns1"].status().get("error") or ""), "ns1 waits")
+        done = qdns(
+            new.nodes["ns1"], "node", "bootstrap", "-c", str(tmp_path / "ns1.toml"), "--node", "ns1", "--yes"
+        )
+        assert 0 == done.returncode, done.stderr
         for name in ("ns1", "ns2"):
             new.nodes[name].wait_ready()
         wait_until(lambda: ask("127.0.0.1", new.nodes["ns1"].dns, "seed.test", "SOA"), "the seed is there")
         late = new.start("ns3", "restore", str(path))
         assert 3 == late.wait()
         assert "the cluster has already been seeded" in late.log()
+        new.start("ns3").wait_ready()
     finally:
         new.stop()
 

@@ -181,6 +181,8 @@ def test_node_of_another_ca_is_refused(cluster: TlsCluster, tmp_path: Path) -> N
     cluster.init(tmp_path / "foreign")
     cluster.start("ns1", "ns2")
     cluster.start("ns3", folder=tmp_path / "foreign")
+    wait_until(lambda: cluster.has_problem("ns1", "waits for ns3", reason), "ns1 says why it waits")
+    cluster.qdns("node", "bootstrap", "-c", "cluster.toml", "--node", "ns1", "--yes")
     wait_until(lambda: cluster.is_ready("ns1") and cluster.is_ready("ns2"), "two of three are enough")
     for name in ("ns1", "ns2"):
         wait_until(lambda name=name: cluster.has_problem(name, "ns3", reason), f"the status of {name} says why")

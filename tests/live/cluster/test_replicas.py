@@ -44,6 +44,9 @@ def configure(cluster: LocalCluster, name: str, more: str) -> None:
 def start_with_record(cluster: LocalCluster, *replicas: str) -> None:
     for name in (VOTER, *replicas):
         cluster.start(name)
+    if {REPLICA, OTHER_REPLICA} - set(replicas):  # the first start would wait for them
+        cluster.wait_for_api(VOTER)
+        cluster.qdns("node", "bootstrap", "-c", f"{VOTER}.toml", "--node", VOTER, "--yes")
     wait_answer(cluster, VOTER, "ns1")
     put(cluster, "before")
     for name in replicas:

@@ -50,7 +50,7 @@ def wipe(nodes: Nodes, writes: WriteLog) -> None:
     assert "ready" != (nodes.status(wiped) or {})["state"]
     for number in (up_to_date, behind):
         assert REFUSED in nodes.log(number)
-    assert f"refuses this node: it {REFUSED}" in nodes.log(wiped)
+    assert f"refuses this node, which {REFUSED}" in nodes.log(wiped)
     nodes.kill(wiped)
     shutil.rmtree(data)
     backup.rename(data)

@@ -32,7 +32,9 @@ def _cluster(tmp_path: Path) -> Iterator[ThreeNodes]:
 def start_with_old_node(cluster: ThreeNodes, exit_codes: list[int], replicas: frozenset[str]) -> int:
     """Start ns3 with an old state machine after an entry that it cannot apply; return that entry's index."""
     cluster.settings = {name: replace(each, replicas=replicas) for name, each in cluster.settings.items()}
-    cluster.start("ns1", "ns2")
+    cluster.start()
+    wait_until(lambda: cluster.nodes["ns3"].status().ready, "the first start")
+    cluster.stop("ns3")
     outcomes = [cluster.propose(cluster.leader(), text) for text in ("first", "new", "last")]
     machine = cluster.state_machines["ns3"] = OldStateMachine()
     cluster.nodes["ns3"] = RaftNode(cluster.settings["ns3"], machine, on_fatal=exit_codes.append)

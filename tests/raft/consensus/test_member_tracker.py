@@ -192,7 +192,7 @@ def test_unauthenticated_peer_does_not_prevent_bootstrap(cluster: RaftCluster) -
     with socket.create_server((host, int(port))) as listener:
         threading.Thread(target=lambda: send_initial_members_refusal(listener, refused), daemon=True).start()
         for name in ("n1", "n2"):
-            cluster.start(name, "n1", "n2", "n3")
+            cluster.start(name, "n1", "n2", "n3", is_forced=True)
         assert refused.wait(10)
         wait_until(lambda: cluster.leader() is not None, "a leader")
 

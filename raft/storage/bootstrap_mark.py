@@ -1,0 +1,75 @@
+"""The file by which an operator lets a new cluster start without some of its listed nodes.
+
+It is in the data directory, and is removed as soon as there is a cluster. An option or a setting would stay, and
+would create a second cluster on the day that the nodes boot without their volumes.
+"""
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from raft.consensus.member_tracker import MemberTracker
+from raft.errors import EXIT_WRONG_SETUP, RaftError
+from raft.settings import RaftSettings
+from raft.storage.stored_log import open_stored_log
+
+FILE_NAME: Final = "bootstrap"
+
+
+def require_empty_voter(settings: RaftSettings) -> None:
+    """Raise ``RaftError`` unless this node has started, and could create a cluster. It may be running."""
+    assert settings.data_dir is not None
+    if settings.role != "voter" or not settings.may_bootstrap:
+        problem = "only joins a cluster, and creates none: run this on a voter whose file lists the first nodes"
+    elif not (settings.data_dir / "journal").exists():  # a directory that root creates is useless for the node
+        problem = f"has no journal in {settings.data_dir}: start the node first"
+    elif _has_entries(settings):
+        problem = (
+            "already has the data of a cluster; if its majority is lost, use `qdns node force-new-cluster`"
+        )
+    else:
+        return
+    raise RaftError(f"{settings.node} {problem}.", exit_code=EXIT_WRONG_SETUP)
+
+
+def _has_entries(settings: RaftSettings) -> bool:
+    try:
+        with open_stored_log(settings) as log:
+            return log.last_index > 0
+    except OSError as error:
+        raise _unusable(settings, error) from None
+
+
+def write_mark(settings: RaftSettings) -> None:
+    """Let the node create a cluster with a majority of the voters. Raises ``RaftError``."""
+    assert settings.data_dir is not None
+    path = settings.data_dir / FILE_NAME
+    try:
+        with suppress(FileExistsError):
+            path.touch(exist_ok=False)  # root follows no link that the node's user has put there
+    except OSError as error:
+        raise _unusable(settings, error) from None
+
+
+def _unusable(settings: RaftSettings, error: OSError) -> RaftError:
+    return RaftError(f"{settings.data_dir} cannot be used: {error.strerror}.", exit_code=EXIT_WRONG_SETUP)
+
+
+class BootstrapMark:
+    """Passes the mark to the running node."""
+
+    def __init__(self, data_dir: Path | None, members: MemberTracker) -> None:
+        self._path = None if data_dir is None else data_dir / FILE_NAME
+        """None once the file no longer matters."""
+        self._members = members
+
+    def run(self) -> None:
+        """Look for the file while the node waits for a new cluster; then remove it."""
+        if self._path is None:
+            return
+        with suppress(OSError):  # the journal reports a failing disk
+            if self._members.cluster_id or self._members.cluster_exists:
+                path, self._path = self._path, None
+                path.unlink(missing_ok=True)
+            elif self._path.exists():
+                self._members.is_bootstrap_forced = True

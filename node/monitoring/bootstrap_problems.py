@@ -48,8 +48,8 @@ def _describe_clusters(status: RaftStatus, own: ClusterSummary) -> str:
     facts = "; ".join(f"that of {names} {_describe_summary(summary)}" for names, summary in by_age)
     return (
         f"{len(clusters)} clusters have this name, and may give different DNS answers: {facts}. {_compare(by_age)} "
-        "Make a backup of each. Then stop the nodes of the cluster that you give up, move their data directories "
-        "away, and start them again; qdns status on a node that you keep then shows the next step"
+        "Make a backup of each. Then stop the nodes of the cluster that you give up, run qdns node set-aside "
+        "on them, and start them again; qdns status on a node that you keep then shows the next step"
     )
 
 

@@ -119,6 +119,8 @@ class Driver:
             lambda: self.core.members.members_index,
             self._note_refusal,
             settings.tags,
+            now_s=lambda: self.core.clocks.compare().latest_ms() / 1000,
+            clock_read=lambda *reading: self.core.clocks.on_handshake(*reading),  # noqa: PLW0108
         )
         self._transport = make_transport(settings, peers, self._loop, local)
         own = peer_node(settings.node, settings.members[settings.node])

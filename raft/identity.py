@@ -3,6 +3,7 @@
 import ipaddress
 import re
 import secrets
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
@@ -44,6 +45,10 @@ class LocalIdentity:
     """Called for every refusal of, or by, a node whose name is known."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """See ``RaftSettings.tags``."""
+    now_s: Callable[[], float] = time.time
+    """Returns the time at which the certificates of other nodes must be valid, in seconds since 1970 UTC."""
+    clock_read: Callable[[str, int], None] = lambda _name, _clock_ms: None
+    """Gets the name and the wall clock of a member, if it or this node refuses the dates of a certificate."""
     instance: bytes = field(default_factory=lambda: secrets.token_bytes(16))
     """Random bytes of this process. They distinguish a restarted node from two nodes with one name."""
 

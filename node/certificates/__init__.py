@@ -1,7 +1,8 @@
 """Issues, loads and renews X.509 certificates.
 
 - ``issuing`` creates keys, the CA and certificates.
-- ``files`` reads them. ``server`` and ``api`` show them to clients, ``client`` verifies servers, and ``expiry`` warns in time.
+- ``files`` reads them. ``server`` and ``api`` show them to clients, ``client`` and ``node_client`` verify servers,
+  and ``expiry`` warns in time.
 - With an online CA, ``authority`` signs for nodes that join. ``renewer`` renews the certificates of this node by ``rules``,
   and ``replicas`` lets a voter do that for a replica.
 

@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from node.certificates import replicas
 from node.certificates.authority import CertificateError, load_authority
-from node.certificates.client import trusting_context
 from node.certificates.files import CertificateFiles, parse_certificates, read_certificates
 from node.certificates.issuing import hosts_in, role_in, signing_request
-from node.certificates.rules import ClusterTime, is_due, issue_successor, member_hosts, next_hosts
+from node.certificates.node_client import node_context
+from node.certificates.rules import ClusterTime, is_due, issue_successor, member_hosts, next_hosts, suits
 from node.state.state import State
 from node.util.faults import Fault, faults
 from node.util.files import replace_file
@@ -101,6 +101,7 @@ class _Attempt:
         self._settings = settings
         self._name = settings.identity.node
         self._time = ClusterTime.of(status)
+        self._latest_ms = status.clock.latest_ms()
         self._by_member = member_hosts(state)
         self._voter_urls = voter_urls
         self._data_dir_id = next(
@@ -164,7 +165,8 @@ class _Attempt:
             raise CertificateError(
                 f"the voter's certificate does not fit its key or {self._settings.raft.authority}"
             )
-        if is_due(successor, self._time):
+        uncovered = [now for now in self._time.possible if not suits(present, now)] or self._time.possible
+        if not any(suits(successor, now) for now in uncovered):
             raise CertificateError("its clock and that of the voter differ by days; synchronize them with NTP")
         if is_due(present, self._time) or set(hosts_in(successor)) != set(hosts_in(present)):
             _install(files.cert, present, content)
@@ -181,7 +183,7 @@ class _Attempt:
             "request": signing_request(_read_key(files.key), self._name).decode(),
             "data_dir_id": self._data_dir_id,
         }
-        tls = trusting_context(self._settings.raft.authority)
+        tls = node_context(self._settings.raft.authority, self._latest_ms)
         failures = []
         for voter, url in sorted(self._voter_urls.items()):
             try:

@@ -33,6 +33,8 @@ class ClusterTime:
     now: dt.datetime
     is_confirmed: bool
     """Whether a majority of the voters and at least one other node agree, or there is no other node."""
+    readings: tuple[dt.datetime, ...] = ()
+    """Without an agreed time, what the clocks of this node and of the voters show. Any of them may be right."""
 
     @classmethod
     def of(cls, status: RaftStatus) -> "ClusterTime":
@@ -40,13 +42,35 @@ class ClusterTime:
         offsets_s = [offset_s for name, offset_s in status.clock.offsets_s.items() if name != status.node]
         has_witness = len(status.members) == 1 or any(abs(offset_s) <= AGREEMENT_S for offset_s in offsets_s)
         now = dt.datetime.fromtimestamp(status.clock.now_ms() / 1000, dt.UTC)
-        return cls(now, status.clock.is_agreed and has_witness)
+        if status.clock.is_agreed:
+            return cls(now, has_witness)
+        # After a suspension of 100 days, the last agreed time is 100 days behind, and only the machine's clock shows it.
+        readings = tuple(
+            now + dt.timedelta(seconds=offset_s)
+            for name, offset_s in status.clock.offsets_s.items()
+            if name == status.node or name in status.voters
+        )
+        return cls(now, is_confirmed=False, readings=readings)
+
+    @property
+    def possible(self) -> tuple[dt.datetime, ...]:
+        """All times that it may be now."""
+        return (self.now, *self.readings)
+
+
+def suits(certificate: x509.Certificate, now: dt.datetime) -> bool:
+    """Return whether a certificate is valid at a time, and for ``RENEW_DAYS`` after it."""
+    return (
+        certificate.not_valid_before_utc
+        <= now
+        <= certificate.not_valid_after_utc - dt.timedelta(days=RENEW_DAYS)
+    )
 
 
 def is_due(certificate: x509.Certificate, time: ClusterTime) -> bool:
     """Return whether a certificate needs other dates."""
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    if time.now < begins or ends - time.now < dt.timedelta(days=RENEW_DAYS):
+    if not all(suits(certificate, now) for now in time.possible):
         return True
     return time.is_confirmed and ends - begins > _SPAN_MAX
 
@@ -54,13 +78,14 @@ def is_due(certificate: x509.Certificate, time: ClusterTime) -> bool:
 def next_validity(certificate: x509.Certificate, time: ClusterTime) -> Validity:
     """Return the dates for the successor of a certificate."""
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    fresh = Validity.starting(time.now, LIFETIME_DAYS)
     if time.is_confirmed:
+        fresh = Validity.starting(time.now, LIFETIME_DAYS)
         # It reaches back, so that a node whose clock is some days behind accepts it as it did the present one.
         return Validity(min(fresh.begins, max(begins, time.now - _LIFETIME)), fresh.ends)
     # This clock may be wrong, so the period only grows: every node that accepts the present certificate accepts the new one.
     # If the clock says 2040, the certificate is valid from its present start to 2040, until the time is confirmed.
-    return Validity(min(begins, fresh.begins), max(ends, fresh.ends))
+    first, last = (Validity.starting(choose(time.possible), LIFETIME_DAYS) for choose in (min, max))
+    return Validity(min(begins, first.begins), max(ends, last.ends))
 
 
 def member_hosts(state: State) -> dict[str, list[str]]:

@@ -15,11 +15,12 @@ from urllib.parse import urlsplit
 
 import requests
 
-from node.certificates.client import trusting_context
+from node.certificates.node_client import node_context
 from node.cluster.cluster import Cluster
 from node.state.node_tags import decode
 from node.util.addresses import parse_api_url
 from node.util.http_client import HttpError, Limits, fetch
+from raft.consensus.clocks import wall_clock_ms
 from raft.status import PeerStatus
 
 DEADLINE_S = 1.0
@@ -99,12 +100,15 @@ class Peers:
         urls: Callable[[Collection[str]], Mapping[str, str]],
         tokens: Callable[[], Mapping[str, str]],
         ca: str | None = None,
+        now_ms: Callable[[], int] = wall_clock_ms,
     ) -> None:
         """``urls`` gets the replicas that a caller wants, and returns the nodes to ask.
 
         ``ca`` is a file with CAs for the certificates of the other nodes; None for those of the system.
+        ``now_ms`` returns the time at which these certificates must be valid.
         """
         self._ca = ca or None
+        self._now_ms = now_ms
         self._find_urls = urls
         self._find_tokens = tokens
         self._free_threads = asyncio.Semaphore(THREADS_MAX)
@@ -193,7 +197,7 @@ class Peers:
         parts = urlsplit(url)
         headers = {"Authorization": f"Bearer {token}"} if token else {}
         try:
-            tls = trusting_context(self._ca) if parts.scheme == "https" else None
+            tls = node_context(self._ca, self._now_ms()) if parts.scheme == "https" else None
             limits = Limits(deadline_s, ROW_BYTES_MAX)
             response = fetch("GET", url.rstrip("/") + path, limits, headers=headers, tls=tls)
             return PeerAnswer(row=_read_row(response))

@@ -45,8 +45,10 @@ class ProblemMonitor:
     ) -> None:
         """``ca`` is a file with CAs for the API certificates of other nodes; None for those of the system."""
         self._context = context
-        self._peers = Peers(context.directory.urls_to_ask, context.directory.tokens, ca)
-        self._replicas = Peers(self._replica_urls, context.directory.tokens, ca)
+        self._peers = Peers(
+            context.directory.urls_to_ask, context.directory.tokens, ca, context.cluster.latest_ms
+        )
+        self._replicas = Peers(self._replica_urls, context.directory.tokens, ca, context.cluster.latest_ms)
         self._tracker = ProblemTracker()
         self.alarms = Alarms(
             context.node,

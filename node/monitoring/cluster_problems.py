@@ -73,9 +73,10 @@ def find_problems(
     """
     now_ms = context.cluster.now_ms()
     own = next(row for row in nodes if row.name == context.node)
-    zone_problems = list(_find_zone_problems(context, state, services, now_ms))
+    latest_ms = now_ms if replica.clock.is_agreed else now_ms + int(1000 * replica.clock.jump_s)
+    zone_problems = list(_find_zone_problems(context, state, services, now_ms, latest_ms))
     if not replica.clock.is_agreed:
-        zone_problems = [_doubt_time(problem, context.node, now_ms) for problem in zone_problems]
+        zone_problems = [_doubt_time(problem, context.node, latest_ms) for problem in zone_problems]
     if isinstance(state, ZoneView):  # a client of some zones learns only what affects their answers
         if replica.is_diverged:
             zone_problems.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
@@ -130,11 +131,11 @@ def find_problems(
 
 
 def _find_zone_problems(
-    context: NodeContext, state: State, services: Mapping[Name, ServiceSummary], now_ms: int
+    context: NodeContext, state: State, services: Mapping[Name, ServiceSummary], now_ms: int, latest_ms: int
 ) -> Iterator[StatusProblem]:
-    """Yield the problems of signatures, records and services."""
-    yield from find_signing_problems(state, now_ms // 1000)
-    for fault in find_record_faults(context.zone_checks, state, now_ms // 1000):
+    """Yield the problems of signatures, records and services; see ``ClockStatus.latest_ms``."""
+    yield from find_signing_problems(state, latest_ms // 1000)
+    for fault in find_record_faults(context.zone_checks, state, latest_ms // 1000):
         yield problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
     for stored in unsettled_services(state):
         row = services.get(stored.service.fqdn) or service_row(stored)

@@ -9,7 +9,7 @@ from node.responses.builders.dnssec import describe_step
 from node.responses.problems import StatusProblem
 from node.responses.times import format_time
 from node.state.state import State, ZoneSigning
-from node.zone.dnssec.signer import CLOCK_ERROR_S
+from node.zone.dnssec.signer import CLOCK_ERROR_S, VALIDITY_S
 from node.zone.name import plain
 
 
@@ -30,6 +30,25 @@ def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
             yield problem_row(
                 "ds_outdated", "note", f"{name}: {describe_step(signing)}", "qdns dnssec ds", name
             )
+
+
+def expired_signatures_reason(state: State, now_s: int) -> str:
+    """Return since when resolvers refuse every zone that the cluster signs; an empty text unless they do.
+
+    Signatures from an import or a primary do not count. They end on all nodes at once, and concern only their zone.
+    """
+    last_end_s = 0
+    for signing in state.signing.values():
+        if signing.step != "unsign":
+            last_end_s = max(last_end_s, max(signing.time_s, signing.ahead_s) + VALIDITY_S)
+            if last_end_s >= now_s:
+                return ""
+    if not last_end_s:
+        return ""
+    return (
+        f"all signatures of the zones that the cluster signs expired by {format_time(last_end_s * 1000)}, and it is "
+        f"{format_time(now_s * 1000)}; check the clock of this node, and its connection to a leader"
+    )
 
 
 def _signing_time_problems(zone: str, signing: ZoneSigning, now_s: int) -> Iterator[StatusProblem]:

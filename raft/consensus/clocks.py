@@ -1,10 +1,12 @@
 """The cluster's time: what the wall clocks of a majority of the voters say.
 
 Every ``pong`` has the sender's wall clock, so a node reads the clock of each connected node once a second. Raft itself
-needs no wall clock. The agreed time is for the contents of entries.
+needs no wall clock. The agreed time is for the contents of entries, and for the dates of certificates. Nodes that refuse
+each other for these dates still exchange their clocks, so a node with a wrong one learns the time without a connection.
 
 A wall clock is stored as its *origin*: the time that it showed when this node's monotonic clock was zero. So a jump of
 this node's wall clock changes no other reading, and the agreed time never follows it, not even until the next ``pong``.
+But the monotonic clock stands still while a machine is suspended. Then the jump is right, and only other nodes can tell.
 """
 
 import time
@@ -20,6 +22,8 @@ AGREEMENT_S: Final = 30.0
 """Maximum difference in seconds between clocks that agree."""
 OFFSET_S_MAX: Final = 5.0
 """A clock that is further from those of the majority is wrong, and its node uses their time."""
+UNCONNECTED_S: Final = 10.0
+"""Seconds for which the clock of a node without a connection counts. Nodes dial every 2 seconds."""
 
 
 def wall_clock_ms() -> int:
@@ -38,11 +42,17 @@ class ClockStatus:
     is_disputed: bool = False
     """Whether the clocks of a majority are known, but too few of them agree."""
     offsets_s: Mapping[str, float] = field(default_factory=dict)
-    """Seconds that the clock of this node, and of each connected one, is ahead of the cluster's time."""
+    """Seconds that the clock of this node, and of each one that it has read, is ahead of the cluster's time."""
+    jump_s: float = 0.0
+    """Seconds that this node's clock has jumped forward since a majority last confirmed the time."""
 
     def now_ms(self) -> int:
         """Return the cluster's time in milliseconds since 1970 UTC; thread-safe."""
         return wall_clock_ms() if self.origin_s is None else max(0, int(1000 * (self.origin_s + now_s())))
+
+    def latest_ms(self) -> int:
+        """Like ``now_ms``, but assume that the machine was suspended during a jump: for things that expire."""
+        return self.now_ms() + int(1000 * self.jump_s)
 
 
 class Clocks:
@@ -52,15 +62,36 @@ class Clocks:
         self._own = own
         self._members = members
         self._origins_s: dict[Node, float] = {own: wall_clock_ms() / 1000 - now_s()}
+        self._asked_s: dict[Node, float] = {}
+        """When each clock was last read, by the monotonic clock."""
         self._agreed_origin_s: float | None = None
+        self._jumped_s = float("-inf")
+        """When this node last noticed a jump of its own clock, by the monotonic clock."""
+        self._confirmed_offset_s = 0.0
+        """Offset of this node's clock at the last agreement whose readings were all newer than that."""
 
     def on_pong(self, node: Node, message: Message) -> None:
         self._note_reading(node, message["clock_ms"], message["sent_us"] / 1e6)
+
+    def on_handshake(self, name: str, clock_ms: int) -> None:
+        """Note the clock of a member that cannot connect because of the dates of a certificate.
+
+        Its key may be old and stolen. So it cannot turn the time back beyond what this node thinks possible.
+        """
+        node, asked_s = Node(name), now_s()
+        if node in self._members.connected:
+            return
+        if self._agreed_origin_s is not None:
+            earliest_s = min(self._agreed_origin_s, self._origins_s[self._own])
+            if clock_ms / 1000 - asked_s < earliest_s - AGREEMENT_S:
+                return
+        self._note_reading(node, clock_ms, asked_s)
 
     def forget(self, node: Node) -> None:
         """The connection is lost."""
         if node != self._own:
             self._origins_s.pop(node, None)
+            self._asked_s.pop(node, None)
 
     def _note_reading(self, node: Node, clock_ms: int, asked_s: float) -> None:
         """Store a clock that was read between ``asked_s`` and now; change its origin no more than that proves.
@@ -71,11 +102,17 @@ class Clocks:
         before_s = self._origins_s.get(node, self._origins_s[self._own])
         # Keep the former origin if the reading allows it. Otherwise take the nearest one that it allows.
         self._origins_s[node] = max(earliest_s, min(before_s, latest_s))
+        self._asked_s[node] = asked_s
+        if node == self._own and abs(self._origins_s[node] - before_s) > OFFSET_S_MAX:
+            self._jumped_s = asked_s
 
     def compare(self) -> ClockStatus:
         """Read this node's clock, and compare it with the latest readings of the others."""
         asked_s = now_s()
         self._note_reading(self._own, wall_clock_ms(), asked_s)
+        for node in self._asked_s.keys() - self._members.connected:
+            if asked_s - self._asked_s[node] > UNCONNECTED_S:
+                self.forget(node)
         origins_s, own_s = self._origins_s, self._origins_s[self._own]
         voters = self._members.voters | ({self._own} if self._members.is_voter else set())
         voters_origins_s = sorted(origins_s[node] for node in voters if node in origins_s)
@@ -86,12 +123,16 @@ class Clocks:
         if is_agreed:
             is_right = closest_s[0] - OFFSET_S_MAX <= own_s <= closest_s[-1] + OFFSET_S_MAX
             self._agreed_origin_s = own_s if is_right else median_low(closest_s)
+            # After a suspension, the readings from before it agree with each other until their connections end.
+            if all(self._asked_s[node] >= self._jumped_s for node in voters if node in origins_s):
+                self._confirmed_offset_s = own_s - self._agreed_origin_s
         origin_s = own_s if self._agreed_origin_s is None else self._agreed_origin_s
         return ClockStatus(
             origin_s,
             is_agreed,
             is_disputed=bool(closest_s) and not is_agreed,
             offsets_s={str(node.id): origins_s[node] - origin_s for node in by_name(origins_s)},
+            jump_s=max(0.0, own_s - origin_s - self._confirmed_offset_s),
         )
 
 

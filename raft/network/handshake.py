@@ -3,10 +3,14 @@
 There are three frames: the dialler's hello, the acceptor's hello, and the dialler's consent. Each side checks the other's
 hello before it goes on, so neither uses a connection that the other one refuses here.
 
+A side that refuses the dates of a member's certificate sends its clock, ``0x04 | milliseconds u64``, in place of its hello.
+It gets the other's clock in return, and only then refuses. Either clock may be wrong; see ``raft.consensus.clocks``.
+
 A hello is ``0x01 | "raftlog" | oldest format u8 | newest format u8 | msgpack``. Two nodes talk if their ranges of formats
 overlap. The bytes before the msgpack and the form of a refusal never change, so any two versions can tell why they do not.
 """
 
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
@@ -24,6 +28,9 @@ _TAGS_MAX: Final = 64
 _HELLO: Final = b"\1"
 _CONSENT: Final = b"\2"
 _REFUSED: Final = b"\3"
+_CLOCK: Final = b"\4"
+_CLOCK_BYTES: Final = 8
+_CLOCK_MS_MAX: Final = 2**47
 
 
 class Hello(msgspec.Struct, array_like=True, frozen=True):
@@ -58,6 +65,7 @@ class Handshake:
 
     ``dialled`` is the name of the node dialled, None on the accepting side. ``role_of`` returns the configured role
     of a name, None for an unknown node. ``certified`` is the identity in the peer's certificate, if it has one.
+    ``date_refusal`` says that this certificate is not valid now; the handshake then never completes.
     """
 
     def __init__(
@@ -67,11 +75,14 @@ class Handshake:
         dialled: str | None,
         role_of: Callable[[str], Role | None],
         certified: NodeIdentity | None = None,
+        date_refusal: Refusal | None = None,
     ) -> None:
         self._local = local
         self._dialled = dialled
         self._role_of = role_of
         self._certified = certified
+        self._date_refusal = date_refusal
+        self._has_sent_clock = False
         self._peer: Hello | None = None
 
     def start(self) -> bytes:
@@ -82,17 +93,34 @@ class Handshake:
         assert self._dialled is not None
         if self._certified is not None:
             self._check_dialled(self._certified)
-        return self._hello(self._dialled)
+        return self._hello(self._dialled) if self._date_refusal is None else self._clock()
 
     def receive(self, payload: bytes) -> HandshakeReply:
         """Handle the peer's next payload. Raises ``Refusal``."""
         if payload.startswith(_REFUSED):
             raise Refusal.from_peer(payload[1:])
+        if self._date_refusal is not None or payload.startswith(_CLOCK):
+            return self._exchange_clocks(payload)
         if payload.startswith(_HELLO) and self._peer is None:
             return self._take_hello(payload)
         if payload == _CONSENT and self._peer is not None:
             return HandshakeReply(peer=self._peer)
         raise Refusal("protocol", _first_bytes(payload))
+
+    def _exchange_clocks(self, payload: bytes) -> HandshakeReply:
+        refusal = self._date_refusal or Refusal("protocol", _first_bytes(payload))
+        peer = self._certified
+        if peer is None or peer.cluster != self._local.cluster or peer.role != self._role_of(peer.node):
+            raise refusal
+        if payload.startswith(_CLOCK) and len(payload) == 1 + _CLOCK_BYTES:
+            self._local.clock_read(peer.node, min(int.from_bytes(payload[1:], "big"), _CLOCK_MS_MAX))
+        if self._has_sent_clock:
+            raise refusal
+        return HandshakeReply(self._clock())
+
+    def _clock(self) -> bytes:
+        self._has_sent_clock = True
+        return _CLOCK + max(0, int(1000 * time.time())).to_bytes(_CLOCK_BYTES, "big")
 
     def _hello(self, target: str) -> bytes:
         local = self._local

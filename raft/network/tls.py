@@ -23,13 +23,11 @@ from raft.identity import NodeIdentity
 from raft.network.certificates import derive_certificate, is_issued_by, read_identity
 from raft.settings import TlsFiles
 
-_NOT_YET_VALID: Final = 9
-_HAS_EXPIRED: Final = 10
-"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+NO_CHECK_TIME: Final = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. OpenSSL can compare dates only with the machine's clock, which may be wrong."""
 _CODES: Final[tuple[tuple[str, RefusalCode], ...]] = (
-    ("CERTIFICATE_EXPIRED", "expired"),
     ("UNKNOWN_CA", "unknown-ca"),
-    ("BAD_CERTIFICATE", "not-yet-valid"),  # OpenSSL's alert for a certificate that is not valid yet
+    ("BAD_CERTIFICATE", "unknown-ca"),
     ("CERTIFICATE_UNKNOWN", "unknown-ca"),
     ("CERTIFICATE_VERIFY", "unknown-ca"),
     ("DECRYPT_ERROR", "unknown-ca"),
@@ -58,6 +56,9 @@ class Credentials(Protocol):
     def certified(self, der: bytes, /) -> NodeIdentity | None:
         """Return the identity in a peer's certificate, if it has one. Raises ``Refusal`` unless it is trusted now."""
 
+    def date_refusal(self, der: bytes, now_s: float, /) -> Refusal | None:
+        """Return why a trusted certificate or its CA is not valid at a Unix time, or None. TLS does not check that."""
+
     def refusal_of(self, error: ssl.SSLError, /) -> Refusal:
         """Return why TLS failed."""
 
@@ -80,9 +81,12 @@ class SecretCredentials:
     def certified(self, _der: bytes) -> None:
         """The derived certificate names no node, and cannot be revoked."""
 
+    def date_refusal(self, _der: bytes, _now_s: float) -> None:
+        """The derived certificate is valid at any time."""
+
     def refusal_of(self, error: ssl.SSLError) -> Refusal:
         refusal = _refusal_of(error)
-        if refusal.code in ("unknown-ca", "expired", "not-yet-valid"):  # only another certificate can fail
+        if refusal.code == "unknown-ca":  # only another certificate can fail
             return Refusal("secret", "", by_peer=refusal.by_peer)
         return refusal
 
@@ -124,6 +128,13 @@ class FileCredentials:
         if not any(is_issued_by(certificate, authority) for authority in self.authorities):
             raise Refusal("unknown-ca", identity.node)  # its CA was removed after the connection began
         return identity
+
+    def date_refusal(self, der: bytes, now_s: float) -> Refusal | None:
+        certificate = x509.load_der_x509_certificate(der)
+        # The file may have a CA twice, with the same key and other dates.
+        issuers = [authority for authority in self.authorities if is_issued_by(certificate, authority)]
+        refusals = [_date_refusal(issuer, "its CA", now_s) for issuer in issuers]
+        return _date_refusal(certificate, "certificate", now_s) or (refusals[0] if all(refusals) else None)
 
     def refusal_of(self, error: ssl.SSLError) -> Refusal:
         return _refusal_of(error)
@@ -178,7 +189,7 @@ def read_revoked(path: Path) -> frozenset[str]:
 
 def _refusal_of(error: ssl.SSLError) -> Refusal:
     if isinstance(error, ssl.SSLCertVerificationError):
-        return Refusal(_verification_code(error.verify_code), error.verify_message)
+        return Refusal("unknown-ca", error.verify_message)
     reason = error.reason or ""
     detail = reason.lower().replace("_", " ")
     for part, code in _CODES:
@@ -187,10 +198,13 @@ def _refusal_of(error: ssl.SSLError) -> Refusal:
     return Refusal("tls", detail)
 
 
-def _verification_code(openssl_code: int) -> RefusalCode:
-    if openssl_code == _NOT_YET_VALID:
-        return "not-yet-valid"
-    return "expired" if openssl_code == _HAS_EXPIRED else "unknown-ca"
+def _date_refusal(certificate: x509.Certificate, what: str, now_s: float) -> Refusal | None:
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if now_s > ends.timestamp():
+        return Refusal("expired", f"{what} has expired on {ends:%Y-%m-%d}")
+    if now_s < begins.timestamp():
+        return Refusal("not-yet-valid", f"{what} is valid from {begins:%Y-%m-%d}")
+    return None
 
 
 def _check_time(files: TlsFiles, certificate: x509.Certificate) -> None:
@@ -228,6 +242,7 @@ def _new_context(protocol: int) -> ssl.SSLContext:
 
 def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
     context = _new_context(protocol)
+    context.verify_flags |= NO_CHECK_TIME  # see ``date_refusal``
     try:
         context.load_verify_locations(files.authority)
     except (OSError, ValueError) as error:

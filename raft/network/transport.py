@@ -210,9 +210,15 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         return self._derived if self._trust is None else self._trust.credentials
 
     def handshake(self, connection: Connection) -> Handshake:
-        assert connection.tls.peer_certificate is not None
-        certified = self.credentials.certified(connection.tls.peer_certificate)
-        return Handshake(self._local, dialled=connection.dialled, role_of=self._role_of, certified=certified)
+        der = connection.tls.peer_certificate
+        assert der is not None
+        return Handshake(
+            self._local,
+            dialled=connection.dialled,
+            role_of=self._role_of,
+            certified=self.credentials.certified(der),
+            date_refusal=self.credentials.date_refusal(der, self._local.now_s()),
+        )
 
     def handshake_done(self, connection: Connection) -> None:
         """Use the connection, or let the peer choose."""

@@ -10,8 +10,10 @@ from node.api.http.http_types import Compute, Parameter, Reply, Request, compute
 from node.api.http.routes import Route
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.node_links import cors_headers
+from node.cluster.freshness import is_in_contact
 from node.monitoring.cluster_status import build_status, local_row, monitor_row, readable_row
 from node.monitoring.metrics import CONTENT_TYPE, expose
+from node.monitoring.signing_problems import expired_signatures_reason
 from node.responses.node_status import NodeStatus
 from node.responses.status import ClusterStatus
 from node.state.state import count_publishers
@@ -80,6 +82,9 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
         ]
         if context.cluster.status().is_diverged:
             parts.append(("data", DIVERGED_TEXT))
+    # The nodes that follow a leader have the same signatures, so they would all withdraw their routes together.
+    if "noleader" not in request.query or not is_in_contact(context.cluster.status()):
+        parts += _signature_checks(context)
     response = _checks_response(parts, context.dns.freshness.outdated_reason())
     response.headers.update(cors_headers(context, request))
     return response
@@ -96,6 +101,14 @@ async def _answering_problem(context: ApiContext) -> str:
         or _former_answers_problem(context)
         or await context.liveness.answer_problem()
     )
+
+
+def _signature_checks(context: ApiContext) -> list[tuple[str, str]]:
+    """Return a failed check if all signatures have expired, else none."""
+    cluster = context.cluster
+    now_ms = cluster.now_ms() if is_in_contact(cluster.status()) else cluster.latest_ms()
+    reason = expired_signatures_reason(context.state(), now_ms // 1000)
+    return [("signatures", reason)] if reason else []
 
 
 def _former_answers_problem(context: ApiContext) -> str:
@@ -116,6 +129,7 @@ async def get_health(context: ApiContext, request: Request) -> Response:
         ("dns", problems["dns"] or context.dns.freshness.not_ready_reason() or diverged),
         ("raft", problems["raft"] or _leader_problem(context)),
         ("probes", problems["probes"]),
+        *_signature_checks(context),
     ]
     if not _expects_etcd_health(request):
         return _checks_response(parts, context.dns.freshness.outdated_reason())

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raft.consensus.clocks import ClockStatus
+from raft.consensus.clocks import UNCONNECTED_S, ClockStatus
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
 from tests.sim.simulation import WALL_S
 
@@ -84,3 +84,39 @@ def test_late_reply_is_not_a_wrong_clock() -> None:
         with cluster.in_turn("n1"):
             core.on_message(peer, {"type": "pong", "sent_us": sent_us, "clock_ms": clock_ms})
             assert abs(core.clocks.compare().offsets_s["n2"]) < 1
+
+
+def test_jump_without_a_majority_may_be_a_suspension() -> None:
+    with fault_free_cluster() as cluster:
+        for name in ("n2", "n3"):
+            cluster.crash(name, power=False)
+        cluster.wait(lambda: not cluster.driver("n1").core.members.connected, 10)
+        for offset_s, jump_s in ((-HOUR_S, 0), (HOUR_S, HOUR_S), (0, 0)):
+            jump(cluster, "n1", offset_s)
+            assert pytest.approx(jump_s, abs=1) == clock_of(cluster, "n1").jump_s
+
+
+@pytest.mark.parametrize(
+    ("readings_s", "latest_s"),
+    [
+        ({"n2": 0, "n3": 0}, 0),
+        ({"n2": HOUR_S}, HOUR_S),
+        ({"n2": 2 * HOUR_S, "n3": 2 * HOUR_S}, 2 * HOUR_S),
+        ({"n2": 0}, HOUR_S),
+        ({"n2": -HOUR_S, "n3": -HOUR_S}, HOUR_S),
+    ],
+    ids=["wrong clock", "suspended", "clock stood still", "one stolen key", "before any possible time"],
+)
+def test_time_from_refused_nodes(readings_s: dict[str, int], latest_s: int) -> None:
+    with fault_free_cluster() as cluster:
+        for name in ("n2", "n3"):
+            cluster.crash(name, power=False)
+        cluster.wait(lambda: not cluster.driver("n1").core.members.connected, 10)
+        jump(cluster, "n1", HOUR_S)
+        clocks, true_s = cluster.driver("n1").core.clocks, WALL_S + cluster.now_s
+        with cluster.in_turn("n1"):
+            for name, offset_s in readings_s.items():
+                clocks.on_handshake(name, int(1000 * (true_s + offset_s)))
+            assert pytest.approx(latest_s, abs=1) == clocks.compare().latest_ms() / 1000 - true_s
+        cluster.run_until(cluster.now_s + UNCONNECTED_S + NOTICED_S)
+        assert {"n1"} == set(clock_of(cluster, "n1").offsets_s)

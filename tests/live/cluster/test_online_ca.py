@@ -203,16 +203,19 @@ def test_certificates_renew_themselves(machines: Machines) -> None:
     _check_public_certificate(machines)
     assert "certificate.renewed" not in machines.log("ns1")
 
-    # With a clock so wrong that it cannot connect, the node renews. The others must accept the result.
-    machines.stop("ns3")
+    # By these clocks, the certificates of the others have expired, or are not valid yet.
+    machines.stop("ns3", "r1")
     machines.move_clock("ns3", 95)
-    machines.start("ns3")
-    wait_until(lambda: machines.log("ns3").count("certificate.renewed") == 2, "ns3 renews both certificates")
-    machines.stop("ns3")
-    machines.move_clock("ns3", 0)
-    machines.start("ns3")
+    machines.move_clock("r1", -95)
+    machines.start("ns3", "r1")
+    wait_until(lambda: _is_ready(machines, "ns3"), "ns3 rejoins", 60)
+    wait_until(lambda: machines.problems("clock_off").count("the clock of") == 2, "the status shows both", 60)
+    for name in ("ns3", "r1"):
+        machines.move_clock(name, 0)
     machines.wait_healthy("ns3", "ns1")
-    wait_until(lambda: machines.log("ns3").count("certificate.renewed") == 4, "ns3 shortens them again")
+    wait_until(
+        lambda: machines.certificates("ns3")[0].not_valid_after_utc < days_ago(-91), "no date stays late"
+    )
 
     # 45 days pass, and one voter has lost the CA key.
     (machines.tls("ns1") / "ca.key").rename(machines.folder / "ca.key")

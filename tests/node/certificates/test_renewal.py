@@ -100,6 +100,18 @@ def test_another_node_must_confirm_the_time(clock: ClockStatus, is_confirmed: bo
     assert is_confirmed == ClusterTime.of(replace(STATUS, clock=clock)).is_confirmed
 
 
+@pytest.mark.parametrize("name", ["ns1", "ns2"])
+def test_without_agreement_a_certificate_covers_the_clock_of_each_voter(name: str) -> None:
+    clock = ClockStatus(is_agreed=False, offsets_s={name: 100 * 86_400, "r1": 900 * 86_400})
+    time = ClusterTime.of(replace(STATUS, voters=("ns1", "ns2"), clock=clock))
+    present = parse(issue(CA, VOTER, days=90).certificate)
+    assert is_due(present, time)
+    extended = parse(issue_successor(CA, present, "ns1", "voter", (), time))
+    assert extended.not_valid_before_utc < NOW
+    assert day(189) < extended.not_valid_after_utc < day(191)
+    assert not is_due(extended, time)
+
+
 def test_replica_gets_only_its_own_hosts() -> None:
     pair = issue_server_certificate(
         CA, "r1", ["192.0.2.1", "extra.example.net"], days=90, now=lambda: day(-200)

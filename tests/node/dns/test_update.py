@@ -394,6 +394,17 @@ def test_invalid_update_gets_formerr(section: int, type_: int, class_: int, ttl:
     assert [] == log.proposals
 
 
+@pytest.mark.parametrize(
+    "rdata", [bytes((1, 0, 0, 51, 0)), bytes((1, 0, 0, 0, 33, *range(33)))], ids=["iterations", "salt"]
+)
+def test_well_formed_data_beyond_a_limit_is_not_formerr(rdata: bytes) -> None:
+    rcode, text = send_update(new_log(), raw_record(2, 51, 1, 5, rdata))
+    assert dns.rcode.REFUSED == rcode
+    assert "can only be imported" in text
+    assert dns.rcode.NXRRSET == send_update(new_log(), raw_record(1, 51, 1, 0, rdata))[0]
+    assert dns.rcode.FORMERR == send_update(new_log(), raw_record(2, 51, 1, 5, rdata + b"x"))[0]
+
+
 def test_update_without_quorum_gets_servfail() -> None:
     """RFC 2136 section 3.5."""
     log = new_log()

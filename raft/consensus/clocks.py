@@ -78,8 +78,9 @@ class Clocks:
 
         Its key may be old and stolen. So it cannot turn the time back beyond what this node thinks possible.
         """
-        node, asked_s = Node(name), now_s()
-        if node in self._members.connected:
+        members, asked_s = self._members, now_s()
+        node = next((node for node in members.voters | members.learners if node.id == name), None)
+        if node is None or node in members.connected:
             return
         if self._agreed_origin_s is not None:
             earliest_s = min(self._agreed_origin_s, self._origins_s[self._own])

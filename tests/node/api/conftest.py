@@ -201,7 +201,7 @@ class _ClusterStub:
         self.wait_applied = fake.wait_applied
         self.subscribe = fake.subscribe
         self.status = lambda: fake.replica
-        self.now_ms = lambda: fake.now_ms
+        self.now_ms = self.latest_ms = lambda: fake.now_ms
         self.digest = lambda: (fake.state.index, digest(fake.state))
         self.keyring = KEYRING
         self.signing_problem = lambda **_: ""

@@ -122,6 +122,8 @@ class Driver:
             self._note_refusal,
             settings.tags,
             lambda: self._surveyor.summarize(),  # noqa: PLW0108  # there is no surveyor yet
+            now_s=lambda: self.core.clocks.compare().latest_ms() / 1000,
+            clock_read=lambda *reading: self.core.clocks.on_handshake(*reading),  # noqa: PLW0108
         )
         self._transport = make_transport(settings, peers, self._loop, local)
         own = peer_node(settings.node, settings.members[settings.node])

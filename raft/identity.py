@@ -3,12 +3,14 @@
 import ipaddress
 import re
 import secrets
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from pysyncobj.node import Node
 
+from raft.cluster_summary import ClusterSummary
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal
 
 Role = Literal["voter", "replica", "admin"]
@@ -44,6 +46,12 @@ class LocalIdentity:
     """Called for every refusal of, or by, a node whose name is known."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """See ``RaftSettings.tags``."""
+    cluster_summary: Callable[[], ClusterSummary | None] = lambda: None
+    """Age and size of this node's data; None without data, or before it is loaded."""
+    now_s: Callable[[], float] = time.time
+    """Returns the time at which the certificates of other nodes must be valid, in seconds since 1970 UTC."""
+    clock_read: Callable[[str, int], None] = lambda _name, _clock_ms: None
+    """Gets the name and the wall clock of a member, if it or this node refuses the dates of a certificate."""
     instance: bytes = field(default_factory=lambda: secrets.token_bytes(16))
     """Random bytes of this process. They distinguish a restarted node from two nodes with one name."""
 

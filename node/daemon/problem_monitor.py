@@ -8,6 +8,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import ReportNode
 from node.state.state import has_publisher
 from node.util.tasks import start_task
+from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from node.zone.name import BadName, from_text
 from raft.proposal import Committed
@@ -45,8 +47,10 @@ class ProblemMonitor:
     ) -> None:
         """``ca`` is a file with CAs for the API certificates of other nodes; None for those of the system."""
         self._context = context
-        self._peers = Peers(context.directory.urls_to_ask, context.directory.tokens, ca)
-        self._replicas = Peers(self._replica_urls, context.directory.tokens, ca)
+        self._peers = Peers(
+            context.directory.urls_to_ask, context.directory.tokens, ca, context.cluster.latest_ms
+        )
+        self._replicas = Peers(self._replica_urls, context.directory.tokens, ca, context.cluster.latest_ms)
         self._tracker = ProblemTracker()
         self.alarms = Alarms(
             context.node,
@@ -94,7 +98,8 @@ class ProblemMonitor:
             answers = await self._peers.ask(PEER_PATH)
         is_complete = True
         try:
-            rows = await asyncio.to_thread(self._find, context.for_thread(has_pushes=False), answers)
+            find = partial(self._find, context.for_thread(has_pushes=False), answers)
+            rows = await run_in_own_thread(self, find)
         except Exception:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False
@@ -155,6 +160,9 @@ class ProblemMonitor:
 
     def _view(self, answers: Mapping[str, PeerAnswer], *, is_replica: bool) -> ClusterView:
         node, raft = self._context.node, self._context.cluster.status()
+        # Empty nodes send nothing, and another cluster has its own problems: this node must not wait for them.
+        strangers = {*raft.survey.empty_voters, *raft.survey.other_clusters}
+        answers = {name: answer for name, answer in answers.items() if name not in strangers}
         peers = {name: answer.row.get("alarms") for name, answer in answers.items() if answer.row is not None}
         # A node that is cut off from the log may still read in the status of another node that it is the leader.
         leaders = {raft.leader}

@@ -10,6 +10,7 @@ from raft.consensus.core import Core
 from raft.consensus.halt import Halt
 from raft.consensus.member_tracker import by_name
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
+from raft.data_survey import DataSurvey
 from raft.membership import RaftMember
 from raft.network.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 from raft.settings import RaftSettings
@@ -96,6 +97,7 @@ class RaftStatus:
     """The commit index that this node found on its disk at its start; None if it found no committed entry."""
     divergence: Divergence = field(default_factory=Divergence)
     repair: RepairStatus = field(default_factory=RepairStatus)
+    survey: DataSurvey = field(default_factory=DataSurvey)
     files: FileStatus = field(default_factory=FileStatus)
     snapshot_bytes: tuple[int, int] = (0, 0)
     """Received and total size of the leader's snapshot; zeros if none is being received or restored."""
@@ -148,6 +150,7 @@ class StatusBuilder:
         refusals: tuple[tuple[str, str], ...],
         divergence: Divergence,
         repair: RepairStatus,
+        survey: DataSurvey,
         files: FileStatus,
     ) -> RaftStatus:
         core, settings = self._core, self._settings
@@ -185,6 +188,7 @@ class StatusBuilder:
             stalled_s=stalled_s,
             divergence=divergence,
             repair=repair,
+            survey=survey,
             stored_commit_index=self._stored_commit_index,
             files=files,
             snapshot_bytes=compaction.received_bytes,

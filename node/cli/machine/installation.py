@@ -21,6 +21,7 @@ from node.cli.client import Client
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
 from node.cli.machine import local_cluster
 from node.cli.machine.atomic_files import PRIVATE, NewFile, create_folder, remove_files, unwritable, write_new
+from node.cli.machine.init_attempt import INIT_ATTEMPT
 from node.cli.machine.stored_data import empty_data_dir
 from node.cli.options import combine_options
 from node.cli.output import Printer
@@ -249,13 +250,17 @@ class Installation:
                 self._give_to_service(folder)
         except OSError as error:
             raise unwritable(error) from None
-        write_new(files, self.directory)
-        for path in files:
-            if path.parent == self.directory and path.name not in (
-                CONFIG_NAME,
-                ADMIN_TOKEN,
-            ):  # these stay root's
-                self._give_to_service(path)
+        others = {path: file for path, file in files.items() if path != self.config_path}
+        write_new(others, self.directory)
+        try:
+            for path in others:
+                if path.parent == self.directory and path.name not in (ADMIN_TOKEN, INIT_ATTEMPT):  # root's
+                    self._give_to_service(path)
+            # The configuration comes last: a node that has one can start.
+            write_new({self.config_path: files[self.config_path]})
+        except (Failure, KeyboardInterrupt):
+            remove_files(reversed(others), self.directory)
+            raise
 
     def _give_to_service(self, path: Path) -> None:
         if not self.is_system_wide:
@@ -314,7 +319,8 @@ class Installation:
             self._local_cluster.stop()
         with contextlib.suppress(Failure):  # the next attempt names the data that is left
             empty_data_dir(self.data_root / name, "join-undone")
-        remove_files(files, self.directory)
+        # The configuration goes before the files that it needs, in case this command is killed.
+        remove_files(reversed(list(files)), self.directory)
 
     def client(self, name: str) -> Client:
         """Return a client of the node's Unix socket."""

@@ -67,19 +67,23 @@ def directories_deleted(incident: Incident) -> None:
 
 @scenario("a disk is read-only")
 def disk_read_only(incident: Incident) -> None:
-    def remount(mode: str) -> bool:
+    def remount(prefix: list[str], mode: str) -> bool:
         command = ["mount", "-o", f"remount,{mode}", str(incident.nodes.folder / "data" / "ns2")]
-        return subprocess.run([*incident.cluster.disks.command_prefix(), *command], check=False).returncode == 0
+        return subprocess.run([*prefix, *command], check=False).returncode == 0
 
+    disks = incident.cluster.disks.command_prefix()
     incident.write("before-read-only")
     incident.terminate(2)
-    wait_for(lambda: remount("ro"), "no process has a file open for writing")
+    wait_for(lambda: remount(disks, "ro"), "no process has a file open for writing")
     incident.nodes.start(2)
     incident.write("while-read-only", 1, 3)
     incident.expect_answer("before-read-only", ADDRESS, 2)
     incident.confirm("ns2", by=1)
     incident.expect_answer("while-read-only", "NXDOMAIN", 2)
-    assert remount("rw")
+    assert remount(disks, "rw")
+    assert remount(
+        ["nsenter", "-t", str(incident.nodes.pid(2)), "-m"], "rw"
+    )  # it has its own copy of the mount
     incident.expect_answer("while-read-only", ADDRESS, 2)
     wait_for((incident.cluster.data(2) / "udp_workers" / "workers.sock").exists, "the socket is back")
 

@@ -58,8 +58,8 @@ class DataSurveyor:
         """Remember a refusal of, or by, an authenticated node."""
         if refusal.code in MEMBER_CODES and self._core.members.log.current.member(name) is not None:
             self._refusals[name] = refusal
-        has_room = name in self._other_clusters or len(self._other_clusters) < NODES_MAX
-        if refusal.peer_cluster is not None and has_room:
+        is_within_limit = name in self._other_clusters or len(self._other_clusters) < NODES_MAX
+        if refusal.peer_cluster is not None and is_within_limit:
             self._other_clusters[name] = now_s(), refusal.peer_cluster
 
     def survey(self) -> DataSurvey:

@@ -1,6 +1,7 @@
 """``qdns join`` with a voter that is hostile, and on a machine whose node has left symbolic links."""
 
 import base64
+import itertools
 import os
 import pwd
 from pathlib import Path
@@ -13,6 +14,7 @@ from node.cli.commands import join
 from node.cli.errors import ExitCode
 from node.cli.machine import installation
 from node.cli.main import main
+from tests.support.cli.kills import run_until_killed
 
 TOKEN = f"qdnsjoin_{'0' * 8}_{'0' * 32}_{'0' * 64}"
 CONFIGURATION = """
@@ -149,3 +151,16 @@ def test_interrupted_writing_leaves_no_files(
         assert 0 != run_join(root / "etc")
     assert ({join.ATTEMPT_NAME}, "/v1/join/cancel") == (files_in(root), voter.paths[-1])
     assert 0 == run_join(root / "etc")
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_killed_join_continues(voter: FakeVoter, root: Path) -> None:
+    """The last round repeats a join that has ended."""
+    for step in itertools.count():
+        out = root / str(step)
+        was_killed = run_until_killed(lambda out=out: run_join(out), step)
+        assert 0 == run_join(out), step
+        assert {"cluster.toml", "ca.pem", "ns2.pem", "ns2.key"} == files_in(out), step
+        if not was_killed:
+            break
+    assert step > 10

@@ -212,6 +212,14 @@ class Driver:
         except BaseException as error:
             self._ended.set_exception(error)
 
+    def handle_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """End ``run`` if a callback lacked memory: its work is half done, and a timer would not be set again."""
+        error = context.get("exception")
+        if isinstance(error, MemoryError) and not self._ended.done():
+            self._ended.set_exception(error)
+        else:
+            loop.default_exception_handler(context)
+
     def _tick(self) -> None:
         try:
             self._run_parts()

@@ -8,6 +8,8 @@ EXIT_WRONG_SETUP: Final = 3
 """The configuration, or the identity of a file or peer, is wrong. A restart does not help."""
 EXIT_DISK_FAULT: Final = 70
 """The disk failed, is full or holds damaged data."""
+EXIT_TRY_AGAIN: Final = 75
+"""The cause may pass, such as a port in use or a lack of memory: start again. It is EX_TEMPFAIL of sysexits.h."""
 
 
 class RaftError(Exception):
@@ -16,7 +18,18 @@ class RaftError(Exception):
     def __init__(self, message: str, *, exit_code: int) -> None:
         super().__init__(message)
         self.exit_code = exit_code
-        """Exit code for the process: ``EXIT_DISK_FAULT`` or ``EXIT_WRONG_SETUP``."""
+        """Exit code for the process: ``EXIT_DISK_FAULT``, ``EXIT_WRONG_SETUP`` or ``EXIT_TRY_AGAIN``."""
+
+
+_LASTING_ERRORS: Final = frozenset(
+    {errno.EACCES, errno.EPERM, errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.EEXIST, errno.EINVAL, errno.EAFNOSUPPORT}
+)
+
+
+def exit_code_of(error: BaseException | None) -> int:
+    """Return the exit code for the cause of a failed start: wrong paths and permissions last, other system errors pass."""
+    may_pass = isinstance(error, OSError) and error.errno is not None and error.errno not in _LASTING_ERRORS
+    return EXIT_TRY_AGAIN if may_pass else EXIT_WRONG_SETUP
 
 
 class DiskFault(RaftError):
@@ -102,7 +115,8 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "certificate": "has a name, role or cluster that does not match its certificate",
     "unknown-ca": "has a certificate that this cluster's CA did not issue, or only a shared secret; "
     "create one with qdns cert issue",
-    "expired": "has an expired certificate; renew it with qdns cert renew, or correct the clock",
+    "expired": "has an expired certificate; renew it with qdns cert renew, replace the CA if that has expired, "
+    "or correct the clock",
     "not-yet-valid": "has a certificate that is not valid yet; synchronize the clocks of both machines with NTP",
     "revoked": "has a revoked certificate; issue it a new one if it may join again",
     "secret": "has a different shared secret, none, or certificates instead; give every node the same [cluster] settings",

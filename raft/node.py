@@ -14,7 +14,7 @@ from concurrent.futures import Future
 import structlog
 
 from raft.driver import Driver
-from raft.errors import EXIT_DISK_FAULT, RaftError
+from raft.errors import EXIT_TRY_AGAIN, RaftError
 from raft.event_loop import EventLoop
 from raft.future import RaftFuture, RequestLimit
 from raft.membership import MembershipChange
@@ -155,6 +155,7 @@ class RaftNode:
     async def _drive(self, loop: asyncio.AbstractEventLoop) -> None:
         driver = Driver(self._settings, self._machine, loop)
         try:
+            loop.set_exception_handler(driver.handle_loop_error)
             driver.open()
             self._driver, self._loop = driver, loop
             self._started.set_result(None)
@@ -168,8 +169,10 @@ class RaftNode:
         if not self._started.done():
             self._started.set_exception(error)
             return
-        logger.error("raft.stopped", detail=str(error))
-        self._on_fatal(error.exit_code if isinstance(error, RaftError) else EXIT_DISK_FAULT)
+        try:
+            logger.error("raft.stopped", detail=str(error) or type(error).__name__)
+        finally:  # logging needs memory
+            self._on_fatal(error.exit_code if isinstance(error, RaftError) else EXIT_TRY_AGAIN)
 
 
 def _before_start(settings: RaftSettings) -> RaftStatus:

@@ -35,7 +35,7 @@ class TlsFiles:
     revoked: Path | None = None
     """SHA-256 fingerprints of revoked certificates, one per line."""
     is_renewed: bool = False
-    """Whether the node renews the certificate by itself. It then starts with one that has expired."""
+    """Whether the node renews the certificate by itself."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,6 @@
 """Keeps the certificate files of this node current. Raft and the API reload them as they do any changed file."""
 
 import asyncio
-import datetime as dt
 import os
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -34,7 +33,6 @@ from raft.status import RaftStatus
 logger = structlog.get_logger()
 
 PERIOD_S: Final = 5.0
-CA_WARN_DAYS: Final = 180
 _VOTER_LIMITS: Final = Limits(3.0, 64 * 1024)
 
 
@@ -119,7 +117,6 @@ class _Attempt:
             except (CertificateError, OSError) as error:
                 text = f"it cannot renew its {purpose} certificate: {error}"
             yield "renewal_failed", purpose, text
-        yield "ca_ends", "", self._ca_end_warning()
 
     def _renew(self, files: CertificateFiles, *, is_api: bool) -> None:
         """Replace one certificate if it is due. Raises ``CertificateError`` and ``OSError``."""
@@ -195,15 +192,6 @@ class _Attempt:
                 return result.certificate.encode()
             failures.append(f"{voter}: {result.detail[:200]}")
         raise CertificateError("; ".join(failures) or "it knows no API URL of a voter")
-
-    def _ca_end_warning(self) -> str:
-        try:
-            ends = max(ca.not_valid_after_utc for ca in read_certificates(self._settings.raft.authority))
-        except OSError:
-            return ""  # the renewal has reported it
-        if ends - self._time.now > dt.timedelta(days=CA_WARN_DAYS):
-            return ""
-        return f"the CA of the cluster expires on {ends:%Y-%m-%d}; replace it, starting with qdns cert new-ca"
 
 
 def _read_key(path: Path) -> ec.EllipticCurvePrivateKey:

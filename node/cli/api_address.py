@@ -265,9 +265,11 @@ def load_config(
 ) -> "Config":
     """Load and check the configuration. Raises ``ConfigFailure``."""
     from node.config.errors import ConfigError
+    from node.config.nodes import NO_OWN_ADDRESS
     from node.config.reader import load
 
     try:
         return load(path, environ, node, needs_node=needs_node)
     except ConfigError as error:
-        raise ConfigFailure(error.render()) from None
+        codes = {diagnostic.code for diagnostic in error.diagnostics if diagnostic.level == "error"}
+        raise ConfigFailure(error.render(), may_pass=codes == {NO_OWN_ADDRESS}) from None

@@ -25,6 +25,7 @@ class ExitCode(IntEnum):
     CRITICAL = 11
     DIFFERENT = 12
     UNCONFIRMED = 13
+    TRY_AGAIN = 75
     INTERRUPTED = 130
 
 
@@ -67,8 +68,10 @@ class RefusedDryRun(Failure):
 class ConfigFailure(Failure):
     """The configuration is invalid; ``text`` has all errors."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, *, may_pass: bool = False) -> None:
         super().__init__(text, ExitCode.CONFIG)
+        self.may_pass = may_pass
+        """The only error is that the machine has none of the addresses of the nodes, as early at boot."""
 
     def render(self) -> str:
         """Return the text."""

@@ -33,7 +33,7 @@ from node.util.addresses import host_of, is_host_name, read_plain
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A
 
-NodeSource = Literal["flag", "environment", "file", "address", "only", "unknown"]
+NodeSource = Literal["flag", "environment", "file", "address", "data", "only", "unknown"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,5 @@
 """The nodes of a cluster: which one this is, their addresses, and the rules for them."""
 
-import errno
 import os
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -12,10 +11,13 @@ from node.config.model import Node, NodeSource
 from node.config.parse import ConfigDraft
 from node.config.schema import NodeTable, Root
 from node.config.toml import Path as KeyPath
-from node.util.addresses import host_of, is_host_name, is_loopback, join, port_of
+from node.util.addresses import host_of, is_assigned, is_host_name, is_loopback, join, port_of
 from node.util.text import pluralize
 
 RAFT_PORT, API_PORT, DNS_PORT = 7300, 7380, 53
+NO_OWN_ADDRESS = "no-own-address"
+"""The code of the only configuration error that can pass by itself."""
+_JOURNAL_HEAD_BYTES = 8192
 
 
 def build_nodes(root: Root) -> tuple[Node, ...]:
@@ -81,22 +83,12 @@ def default_data_dir(environ: Mapping[str, str]) -> Path:
 class UnknownNode(Exception):
     """No node, or more than one, of the file can be this one."""
 
-    def __init__(self, message: str, suggestion: str, *, is_named: bool = False) -> None:
+    def __init__(self, message: str, suggestion: str, *, is_named: bool = False, code: str = "no-identity") -> None:
+        self.code = code
         self.suggestion = suggestion
         self.is_named = is_named
         """A flag, a variable or the file named a node that does not exist."""
         super().__init__(message)
-
-
-def is_own_address(address: str) -> bool:
-    """Check whether this machine has an IP address, by binding a UDP port to it."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.bind((address, 0))
-    except OSError as error:
-        return error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
-    return True
 
 
 def is_own_host(host: str) -> bool:
@@ -105,7 +97,22 @@ def is_own_host(host: str) -> bool:
         answers = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except OSError:
         return False
-    return any(is_own_address(str(address[0])) for *_, address in answers)
+    return any(is_assigned(str(address[0])) for *_, address in answers)
+
+
+def is_data_of(name: str, data_dir: Path) -> bool:
+    """Check whether a data directory has the journal of the node with this name."""
+    try:
+        with (data_dir / "journal").open("rb") as journal:
+            head = journal.read(_JOURNAL_HEAD_BYTES)
+    except OSError:
+        return False
+    from raft.storage import journal_records  # noqa: PLC0415 - it would slow down every command
+
+    try:
+        return journal_records.decode_header(head)[0].node == name
+    except (journal_records.BadHeader, journal_records.UnknownJournalVersion):
+        return False
 
 
 def _has_name_of_machine(node: Node) -> bool:
@@ -120,8 +127,9 @@ def choose(
     environ: Mapping[str, str],
     in_file: str = "",
     is_own: Callable[[str], bool] = is_own_host,
+    has_data: Callable[[Node], bool] = lambda _: False,
 ) -> tuple[Node, NodeSource]:
-    """Find this node by ``--node``, LOCAL_NODE, ``local_node`` in the file, its host name, or its address.
+    """Find this node by ``--node``, LOCAL_NODE, ``local_node`` in the file, its host name, its address, or its data.
 
     A single node is this one. The first three take a node's name, or the ``host:port`` of its Raft or API address.
     Raises ``UnknownNode``.
@@ -135,7 +143,14 @@ def choose(
     if len(nodes) == 1:
         return nodes[0], "only"
     matches = [node for node in nodes if _has_name_of_machine(node)]  # first, as it needs no resolver
-    matches = matches or [node for node in nodes if is_own(host_of(node.raft))]
+    named = [node for node in nodes if is_host_name(host_of(node.raft))]
+    matches = matches or [node for node in nodes if node not in named and is_own(host_of(node.raft))]
+    if not matches:
+        # At boot the address may come later, and the resolver may fail slowly. The node must answer DNS meanwhile.
+        owners = [node for node in nodes if has_data(node)]
+        if len(owners) == 1:
+            return owners[0], "data"
+        matches = [node for node in named if is_own(host_of(node.raft))]
     if len(matches) == 1:
         return matches[0], "address"
     candidates = ", ".join(f"{node.name} ({node.raft})" for node in matches or nodes)
@@ -144,6 +159,7 @@ def choose(
     raise UnknownNode(
         f"cannot tell which node this is: {count} an address of this machine: {candidates}",
         f"set LOCAL_NODE={name}, or use qdns run --node {name}",
+        code="no-identity" if matches else NO_OWN_ADDRESS,
     )
 
 

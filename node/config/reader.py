@@ -13,7 +13,7 @@ import msgspec
 from node.config import rrdnsd, rules, seed
 from node.config.errors import ConfigError, Diagnostic, did_you_mean, locate
 from node.config.model import Config, Node, NodeSource
-from node.config.nodes import UnknownNode, build_nodes, check_nodes, choose, default_data_dir
+from node.config.nodes import UnknownNode, build_nodes, check_nodes, choose, default_data_dir, is_data_of
 from node.config.parse import ConfigDraft, Source, find, normalize_newlines, parse_toml, read
 from node.config.schema import LOCAL_TABLES, Root, ZoneTable, service_defaults
 from node.config.secret import NODE_PLACEHOLDER, Secret
@@ -83,7 +83,7 @@ def load_source(
         nodes=members,
         node=own,
         node_source=node_source,
-        data_dir=root.raft.data_dir or source.base / default_data_dir(environ) / own.name,
+        data_dir=_data_dir(root.raft.data_dir, source, environ, own),
         cluster=root.cluster,
         raft=root.raft,
         dns=root.dns,
@@ -160,15 +160,24 @@ def _choose(
     needs_node: bool,
 ) -> tuple[Node, NodeSource]:
     """Return this node; if it is unknown, the first one, and add an error or a warning."""
+
+    def has_data(node: Node) -> bool:
+        raft = localized(draft.root.raft, source.base, node.name)
+        return is_data_of(node.name, _data_dir(raft.data_dir, source, environ, node))
+
     try:
-        return choose(nodes, flag, environ, in_file)
+        return choose(nodes, flag, environ, in_file, has_data=has_data)
     except UnknownNode as error:
         if not any(item.path[:1] == ("nodes",) and item.level == "error" for item in draft.items):
             level: Literal["error", "warning"] = "error" if needs_node or error.is_named else "warning"
             draft.items.append(
-                Diagnostic(str(error), "no-identity", source.name, suggestion=error.suggestion, level=level)
+                Diagnostic(str(error), error.code, source.name, suggestion=error.suggestion, level=level)
             )
         return nodes[0], "unknown"
+
+
+def _data_dir(configured: Path | None, source: Source, environ: Mapping[str, str], node: Node) -> Path:
+    return configured or source.base / default_data_dir(environ) / node.name
 
 
 def _with_environment(draft: ConfigDraft, root: Root, environ: Mapping[str, str]) -> Root:

@@ -20,7 +20,7 @@ from node.certificates.server import Certificate
 from node.cluster.cluster_tables import token_key
 from node.cluster.restore import BackupFile
 from node.config.model import Config
-from node.config.nodes import is_own_address
+from node.util.addresses import is_assigned
 from node.config.reader import loads
 from node.config.schema import ClusterTlsTable, TokenTable
 from node.config.secret import SecretError
@@ -302,7 +302,7 @@ def dev_settings(settings: DevSettings, demo: Demo | None = None) -> NodeSetting
 
 def _dev_config(settings: DevSettings) -> Config:
     dns_addresses, notes = [f"{LOOPBACK}:{settings.dns_port}"], []
-    if is_own_address(LOOPBACK6):
+    if is_assigned(LOOPBACK6):
         dns_addresses.append(f"[{LOOPBACK6}]:{settings.dns_port}")
     else:
         notes.append(f"this machine has no {LOOPBACK6}: DNS is answered on {LOOPBACK} only")

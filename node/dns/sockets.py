@@ -16,6 +16,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from node.util.addresses import allow_unassigned, is_assigned
+from node.util.egress import is_own_address
 from node.zone.name import ROOT, Name
 from node.zone.rrset import SOA
 
@@ -34,7 +36,7 @@ _KINDS = {
 
 
 class ListenFailed(Exception):
-    """Listening on an address failed; the message says which, why, and what to do."""
+    """Listening on an address failed; the message says which, why, and what to do. Its cause is the system's error, if any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +116,7 @@ async def wait_until_unused(address: ListenAddress, timeout_s: float) -> None:
             raise ListenFailed(
                 f"cannot listen for DNS on {address} (UDP): address already in use; another program listens there, "
                 "or the UDP workers of a killed node with another data directory: stop them or choose another port"
-            )
+            ) from OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
         await asyncio.sleep(_IN_USE_INTERVAL_S)
 
 
@@ -153,8 +155,9 @@ def _new_socket(address: ListenAddress, protocol: Literal["TCP", "UDP"]) -> sock
     try:
         opened = socket.socket(family, kind, number)
     except OSError as error:
-        raise ListenFailed(_error_text(address, protocol, error)) from None
+        raise ListenFailed(_error_text(address, protocol, error)) from error
     opened.setblocking(False)
+    allow_unassigned(opened)
     if family == socket.AF_INET6:
         opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
     return opened
@@ -165,7 +168,7 @@ def _bind(opened: socket.socket, address: ListenAddress, protocol: str) -> socke
         opened.bind((address.host, address.port))
     except OSError as error:
         opened.close()
-        raise ListenFailed(_error_text(address, protocol, error)) from None
+        raise ListenFailed(_error_text(address, protocol, error)) from error
     return opened
 
 
@@ -243,6 +246,8 @@ class SelfCheck:
         """Whether the workers read so much during the last test that a full buffer can explain a lost query."""
         self.closed: tuple[str, ...] = ()
         """The addresses at which nothing listened during the last test. No flood explains that."""
+        self.unassigned: tuple[str, ...] = ()
+        """The addresses that the machine lacked during the last test. They are not silent: a restart would not help."""
         self._datagram_count = datagram_count
         self._addresses = addresses
         self._zone = zone
@@ -262,7 +267,10 @@ class SelfCheck:
             await asyncio.gather(self._round, return_exceptions=True)
 
     async def _ask_all(self) -> tuple[str, ...]:
-        addresses = tuple(self._addresses())
+        listen = [read_address(text) for text in self._addresses()]
+        # A query to an address of another machine would leave this one.
+        addresses = [str(address) for address in listen if address.is_wildcard or is_own_address(address.host)]
+        self.unassigned = tuple(str(address) for address in listen if not is_assigned(address.host))
         zone = self._zone() or ROOT
         closed: set[str] = set()
         queries = []

@@ -36,10 +36,13 @@ class LivenessChecks:
         """Return the problem of each component, empty if it works.
 
         With ``for_restart``, a test query that is lost in a flood is no problem: else anybody could restart the node.
+        Nor is an address that the machine does not have yet.
         """
         dns_problem = self._worker_problem()
-        if not dns_problem:
-            dns_problem = await self.answer_problem() if for_restart else _dns_problem(await self._dns.silent())
+        if not dns_problem and for_restart:
+            dns_problem = _dns_problem(await self._silent_without_flood())
+        elif not dns_problem:
+            dns_problem = _dns_problem(await self._dns.silent() + self._dns.unassigned)
         return {
             "raft": self._log_problem(),
             "dns": dns_problem,
@@ -48,9 +51,12 @@ class LivenessChecks:
 
     async def answer_problem(self) -> str:
         """Return which addresses do not answer a test query, or an empty text; a flood that loses it is no problem."""
+        return _dns_problem(await self._silent_without_flood() + self._dns.unassigned)
+
+    async def _silent_without_flood(self) -> tuple[str, ...]:
         silent = await self._dns.silent()
         is_flooded = self._dns.was_flooded or self._is_overloaded()
-        return _dns_problem(self._dns.closed if is_flooded else silent)
+        return self._dns.closed if is_flooded else silent
 
     async def reason_to_restart(self) -> str:
         """Return why the process should be restarted, or an empty text; overdue probes are no reason."""

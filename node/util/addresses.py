@@ -1,6 +1,9 @@
 """IP addresses, networks, ports and API URLs: parse and format."""
 
+import contextlib
+import errno
 import ipaddress
+import socket
 import re
 from collections.abc import Iterable
 from functools import lru_cache
@@ -202,3 +205,26 @@ def parse_api_url(text: str, default_scheme: str | None = "http") -> str:
     if not _HOST.fullmatch(host):
         raise ValueError(wrong)
     return f"{parts.scheme}://{join(host, port)}"
+
+
+def is_assigned(address: str) -> bool:
+    """Return whether this machine has an IP address now, or permits others with ``ip_nonlocal_bind``.
+
+    An IPv6 address is not assigned during duplicate address detection.
+    """
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    try:
+        with socket.socket(family, socket.SOCK_DGRAM) as trial:
+            trial.bind((address, 0))
+    except OSError as error:
+        return error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+    return True
+
+
+_IP_FREEBIND = 15  # Linux, also for IPv6 sockets
+
+
+def allow_unassigned(unbound: socket.socket) -> None:
+    """Let a socket bind an address that the machine does not have yet. It gets packets as soon as the address is there."""
+    with contextlib.suppress(OSError):
+        unbound.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)

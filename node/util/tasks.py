@@ -5,7 +5,7 @@ asyncio keeps the exception of a task until somebody awaits it. For a task that 
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
 
 import structlog
@@ -13,6 +13,16 @@ import structlog
 from node.util.faults import Fault, faults
 
 logger = structlog.get_logger()
+
+out_of_memory_handlers: list[Callable[[], object]] = []
+"""Called in any thread when a task or callback has ended for lack of memory. The node restarts then."""
+
+
+def _notify_if_out_of_memory(error: BaseException | None) -> None:
+    # A thread needs memory for its stack.
+    if isinstance(error, MemoryError) or (isinstance(error, RuntimeError) and "start new thread" in str(error)):
+        for handler in out_of_memory_handlers:
+            handler()
 
 
 @contextlib.contextmanager
@@ -23,7 +33,8 @@ def reporting_failure(purpose: str) -> Iterator[None]:
     """
     try:
         yield
-    except Exception:
+    except Exception as error:
+        _notify_if_out_of_memory(error)
         logger.exception("task.failed", purpose=purpose)
         text = f"the task that {purpose} has stopped after an internal error; see the log and restart the node"
         faults.begin(Fault("task_failed", "critical", text), purpose)
@@ -44,6 +55,7 @@ def start_task(work: Coroutine[Any, Any, None], purpose: str) -> "asyncio.Task[N
 def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Exception handler of the event loop: log the errors of callbacks and short tasks as internal errors."""
     error = context.get("exception")
+    _notify_if_out_of_memory(error)
     if error is None or isinstance(error, OSError):  # clients cause these, for example by a reset
         loop.default_exception_handler(context)
     else:

@@ -1,19 +1,22 @@
 """Opens and accepts connections, limits unauthenticated ones."""
 
 import asyncio
+import contextlib
+import errno
 import ipaddress
 import socket
 from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Final
 
-from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal
+from raft.errors import RaftError, Refusal, exit_code_of
 from raft.identity import parse_address
 from raft.network.connection import Connection, ConnectionOwner
 
 _ACCEPTS_PER_TURN: Final = 8
 _PAUSE_S: Final = 0.2
 _LISTEN_BACKLOG: Final = 128
+_IP_FREEBIND: Final = 15
 
 
 class Listener:
@@ -34,7 +37,7 @@ class Listener:
             raise RaftError(
                 f"The node cannot listen at {address}: {error.strerror}. Stop the program that uses it, or "
                 "correct the node's address in the configuration.",
-                exit_code=EXIT_WRONG_SETUP,
+                exit_code=exit_code_of(error),
             ) from error
         self._socket = listening
         self._resume()
@@ -69,9 +72,11 @@ class Listener:
 
 
 def _listening(host: str, port: int) -> socket.socket:
-    """Return a listening, non-blocking socket. Raises ``OSError``."""
-    listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
+    """Return a listening, non-blocking socket, also on an address that is not assigned yet. Raises ``OSError``."""
+    listening = _new_socket(host)
     try:
+        with contextlib.suppress(OSError):
+            listening.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listening.setblocking(False)
         listening.bind((host, port))
@@ -80,6 +85,21 @@ def _listening(host: str, port: int) -> socket.socket:
         listening.close()
         raise
     return listening
+
+
+def _new_socket(host: str) -> socket.socket:
+    return socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
+
+
+def is_assigned(address: str) -> bool:
+    """Return whether this machine has the IP address of ``IP:PORT`` now."""
+    host, _ = parse_address(address)
+    try:
+        with _new_socket(host) as trial:
+            trial.bind((host, 0))
+    except OSError as error:
+        return error.errno != errno.EADDRNOTAVAIL
+    return True
 
 
 def socket_address(address: tuple[str, int]) -> str:

@@ -3,7 +3,9 @@
 Files are reloaded when they change. If new files cannot be used, the old ones stay in use and the error is logged.
 """
 
+import ctypes
 import datetime as dt
+import math
 import os
 import ssl
 import stat
@@ -37,6 +39,7 @@ _CODES: Final[tuple[tuple[str, RefusalCode], ...]] = (
 )
 REVOKED_BYTES_MAX: Final = 1024 * 1024
 _FINGERPRINT_DIGITS: Final = 64
+_MFD_CLOEXEC: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +50,8 @@ class CertificateStatus:
     ends_at_s: float
     problem: str
     """Reason why newer files are not in use; empty if they are."""
+    ca_ends_at_s: float = math.inf
+    """The end of the CA that has issued it."""
 
 
 class Credentials(Protocol):
@@ -90,23 +95,28 @@ class SecretCredentials:
 @contextmanager
 def _readable_at_path(data: bytes) -> Iterator[str]:
     """Yield the path of a private file in memory: the ssl module reads keys only from paths."""
-    if Path("/proc/self/fd").is_dir() and hasattr(os, "memfd_create"):
-        with os.fdopen(os.memfd_create("raft-key"), "wb", buffering=0) as file:
+    # Portable builds of Python lack os.memfd_create. Unlike /dev/shm, this memory cannot be full.
+    fd = ctypes.CDLL(None).memfd_create(b"raft-key", _MFD_CLOEXEC) if Path("/proc/self/fd").is_dir() else -1
+    if fd >= 0:
+        with os.fdopen(fd, "wb", buffering=0) as file:
             file.write(data)
             yield f"/proc/self/fd/{file.fileno()}"
-    else:  # a strict container, or a portable build of Python
+    else:  # a strict container
         with tempfile.NamedTemporaryFile(dir="/dev/shm", buffering=0) as named:
             named.write(data)
             yield named.name
 
 
 class FileCredentials:
-    """The TLS files of a node, read once. Raises ``RaftError`` unless they are valid for ``own``."""
+    """The TLS files of a node, read once. Raises ``RaftError`` unless they belong to ``own``.
+
+    Their dates do not matter here: the clock may be wrong, and a node answers DNS while it waits for new files.
+    """
 
     def __init__(self, files: TlsFiles, own: NodeIdentity) -> None:
         self.certificate = self._check_own(files, own)
         self.authorities = _read_authorities(files.authority)
-        self._check_issuer(files)
+        self.issuer = self._find_issuer(files)
         self.revoked = read_revoked(files.revoked) if files.revoked is not None else frozenset()
         """SHA-256 fingerprints of revoked certificates."""
         self.accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
@@ -140,17 +150,22 @@ class FileCredentials:
                 f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: give this node its own.",
                 exit_code=EXIT_WRONG_SETUP,
             )
-        if not files.is_renewed:
-            _check_time(files, certificate)
         return certificate
 
-    def _check_issuer(self, files: TlsFiles) -> None:
-        if not any(is_issued_by(self.certificate, authority) for authority in self.authorities):
+    def _find_issuer(self, files: TlsFiles) -> x509.Certificate:
+        issuers = [authority for authority in self.authorities if is_issued_by(self.certificate, authority)]
+        if not issuers:
             raise RaftError(
                 f"The certificate {files.certificate} was not issued by the CA in {files.authority}: give "
                 "this node the ca.pem and the certificate of the same cluster.",
                 exit_code=EXIT_WRONG_SETUP,
             )
+        return max(issuers, key=lambda issuer: issuer.not_valid_after_utc)
+
+    def is_valid_at(self, now: dt.datetime) -> bool:
+        """Return whether the certificate and its CA are valid at this time."""
+        chain = (self.certificate, self.issuer)
+        return all(link.not_valid_before_utc <= now <= link.not_valid_after_utc for link in chain)
 
 
 def fingerprint(certificate: x509.Certificate) -> str:
@@ -193,16 +208,15 @@ def _verification_code(openssl_code: int) -> RefusalCode:
     return "expired" if openssl_code == _HAS_EXPIRED else "unknown-ca"
 
 
-def _check_time(files: TlsFiles, certificate: x509.Certificate) -> None:
-    now = dt.datetime.now(dt.UTC)
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    if begins <= now <= ends:
-        return
+def _untimely(files: TlsFiles, credentials: FileCredentials, now: dt.datetime) -> RaftError:
+    chain = (credentials.certificate, credentials.issuer)
+    begins = max(link.not_valid_before_utc for link in chain)
+    ends = min(link.not_valid_after_utc for link in chain)
     if now > ends:
         what = "it has expired: run qdns cert renew NODE on the machine that has the CA key"
     else:
         what = "it is not valid yet: synchronize the clock of this machine with NTP"
-    raise RaftError(
+    return RaftError(
         f"The certificate {files.certificate} is valid from {begins:%Y-%m-%d} to {ends:%Y-%m-%d}, and the clock says "
         f"{now:%Y-%m-%d}; {what}.",
         exit_code=EXIT_WRONG_SETUP,
@@ -284,6 +298,8 @@ class TlsReloader:
         self._own = own
         self._now = now
         self._loaded = self._seen = _stamps(files)
+        self._waiting: FileCredentials | None = None
+        """Newer files that were refused only for their dates."""
         self._warned_event = ""
         self._warned_at = dt.datetime.min.replace(tzinfo=dt.UTC)
         self.credentials = FileCredentials(files, own)
@@ -296,17 +312,26 @@ class TlsReloader:
         stamps = _stamps(self._files)
         # Certificate and key are replaced one after the other. In between they do not match.
         is_still, self._seen = stamps == self._seen, stamps
-        return is_still and stamps != self._loaded and self.reload()
+        is_due = self._waiting is not None and self._may_use(self._waiting)
+        return is_still and (stamps != self._loaded or is_due) and self.reload()
+
+    def _may_use(self, fresh: FileCredentials) -> bool:
+        """Files that are not valid now never replace valid ones, unless the node has renewed them itself."""
+        now = self._now()
+        return self._files.is_renewed or fresh.is_valid_at(now) or not self.credentials.is_valid_at(now)
 
     def reload(self) -> bool:
         """Reload the files now. False if they cannot be used; ``status`` has the reason."""
         self._loaded = self._seen = _stamps(self._files)
+        self._waiting = None
         try:
-            self.credentials = FileCredentials(self._files, self._own)
+            fresh = FileCredentials(self._files, self._own)
         except RaftError as error:
-            self.status = self._described(str(error))
-            logger.error("certificate.not_reloaded", detail=str(error))
-            return False
+            return self._refuse(error)
+        if not self._may_use(fresh):
+            self._waiting = fresh
+            return self._refuse(_untimely(self._files, fresh, self._now()))
+        self.credentials = fresh
         self.status = self._described()
         self._warned_event = ""
         ends = self.credentials.certificate.not_valid_after_utc
@@ -314,6 +339,11 @@ class TlsReloader:
         self._warn_if_key_is_exposed()
         self.warn_of_expiry()
         return True
+
+    def _refuse(self, error: RaftError) -> bool:
+        self.status = self._described(str(error))
+        logger.error("certificate.not_reloaded", detail=str(error))
+        return False
 
     def warn_of_expiry(self) -> None:
         """Log, at most every 12 hours, that the certificate expires soon or has expired."""
@@ -336,6 +366,7 @@ class TlsReloader:
             begins_at_s=certificate.not_valid_before_utc.timestamp(),
             ends_at_s=certificate.not_valid_after_utc.timestamp(),
             problem=problem,
+            ca_ends_at_s=self.credentials.issuer.not_valid_after_utc.timestamp(),
         )
 
     def _warn_if_key_is_exposed(self) -> None:
@@ -346,7 +377,7 @@ class TlsReloader:
 
 
 def check_files(files: TlsFiles, own: NodeIdentity) -> dt.datetime:
-    """Return when the certificate expires. Raises ``RaftError`` unless the files are valid for ``own`` now."""
+    """Return when the certificate expires. Raises ``RaftError`` unless the files belong to ``own``."""
     return FileCredentials(files, own).certificate.not_valid_after_utc
 
 

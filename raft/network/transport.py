@@ -15,7 +15,7 @@ from pysyncobj.transport import Transport
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal, RefusalLog
 from raft.identity import LocalIdentity, NodeIdentity, Role
 from raft.network.connection import Connection
-from raft.network.connection_manager import ConnectionManager
+from raft.network.connection_manager import ConnectionManager, is_assigned
 from raft.network.frames import FRAME_BYTES_MAX, encode_message
 from raft.network.handshake import Handshake, Hello
 from raft.network.peer import Peer
@@ -68,6 +68,7 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         self._pings = 0
         self.address: str | None = None
         """The bound address; None before ``tryGetReady``."""
+        self._is_dialling = False
         self._destroyed = False
         for peer in peers:
             self.addNode(peer)
@@ -82,10 +83,19 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
             return
         check_security(self._settings, self._settings.bind)
         self.address = self._connections.open(self._settings.bind)
-        for peer in self._peers.values():
-            peer.task = self._spawn(peer.keep())
+        self._start_dialling()
         self._ping_due = self._loop.time() + PING_INTERVAL_S
         self._ping_timer = self._loop.call_at(self._ping_due, self._ping_all)
+
+    def _start_dialling(self) -> None:
+        """Dial once the machine has this node's address.
+
+        A clone of the machine never gets it. It has the same keys and data, and would vote in the place of the original.
+        """
+        if not self._is_dialling and is_assigned(self._settings.bind):
+            self._is_dialling = True
+            for peer in self._peers.values():
+                peer.task = self._spawn(peer.keep())
 
     def check_member(self, _name: str, address: str) -> None:
         """Raise ``RaftError`` if the security is too weak for this member's address."""
@@ -105,7 +115,7 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         peer = self._peers[node.id] = Peer(
             node, self._resolver, self._connections.dial, self._report, decides=decides
         )
-        if self.ready:
+        if self.ready and self._is_dialling:
             peer.task = self._spawn(peer.keep())
 
     def dropNode(self, node: Node) -> None:  # noqa: N802
@@ -307,6 +317,7 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         slept = now - self._ping_due > PING_INTERVAL_S  # then there may be unread data
         for peer in self._peers.values():
             peer.ping(None if slept else SILENCE_MAX_S)
+        self._start_dialling()
         self._reload_changed_files()
         self._ping_due = now + PING_INTERVAL_S
         self._ping_timer = self._loop.call_at(self._ping_due, self._ping_all)
@@ -330,8 +341,13 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = self._loop.create_task(work)
         self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(self._forget_task)
         return task
+
+    def _forget_task(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            task.result()  # nobody awaits it, so this passes its error to the loop's exception handler
 
 
 class ClosedTransport(SecureTransport):

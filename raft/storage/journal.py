@@ -23,7 +23,7 @@ from pysyncobj.journal import Journal
 
 from raft.consensus.pysyncobj_adapter import now_s
 from raft.consensus.timeouts import SLOW_SYNC_S
-from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError
+from raft.errors import EXIT_DISK_FAULT, EXIT_TRY_AGAIN, EXIT_WRONG_SETUP, DiskFault, RaftError
 from raft.storage.disk import AppendFile, Disk, RealDisk
 from raft.storage.journal_records import (
     MARK_BYTES,
@@ -406,7 +406,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             raise RaftError(
                 f"Another process uses {self._path.parent}: two nodes cannot share a data directory. Stop the other "
                 "one, or give this node its own.",
-                exit_code=EXIT_WRONG_SETUP,
+                exit_code=EXIT_TRY_AGAIN,  # the previous process may still be ending
             ) from None
 
     @property

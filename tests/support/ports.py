@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.config.nodes import is_own_address
+from node.util.addresses import is_assigned
 
-needs_ipv6 = pytest.mark.skipif(not is_own_address("::1"), reason="this machine has no ::1")
+needs_ipv6 = pytest.mark.skipif(not is_assigned("::1"), reason="this machine has no ::1")
 
 _FIRST, _LAST = 10_000, 32_000
 _WORKERS_MAX = 11

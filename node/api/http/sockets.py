@@ -8,11 +8,13 @@ import struct
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.util.addresses import allow_unassigned
+
 UNIX = "unix:"
 
 
 class ApiError(Exception):
-    """The API cannot be started; the message says why and what to do."""
+    """The API cannot be started; the message says why and what to do. Its cause is the system's error, if any."""
 
 
 def open_listener(text: str) -> socket.socket:
@@ -24,7 +26,7 @@ def open_listener(text: str) -> socket.socket:
         return _open_tcp_socket(host.removeprefix("[").removesuffix("]"), int(port))
     except (OSError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-        raise ApiError(f"the API cannot listen on {text}: {why.lower()}") from None
+        raise ApiError(f"the API cannot listen on {text}: {why.lower()}") from error
 
 
 def _open_tcp_socket(host: str, port: int) -> socket.socket:
@@ -35,6 +37,7 @@ def _open_tcp_socket(host: str, port: int) -> socket.socket:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        allow_unassigned(bound)
         bound.bind((host, port))
         bound.listen(1024)
         bound.setblocking(False)
@@ -59,7 +62,7 @@ def _open_unix_socket(path: str) -> socket.socket:
         bound.close()
         raise ApiError(
             f"the API cannot listen on {UNIX}{path}: {(error.strerror or str(error)).lower()}"
-        ) from None
+        ) from error
     return bound
 
 

@@ -10,7 +10,7 @@ import click
 from click.shell_completion import get_completion_class
 
 from node.cli.api_address import load_config
-from node.cli.errors import ExitCode, Failure, usage
+from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import daemon_options, output_options
 from node.cli.output import write_stderr
@@ -63,7 +63,12 @@ def run(session: Session, node: str | None) -> int:
     """
     require_own_packages()
     _prepare_process()
-    config = load_config(session.settings.config, os.environ, node)
+    try:
+        config = load_config(session.settings.config, os.environ, node)
+    except ConfigFailure as failure:
+        if failure.may_pass:
+            failure.code = ExitCode.TRY_AGAIN
+        raise
     from node.daemon import run as daemon
 
     return daemon.run(config)

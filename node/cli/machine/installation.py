@@ -27,7 +27,8 @@ from node.cli.output import Printer
 from node.config.errors import ConfigError
 from node.config.machine import LocalMachine
 from node.config.model import Config
-from node.config.nodes import API_PORT, RAFT_PORT, is_own_address
+from node.config.nodes import API_PORT, RAFT_PORT
+from node.util.addresses import is_assigned
 from node.config.parse import Source
 from node.config.reader import load_source
 from node.responses.node_status import NodeStatus
@@ -178,7 +179,7 @@ class Installation:
         except ValueError:
             raise usage(f"--bind: {options.bind!r} is not an IP address") from None
         host = host_of(raft)
-        if bind is None and not is_host_name(host) and not is_own_address(host):
+        if bind is None and not is_host_name(host) and not is_assigned(host):
             own = source_address(host) or "IP"
             raise usage(
                 f"{host} is not an address of this machine", f"correct --address; behind NAT, add --bind {own}"

@@ -3,7 +3,8 @@
 import pytest
 
 from node.config.errors import ConfigError
-from node.config.nodes import UnknownNode, choose, is_own_address
+from node.config.nodes import UnknownNode, choose
+from node.util.addresses import is_assigned
 from node.config.origin import dump_with_origin
 from node.config.parse import find
 from node.config.reader import load
@@ -123,8 +124,8 @@ def test_unknown_node_suggestion():
     assert 'did you mean "ns2"?' in caught.value.render()
 
 
-def test_is_own_address():
-    assert (True, False) == (is_own_address("127.0.0.1"), is_own_address("203.0.113.77"))
+def test_is_assigned():
+    assert (True, False) == (is_assigned("127.0.0.1"), is_assigned("203.0.113.77"))
 
 
 # --- where values came from -----------------------------------------------------------------------

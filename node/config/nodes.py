@@ -83,7 +83,9 @@ def default_data_dir(environ: Mapping[str, str]) -> Path:
 class UnknownNode(Exception):
     """No node, or more than one, of the file can be this one."""
 
-    def __init__(self, message: str, suggestion: str, *, is_named: bool = False, code: str = "no-identity") -> None:
+    def __init__(
+        self, message: str, suggestion: str, *, is_named: bool = False, code: str = "no-identity"
+    ) -> None:
         self.code = code
         self.suggestion = suggestion
         self.is_named = is_named

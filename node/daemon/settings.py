@@ -20,7 +20,6 @@ from node.certificates.server import Certificate
 from node.cluster.cluster_tables import token_key
 from node.cluster.restore import BackupFile
 from node.config.model import Config
-from node.util.addresses import is_assigned
 from node.config.reader import loads
 from node.config.schema import ClusterTlsTable, TokenTable
 from node.config.secret import SecretError
@@ -35,7 +34,7 @@ from node.notify.settings import (
 )
 from node.push.settings import PusherSettings
 from node.state.node_tags import NodeTags
-from node.util.addresses import node_hosts
+from node.util.addresses import is_assigned, node_hosts
 from node.util.faults import Fault, faults
 from node.util.version import program_id, version
 from node.zone.dnssec.keys import Keyring
@@ -158,7 +157,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
     )
     node_token = _node_token(config.cluster.name, node_secrets.cluster_secret)
     renewal = _renewal_settings(config, tls, node_secrets.api_certificate)
-    return NodeSettings(config, node_secrets, raft, _keyring(config, environ), node_token, renewal=renewal)
+    return NodeSettings(config, node_secrets, raft, read_keyring(config, environ), node_token, renewal=renewal)
 
 
 def check_certificates(settings: NodeSettings) -> None:
@@ -192,7 +191,7 @@ def _renewal_settings(
     return RenewalSettings(identity, raft, tls.ca_key, api, tuple(node_hosts(node.name, node.raft, node.api)))
 
 
-def _keyring(config: Config, environ: Mapping[str, str]) -> Keyring:
+def read_keyring(config: Config, environ: Mapping[str, str]) -> Keyring:
     """Return the keys of this node for signed zones. Raises ``SecretError``."""
     references = config.encryption.secret
     try:

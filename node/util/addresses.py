@@ -3,8 +3,8 @@
 import contextlib
 import errno
 import ipaddress
-import socket
 import re
+import socket
 from collections.abc import Iterable
 from functools import lru_cache
 from urllib.parse import urlsplit

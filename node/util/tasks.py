@@ -18,9 +18,15 @@ out_of_memory_handlers: list[Callable[[], object]] = []
 """Called in any thread when a task or callback has ended for lack of memory. The node restarts then."""
 
 
+def is_out_of_memory(error: BaseException | None) -> bool:
+    """Return whether an error comes from a lack of memory; a thread needs some for its stack."""
+    return isinstance(error, MemoryError) or (
+        isinstance(error, RuntimeError) and "start new thread" in str(error)
+    )
+
+
 def _notify_if_out_of_memory(error: BaseException | None) -> None:
-    # A thread needs memory for its stack.
-    if isinstance(error, MemoryError) or (isinstance(error, RuntimeError) and "start new thread" in str(error)):
+    if is_out_of_memory(error):
         for handler in out_of_memory_handlers:
             handler()
 

@@ -3,6 +3,7 @@
 API certificates are included if ``[api] tls`` has this CA as its ``ca``; those of other CAs are never replaced.
 """
 
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -311,7 +312,15 @@ class CaDirectory:
         from node.certificates.issuing import issue
         from raft.identity import NodeIdentity
 
-        return issue(self._pair(), NodeIdentity(self.cluster, node, role), days=self._lifetime_days())
+        pair = self._pair()
+        ends = _certificate_of(pair).not_valid_after_utc
+        if ends.timestamp() < time.time():
+            raise Failure(
+                f"the CA expired on {ends:%Y-%m-%d}, so nodes would refuse its certificates",
+                ExitCode.CONFLICT,
+                hint="replace it, starting with qdns cert new-ca",
+            )
+        return issue(pair, NodeIdentity(self.cluster, node, role), days=self._lifetime_days())
 
     def _lifetime_days(self) -> int:
         """Return the period of new certificates. It is short if the nodes renew them by themselves."""

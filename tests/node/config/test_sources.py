@@ -4,10 +4,10 @@ import pytest
 
 from node.config.errors import ConfigError
 from node.config.nodes import UnknownNode, choose
-from node.util.addresses import is_assigned
 from node.config.origin import dump_with_origin
 from node.config.parse import find
 from node.config.reader import load
+from node.util.addresses import is_assigned
 from tests.node.config.helpers import MINIMAL, accepted
 from tests.support.secrets import CLUSTER_SECRET
 
@@ -113,7 +113,7 @@ def test_config_check_on_other_machine(tmp_path):
     )
     config = load(path, {"S": CLUSTER_SECRET}, needs_node=False)
     assert ("ns1", "unknown") == (config.node.name, config.node_source)
-    assert ["no-identity"] == [each.code for each in config.warnings]
+    assert ["no-own-address"] == [each.code for each in config.warnings]
     with pytest.raises(ConfigError, match="does not match a node in this file"):
         load(path, {"S": CLUSTER_SECRET}, "ns9", needs_node=False)
 

@@ -14,7 +14,7 @@ from node.certificates.issuing import create_ca, issue
 from raft.errors import RaftError
 from raft.identity import NodeIdentity, peer_node
 from raft.network.certificates import KeyPair, read_identity
-from raft.network.tls import FileCredentials
+from raft.network.tls import FileCredentials, TlsReloader
 from raft.settings import TlsFiles
 from tests.raft.transports import SECRET, TransportNode, closing, until
 from tests.support.raft.certificates import files_of
@@ -170,11 +170,6 @@ def test_certificate_of_another_node_is_refused_by_the_dialler(tmp_path: Path) -
     [
         ({"role": "admin"}, "belongs to the admin 'a' of cluster 'c1', and this is the voter 'a'"),
         ({"cluster": "c2"}, "of cluster 'c2'"),
-        (
-            {"days": 1, "now": lambda: LONG_AGO},
-            "is valid from 2000-12-31 to 2001-01-02.*has expired: run qdns cert renew",
-        ),
-        ({"now": lambda: FAR_OFF}, "not valid yet: synchronize the clock"),
     ],
 )
 def test_node_does_not_start_with_a_wrong_certificate(
@@ -207,3 +202,22 @@ def test_error_names_the_unusable_file(tmp_path: Path, broken: str, contents: by
     with pytest.raises(RaftError, match=str(path)) as caught:
         asyncio.run(run())
     assert 3 == caught.value.exit_code
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"days": 1, "now": lambda: LONG_AGO}, "has expired: run qdns cert renew"),
+        ({"now": lambda: FAR_OFF}, "not valid yet: synchronize the clock"),
+    ],
+)
+def test_untimely_certificate_starts_but_replaces_no_valid_one(
+    tmp_path: Path, changes: dict[str, Any], words: str
+) -> None:
+    authority = create_ca("c1")
+    trust = TlsReloader(files_of(tmp_path, "a", authority, **changes), NodeIdentity("c1", "a", "voter"))
+    files_of(tmp_path, "a", authority)
+    assert trust.reload()
+    files_of(tmp_path, "a", authority, **changes)
+    assert not trust.reload()
+    assert words in trust.status.problem

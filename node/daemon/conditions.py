@@ -1,0 +1,71 @@
+"""Reports the conditions that a node waits out: a missing address, and certificates that are not valid now.
+
+The node starts in spite of them, and answers DNS from its disk. Its sockets are bound already, and it keeps dialling the
+other nodes, so it needs no restart when they pass.
+"""
+
+import datetime as dt
+import time
+from collections.abc import Callable, Iterator, Sequence
+
+import structlog
+
+from node.config.model import Node
+from node.util.addresses import host_of, is_assigned, is_host_name
+from node.util.faults import Fault, faults
+from node.util.timers import next_period
+from raft.network.tls import CertificateStatus
+
+logger = structlog.get_logger()
+
+PERIOD_S = 5.0
+CA_WARN_S = 180 * 86_400
+
+
+async def watch_conditions(node: Node, certificate: Callable[[], CertificateStatus | None]) -> None:
+    """Report each condition in the status, and log its beginning and end, until cancelled."""
+    hosts = {host_of(address) for address in (node.bind, node.api_listen, *node.dns, *node.dns_tls)}
+    addresses = sorted(host for host in hosts if not is_host_name(host))
+    reported: dict[str, Fault] = {}
+    while True:
+        present = {fault.code: fault for fault in find_conditions(addresses, certificate(), time.time())}
+        for code in reported.keys() - present.keys():
+            faults.end(code)
+            logger.info("condition.ended", code=code)
+        for code, fault in present.items():
+            if fault != reported.get(code):
+                faults.begin(fault)
+                logger.warning("condition.started", code=code, detail=fault.text)
+        reported = present
+        await next_period(PERIOD_S)
+
+
+def find_conditions(
+    addresses: Sequence[str], certificate: CertificateStatus | None, now_s: float
+) -> Iterator[Fault]:
+    """``now_s`` is the Unix time of this machine, which TLS uses. The status itself reports an expired certificate."""
+    if missing := [address for address in addresses if not is_assigned(address)]:
+        text = (
+            f"its machine does not have the address {', '.join(missing)}; "
+            "assign it, or correct the configuration and restart the node"
+        )
+        yield Fault("address_missing", "warning", text)
+    if certificate is None:
+        return
+    if now_s < certificate.begins_at_s:
+        text = (
+            f"its certificate is not valid before {_day(certificate.begins_at_s)}, and its clock says {_day(now_s)}, "
+            "so it cannot connect to other nodes; synchronize the clock with NTP"
+        )
+        yield Fault("certificate_not_yet_valid", "warning", text)
+    advice = "replace it, starting with qdns cert new-ca"
+    if now_s > certificate.ca_ends_at_s:
+        text = f"the CA of the cluster expired on {_day(certificate.ca_ends_at_s)}, so new connections fail"
+        yield Fault("ca_expired", "critical", f"{text}; unless the clock is wrong, {advice}")
+    elif certificate.ca_ends_at_s - now_s <= CA_WARN_S:
+        text = f"the CA of the cluster expires on {_day(certificate.ca_ends_at_s)}; {advice}"
+        yield Fault("ca_ends", "warning", text)
+
+
+def _day(unix_s: float) -> str:
+    return f"{dt.datetime.fromtimestamp(unix_s, dt.UTC):%Y-%m-%d}"

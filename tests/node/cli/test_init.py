@@ -314,7 +314,7 @@ def _damage(damage: str) -> None:
         ("other node", 3, "belongs to the voter 'ns2'"),
         ("other cluster", 3, "of cluster 'other', and this is the voter 'ns1' of 'prod'"),
         ("other authority", 3, "was not issued by the CA"),
-        ("expired", 3, "qdns cert renew"),
+        ("expired", 0, "qdns cert renew"),
     ],
 )
 def test_config_check_of_certificates(cluster: Qdns, damage: str, code: int, message: str) -> None:

@@ -137,7 +137,9 @@ def test_peer_without_valid_certificate_is_refused(
         security, unchecked = invalid_files(tmp_path, authority, what)
         if unchecked is not None:
             monkeypatch.setattr("raft.network.tls.FileCredentials._check_own", _unchecked)
-            monkeypatch.setattr("raft.network.tls.FileCredentials._check_issuer", lambda *_: None)
+            monkeypatch.setattr(
+                "raft.network.tls.FileCredentials._find_issuer", lambda self, _: self.authorities[0]
+            )
         b = TransportNode("b", security=security or unchecked)
         async with closing(a, b):
             known = peer_node("b", "127.0.0.1:1")

@@ -160,7 +160,7 @@ def test_address_in_use_is_an_error() -> None:
                 RaftError, match=f"cannot listen at {a.address}: Address already in use"
             ) as caught:
                 TransportNode("b", bind=a.address)
-            assert 3 == caught.value.exit_code
+            assert 75 == caught.value.exit_code
 
     asyncio.run(run())
 

@@ -401,7 +401,7 @@ def test_journal_is_locked(tmp_path: Path) -> None:
     journal = open_journal(tmp_path)
     with pytest.raises(RaftError, match="Another process uses") as caught:
         open_journal(tmp_path)
-    assert 3 == caught.value.exit_code
+    assert 75 == caught.value.exit_code
     journal.close()
     journal.close()
     read_journal(tmp_path)

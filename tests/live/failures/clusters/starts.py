@@ -88,6 +88,9 @@ def start(folder: Path) -> Iterator[LoadedCluster]:
         nodes = Nodes(lab, folder / "cluster", [ENDPOINT], {}, around=around, more=common_tables(folder))
         _edit_config(nodes, 'name   = "lab"', f'name   = "lab"\n{OFFLINE_CA}')
         _edit_config(nodes, "listen = [", f'listen = ["127.0.0.1:{DNS_PORT}", "[{ANYCAST}]:{DNS_PORT}", ')
+        services = re.search(r"\[\[services]].*?\n\n", (nodes.folder / "cluster.toml").read_text(), re.DOTALL)
+        assert services is not None
+        _edit_config(nodes, services[0], "")  # its endpoint would be down
         _install_ca(nodes, create_ca("lab"), "offline/ca.key")
         try:
             lab.start()

@@ -105,8 +105,9 @@ async def _answering_problem(context: ApiContext) -> str:
 
 def _signature_checks(context: ApiContext) -> list[tuple[str, str]]:
     """Return a failed check if all signatures have expired, else none."""
-    cluster = context.cluster
-    now_ms = cluster.now_ms() if is_in_contact(cluster.status()) else cluster.latest_ms()
+    now_ms = (
+        context.cluster.now_ms() if is_in_contact(context.cluster.status()) else context.cluster.latest_ms()
+    )
     reason = expired_signatures_reason(context.state(), now_ms // 1000)
     return [("signatures", reason)] if reason else []
 

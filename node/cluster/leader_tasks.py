@@ -179,8 +179,8 @@ class LeaderTasks:
         if newest > state.format:
             command = SetFormat(newest, only_if_empty=True)
             await self._cluster.propose(command, actor=status.node, reason="first start")
-        # A node with a backup may have connected during that proposal.
-        all_tags += (decode(peer.tags) for peer in self._cluster.status().voting_peers if peer.connected)
+        # A node with a backup may have connected during that proposal. One that was killed comes back with it.
+        all_tags += (decode(peer.tags or peer.last_tags) for peer in self._cluster.status().voting_peers)
         has_backup = any(tags.restore_format for tags in all_tags)
         if self._cluster.state.format >= newest and not has_backup:
             await self._seed_cluster()

@@ -47,8 +47,10 @@ class ProblemMonitor:
     ) -> None:
         """``ca`` is a file with CAs for the API certificates of other nodes; None for those of the system."""
         self._context = context
-        self._peers = Peers(context.directory.urls_to_ask, context.directory.tokens, ca)
-        self._replicas = Peers(self._replica_urls, context.directory.tokens, ca)
+        self._peers = Peers(
+            context.directory.urls_to_ask, context.directory.tokens, ca, context.cluster.latest_ms
+        )
+        self._replicas = Peers(self._replica_urls, context.directory.tokens, ca, context.cluster.latest_ms)
         self._tracker = ProblemTracker()
         self.alarms = Alarms(
             context.node,
@@ -158,6 +160,9 @@ class ProblemMonitor:
 
     def _view(self, answers: Mapping[str, PeerAnswer], *, is_replica: bool) -> ClusterView:
         node, raft = self._context.node, self._context.cluster.status()
+        # Empty nodes send nothing, and another cluster has its own problems: this node must not wait for them.
+        strangers = {*raft.survey.empty_voters, *raft.survey.other_clusters}
+        answers = {name: answer for name, answer in answers.items() if name not in strangers}
         peers = {name: answer.row.get("alarms") for name, answer in answers.items() if answer.row is not None}
         # A node that is cut off from the log may still read in the status of another node that it is the leader.
         leaders = {raft.leader}

@@ -220,9 +220,15 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         return self._derived if self._trust is None else self._trust.credentials
 
     def handshake(self, connection: Connection) -> Handshake:
-        assert connection.tls.peer_certificate is not None
-        certified = self.credentials.certified(connection.tls.peer_certificate)
-        return Handshake(self._local, dialled=connection.dialled, role_of=self._role_of, certified=certified)
+        der = connection.tls.peer_certificate
+        assert der is not None
+        return Handshake(
+            self._local,
+            dialled=connection.dialled,
+            role_of=self._role_of,
+            certified=self.credentials.certified(der),
+            date_refusal=self.credentials.date_refusal(der, self._local.now_s()),
+        )
 
     def handshake_done(self, connection: Connection) -> None:
         """Use the connection, or let the peer choose."""
@@ -264,6 +270,9 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
     def refused(self, connection: Connection, refusal: Refusal) -> None:
         if connection.peer is not None:
             self._report(connection.peer, connection.address, refusal)
+        elif refusal.code == "cluster-id" and not refusal.by_peer:
+            # Only that node may be dialling. The detail is the name in its hello.
+            self._report(refusal.detail, connection.address, refusal)
         else:
             is_stranger = connection.tls.peer_certificate is None
             self._refusals.log(connection.address, refusal.code, refusal.reason, is_stranger=is_stranger)

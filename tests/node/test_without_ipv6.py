@@ -8,7 +8,7 @@ import pytest
 
 from node.daemon.settings import DevSettings, dev_settings
 from node.dns.server.dns_server import DnsServer, DnsSettings
-from node.dns.sockets import ListenFailed, SelfCheck, open_stream, read_address
+from node.dns.sockets import SelfCheck
 from tests.node.dns.zones import view, zones
 from tests.support.netns import Lab, why_not
 
@@ -51,9 +51,17 @@ def test_the_wildcard_address_is_no_problem() -> None:
     assert () == asyncio.run(silent())
 
 
-def test_a_configured_address_is_an_error() -> None:
-    """What the operator asked for is not left out silently."""
-    with pytest.raises(
-        ListenFailed, match=r"cannot listen for DNS on \[::1\]:9000 .* does not have this address"
-    ):
-        open_stream(read_address("[::1]:9000"))
+def test_a_configured_address_is_reported() -> None:
+    """What the operator asked for is not left out silently, and a restart would not bring it."""
+
+    async def silent_and_unassigned() -> tuple[tuple[str, ...], tuple[str, ...]]:
+        server = DnsServer(DnsSettings(("127.0.0.1:9000", "[::1]:9000")), lambda: view(zones({"example.": ""})))
+        await server.start()
+        check = SelfCheck(lambda: server.addresses, lambda: None)
+        try:
+            return await check.silent(), check.unassigned
+        finally:
+            await check.close()
+            await server.stop()
+
+    assert ((), ("[::1]:9000",)) == asyncio.run(silent_and_unassigned())

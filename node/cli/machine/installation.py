@@ -28,11 +28,19 @@ from node.cli.output import Printer
 from node.config.errors import ConfigError
 from node.config.machine import LocalMachine
 from node.config.model import Config
-from node.config.nodes import API_PORT, RAFT_PORT, is_own_address
+from node.config.nodes import API_PORT, RAFT_PORT
 from node.config.parse import Source
 from node.config.reader import load_source
 from node.responses.node_status import NodeStatus
-from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address, port_of
+from node.util.addresses import (
+    host_of,
+    is_assigned,
+    is_host_name,
+    is_loopback,
+    join,
+    parse_node_address,
+    port_of,
+)
 from node.util.field_types import WORD
 from raft.storage.set_aside import data_names
 
@@ -189,7 +197,7 @@ class Installation:
         except ValueError:
             raise usage(f"--bind: {options.bind!r} is not an IP address") from None
         host = host_of(raft)
-        if bind is None and not is_host_name(host) and not is_own_address(host):
+        if bind is None and not is_host_name(host) and not is_assigned(host):
             own = source_address(host) or "IP"
             raise usage(
                 f"{host} is not an address of this machine", f"correct --address; behind NAT, add --bind {own}"

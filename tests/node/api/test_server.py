@@ -59,10 +59,10 @@ def test_start_and_stop(cluster: FakeCluster) -> None:
 
 
 def test_taken_address(cluster: FakeCluster) -> None:
-    """An address that is taken or nobody's is a sentence, and no socket stays open."""
+    """An address that is taken or invalid is a sentence, and no socket stays open."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        for listen, why in ((f"127.0.0.1:{port}", "already in use"), ("192.0.2.1:80", "cannot assign")):
+        for listen, why in ((f"127.0.0.1:{port}", "already in use"), ("127.0.0.1:x", "invalid literal")):
             server = ApiServer(ApiSettings(listen=("127.0.0.1:0", listen)), cluster.context())
             with pytest.raises(ApiError, match=f"cannot listen on {listen}: .*{why}"):
                 asyncio.run(server.start())

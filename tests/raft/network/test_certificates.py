@@ -14,7 +14,7 @@ from node.certificates.issuing import create_ca, issue
 from raft.errors import RaftError
 from raft.identity import NodeIdentity, peer_node
 from raft.network.certificates import KeyPair, read_identity
-from raft.network.tls import FileCredentials
+from raft.network.tls import FileCredentials, TlsReloader
 from raft.settings import TlsFiles
 from tests.raft.transports import SECRET, TransportNode, closing, until
 from tests.support.raft.certificates import files_of
@@ -137,7 +137,9 @@ def test_peer_without_valid_certificate_is_refused(
         security, unchecked = invalid_files(tmp_path, authority, what)
         if unchecked is not None:
             monkeypatch.setattr("raft.network.tls.FileCredentials._check_own", _unchecked)
-            monkeypatch.setattr("raft.network.tls.FileCredentials._check_issuer", lambda *_: None)
+            monkeypatch.setattr(
+                "raft.network.tls.FileCredentials._find_issuer", lambda self, _: self.authorities[0]
+            )
         b = TransportNode("b", security=security or unchecked)
         async with closing(a, b):
             known = peer_node("b", "127.0.0.1:1")
@@ -170,11 +172,6 @@ def test_certificate_of_another_node_is_refused_by_the_dialler(tmp_path: Path) -
     [
         ({"role": "admin"}, "belongs to the admin 'a' of cluster 'c1', and this is the voter 'a'"),
         ({"cluster": "c2"}, "of cluster 'c2'"),
-        (
-            {"days": 1, "now": lambda: LONG_AGO},
-            "is valid from 2000-12-31 to 2001-01-02.*has expired: run qdns cert renew",
-        ),
-        ({"now": lambda: FAR_OFF}, "not valid yet: synchronize the clock"),
     ],
 )
 def test_node_does_not_start_with_a_wrong_certificate(
@@ -207,3 +204,22 @@ def test_error_names_the_unusable_file(tmp_path: Path, broken: str, contents: by
     with pytest.raises(RaftError, match=str(path)) as caught:
         asyncio.run(run())
     assert 3 == caught.value.exit_code
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"days": 1, "now": lambda: LONG_AGO}, "has expired: run qdns cert renew"),
+        ({"now": lambda: FAR_OFF}, "not valid yet: synchronize the clock"),
+    ],
+)
+def test_untimely_certificate_starts_but_replaces_no_valid_one(
+    tmp_path: Path, changes: dict[str, Any], words: str
+) -> None:
+    authority = create_ca("c1")
+    trust = TlsReloader(files_of(tmp_path, "a", authority, **changes), NodeIdentity("c1", "a", "voter"))
+    files_of(tmp_path, "a", authority)
+    assert trust.reload()
+    files_of(tmp_path, "a", authority, **changes)
+    assert not trust.reload()
+    assert words in trust.status.problem

@@ -1,0 +1,93 @@
+"""Replaces a main process that lacks memory or has lost its Raft thread, while its UDP workers keep answering.
+
+Nothing is stopped in order: that needs memory, and could hang. To the journal and the workers it looks like a crash, so
+the next process applies every entry from its beginning.
+"""
+
+import asyncio
+import contextlib
+import os
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import NoReturn
+
+import structlog
+
+from node.util.faults import INTERNAL_ERROR_S, Fault, faults
+from node.util.log_output import log_queue
+from raft.errors import EXIT_TRY_AGAIN
+
+logger = structlog.get_logger()
+
+MARK_NAME = "restarted"
+"""An empty file in the data directory, which tells the next process why it was started."""
+PAUSE_S = 10.0
+"""A process that fails again lives at least this long, so that restarts do not take a whole processor."""
+_REAP_INTERVAL_S = 5.0
+
+
+class SelfRestart:
+    """Create it before this process starts any other.
+
+    With ``runs_again`` the process runs its own command again, as a container would end with its first process. Without
+    it, the process exits and leaves the start to systemd, which holds its listening sockets.
+    """
+
+    def __init__(self, data_dir: Path | None, *, runs_again: bool) -> None:
+        self._mark = None if data_dir is None else data_dir / MARK_NAME
+        self._runs_again = runs_again
+        self._started_s = time.monotonic()
+        self._once = threading.Lock()
+        self._follows_failure = self._mark is not None and os.path.exists(self._mark)  # noqa: PTH110 - it never raises
+        self._former_children = _children() if self._follows_failure else []
+        self.is_stopping = False
+        """Set when the node was told to stop: a failure then only ends it."""
+
+    def restart(self) -> NoReturn:
+        """Call it in any thread. Even if every step fails for lack of memory, the process ends."""
+        self._once.acquire()
+        try:
+            with contextlib.suppress(Exception):
+                if self._mark is not None:
+                    self._mark.touch(0o600)
+            with contextlib.suppress(Exception):
+                logger.error("node.restarting", detail="out of memory, or an internal error in the Raft thread")
+                log_queue.flush()
+            if self._follows_failure and not self.is_stopping:
+                time.sleep(max(0.0, self._started_s + PAUSE_S - time.monotonic()))
+            if self._runs_again and not self.is_stopping:
+                os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own command
+        finally:
+            os._exit(EXIT_TRY_AGAIN)
+
+    async def follow_up(self) -> None:
+        """Report the restart that led to this process, and collect the children of the former one as they end."""
+        if self._mark is None or not self._follows_failure:
+            return
+        text = (
+            "it has restarted after a lack of memory or an internal error; "
+            'see the lines before "node.restarting" in its log, and check its memory limit'
+        )
+        faults.begin(Fault("node_restarted", "warning", text), for_s=INTERNAL_ERROR_S)
+        with contextlib.suppress(OSError):
+            await asyncio.to_thread(self._mark.unlink)
+        while self._former_children:
+            self._former_children = [pid for pid in self._former_children if not _collect(pid)]
+            await asyncio.sleep(_REAP_INTERVAL_S)
+
+
+def _children() -> list[int]:
+    try:
+        return [int(pid) for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()]
+    except OSError:
+        return []
+
+
+def _collect(pid: int) -> bool:
+    """Return whether a child has ended."""
+    try:
+        return os.waitpid(pid, os.WNOHANG)[0] != 0
+    except ChildProcessError:
+        return True

@@ -123,9 +123,15 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
     assert "ns1 is still running" in machines.run(4, replacing, 7)
     assert [] == machines.files(4)
     machines.stop(1)
-    shutil.rmtree(machines.home(1) / "data/ns1")
+    # The advice for a damaged node leads the first node, which knows no others, to a join token.
+    machines.run(2, "qdns node replace ns1")
+    machines.run(1, "qdns node set-aside")
     assert "ns1 has lost its data" in machines.run(1, "qdns run", 3)
     machines.run(4, replacing)
+    machines.stop(3)
+    machines.run(2, "qdns node replace ns3")
+    machines.run(3, "qdns node set-aside")
+    machines.run(3, "qdns cluster up --detach")
 
     # The new machine has got the key of the CA, so it can admit another one.
     assert "as a replica" in machines.run(5, f"{machines.join_command(4, '--replica')} --name edge")

@@ -93,7 +93,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     refused = cluster.qdns("record", "set", "x.example.org", "A", "192.0.2.99", by="ns4", code=2)
     assert "replica, which is read-only" in refused
 
-    cluster.qdns("node", "remove", "ns3", "--yes", by="ns1")
+    cluster.qdns("node", "delete", "ns3", "--yes", by="ns1")
     assert 3 == cluster.exit_code("ns3")
     assert "was removed from the cluster" in (cluster.folder / "ns3.log").read_text()
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns4="replica")
@@ -104,7 +104,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     cluster.kill("ns1")
     assert "no connection" not in cluster.qdns("query", "w0.example.org", "A", by="ns2")
     wait_until(lambda: not cluster.status("ns2")["quorum"], "the loss of the quorum")
-    refused = cluster.qdns("node", "remove", "ns2", "--yes", by="ns2", code=8)
+    refused = cluster.qdns("node", "delete", "ns2", "--yes", by="ns2", code=8)
     assert "not changed" in refused
 
 

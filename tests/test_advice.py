@@ -1,0 +1,231 @@
+"""Advice to delete, empty, move or replace data or a node destroys no copy, and a live test follows it to its end."""
+
+import ast
+import re
+from dataclasses import dataclass
+from functools import cache
+
+import pytest
+
+from tests.support.advice import ROOT, Text, destroys_data, find_advice, is_advice
+
+
+@dataclass(frozen=True)
+class Advice:
+    """A recovery, and where it is advised."""
+
+    tests: list[str]
+    """``FILE:FUNCTION`` below tests/live: the tests or scenarios that follow it."""
+    places: list[str]
+    """As in ``Text.place``."""
+
+
+_OPERATIONS = "docs/operations.md"
+_NODE = "node/cli/commands/node.py"
+_DAMAGE = [
+    f"{_OPERATIONS}:Damaged data directory",
+    "raft/errors.py:recovery_advice",
+    "raft/errors.py:__init__",
+    "raft/storage/compaction.py:_check_joins",
+    "raft/storage/compaction.py:_unusable",
+    "raft/storage/journal_records.py:read_header",
+    "raft/storage/journal_records.py:replay",
+    "raft/storage/snapshot_file.py:read",
+    "raft/storage/stored_log.py:_join",
+]
+"""These places advise one of several recoveries, by the number of voters that are left."""
+
+ADVICE = {
+    "replace a node": Advice(
+        [
+            "failures/clusters/services.py:data_lost",
+            "failures/clusters/services.py:data_damaged",
+            "cluster/test_join.py:test_machines_join_and_one_is_replaced",
+        ],
+        [
+            *_DAMAGE,
+            f"{_OPERATIONS}:Failures",
+            f"{_OPERATIONS}:Lost data directory",
+            f"{_NODE}:create_node",
+            f"{_NODE}:replace_node",
+            f"{_NODE}:set_data_aside",
+            "node/api/v1/nodes.py:replace_node",
+            "node/monitoring/replication_problems.py:find_replication_problems",
+            "node/monitoring/trust_problems.py:find_trust_problems",
+            "raft/errors.py:_REASONS",
+        ],
+    ),
+    "replace a machine": Advice(
+        [
+            "cluster/test_join.py:test_machines_join_and_one_is_replaced",
+            "deploy/test_tutorial.py:test_tutorial",
+        ],
+        [
+            f"{_OPERATIONS}:Cluster members",
+            f"{_OPERATIONS}:Lost machine",
+            "docs/tutorial.md:6. Replace a machine",
+            f"{_NODE}:join_token",
+            "node/daemon/run.py:_refuse_second_cluster",
+            "node/state/apply/join_tokens.py:_refuse_name",
+            "node/state/apply/join_tokens.py:_refuse_taken",
+        ],
+    ),
+    "use a machine again": Advice(
+        ["cluster/test_join.py:test_machines_are_used_again_after_a_mishap"],
+        [
+            f"{_OPERATIONS}:Use a machine again",
+            "node/cli/machine/installation.py:start_over_advice",
+            "node/cli/machine/installation.py:require_unused",
+        ],
+    ),
+    "remove a node, and let it join again": Advice(
+        ["cluster/test_nodes_come_and_go.py:test_add_replace_and_remove_nodes"],
+        [
+            f"{_OPERATIONS}:Cluster members",
+            "docs/sites.md:Halted replicas",
+            f"{_NODE}:create_node",
+            f"{_NODE}:delete_node",
+            f"{_NODE}:show_node",
+            "node/api/v1/join.py:cancel_join",
+            "node/api/v1/nodes.py:delete_node",
+            "raft/driver.py:_require_member",
+            "raft/errors.py:rejoin_advice",
+        ],
+    ),
+    "remove a stolen node": Advice(
+        [
+            "cluster/test_online_ca.py:test_new_ca_after_a_stolen_voter",
+            "cluster/test_nodes_come_and_go.py:test_add_replace_and_remove_nodes",
+        ],
+        [
+            f"{_OPERATIONS}:Offline CA",
+            f"{_OPERATIONS}:Replace the online CA",
+            "docs/security.md:Stolen secrets",
+            "node/cli/machine/ca.py:revoke",
+        ],
+    ),
+    "move a node": Advice(
+        ["cluster/test_node_move.py:test_printed_steps_move_a_node"],
+        [
+            f"{_OPERATIONS}:New address",
+            "node/cli/commands/node_move.py:move_node",
+            "node/cli/commands/node_move.py:_prepare",
+        ],
+    ),
+    "create a new cluster from one node": Advice(
+        [
+            "cluster/test_nodes_come_and_go.py:test_force_new_cluster",
+            "cluster/test_join.py:test_machines_are_used_again_after_a_mishap",
+        ],
+        [
+            *_DAMAGE,
+            f"{_OPERATIONS}:Data that was set aside",
+            f"{_OPERATIONS}:Different data",
+            f"{_OPERATIONS}:Failures",
+            f"{_OPERATIONS}:Lost majority",
+            f"{_NODE}:force_new_cluster",
+            "raft/storage/force_new_cluster.py:force_new_cluster",
+        ],
+    ),
+    "restore a backup": Advice(
+        [
+            "cluster/test_backup_restore.py:test_restore_into_a_seeded_cluster_is_refused",
+            "cluster/test_backup_restore.py:test_restore_continues_after_the_leader_fails",
+            "cluster/test_join.py:test_machines_are_used_again_after_a_mishap",
+            "cluster/test_restarts.py:test_advice_for_a_damaged_single_node_works",
+        ],
+        [
+            *_DAMAGE,
+            f"{_OPERATIONS}:Restore",
+            "docs/upgrade.md:Going back",
+            "node/cli/commands/backup.py:backup",
+            "node/cli/commands/run.py:restore",
+            "node/cluster/restore.py:_START_OVER",
+            "node/cluster/startup.py:waits_for",
+            "node/daemon/run.py:_refuse_second_cluster",
+            "node/daemon/run.py:_with_backup",
+        ],
+    ),
+}
+
+NO_ADVICE = {
+    "deploy/debian/postrm": "purge ] && [ -d /var/lib/quorumdns",
+    "deploy/debian/prerm": "-name __pycache__ -type d -prune -exec rm -rf",
+    "deploy/kubernetes.yaml": "Updates replace one pod",
+    "docs/dns.md:UDP workers": "If you delete the data directory",
+    "docs/health.md:Settings without effect": "when you remove a node",
+    f"{_OPERATIONS}:When the wait is longer": "After a [restore](#restore)",
+    "docs/secondaries.md:Migration": "To move away",
+    f"{_NODE}:log_level": "is reset when the node",
+    "node/api/v1/dnssec.py:unsign": "remove dnssec there on all nodes",
+    "node/api/v1/settings.py:put_settings": "Replace the settings of all nodes",
+    "node/dashboard/templates/new_zone.html.j2": "Leave this empty to use the nodes",
+}
+"""Words that only look like such advice. The rest of their place still counts."""
+
+_COMMANDS = ("node replace", "node delete", "node set-aside", "force-new-cluster", "--replace", "restore")
+
+
+@cache
+def found_texts() -> list[Text]:
+    return list(find_advice())
+
+
+def advice_texts() -> list[Text]:
+    texts = (Text(text.place, text.words.replace(NO_ADVICE.get(text.place, ""), "")) for text in found_texts())
+    return [text for text in texts if is_advice(text.words)]
+
+
+def source_of(test: str) -> str:
+    """Return the code of a live test or scenario and of the functions of its module that it calls, without quotes."""
+    file, _, name = test.partition(":")
+    source = (ROOT / "tests/live" / file).read_text()
+    functions = {node.name: node for node in ast.parse(source).body if isinstance(node, ast.FunctionDef)}
+    assert name in functions, f"{test} does not exist"
+    code = ast.unparse(functions[name])
+    is_live_test = name.startswith("test_") and "mark.live" in source
+    assert is_live_test or "@scenario(" in code, f"{test} is neither a live test nor a scenario"
+    called = [ast.unparse(function) for other, function in functions.items() if f"{other}(" in code]
+    return re.sub(r"['\",]", "", " ".join(called))
+
+
+def test_each_advice_has_a_live_test() -> None:
+    known = {place for advice in ADVICE.values() for place in advice.places}
+    assert [] == [text for text in advice_texts() if text.place not in known]
+
+
+def test_no_advice_destroys_data() -> None:
+    """``qdns node set-aside`` has the same effect, and keeps the data."""
+    assert [] == [text for text in advice_texts() if destroys_data(text.words)]
+
+
+def test_live_tests_run_the_advised_commands() -> None:
+    for text in advice_texts():
+        tests = [test for advice in ADVICE.values() if text.place in advice.places for test in advice.tests]
+        code = " ".join(map(source_of, tests))
+        advised = [command for command in _COMMANDS if re.search(rf"qdns [a-z -]*{command}\b", text.words)]
+        assert [] == [command for command in advised if command not in code], text
+
+
+def test_lists_have_nothing_that_is_gone() -> None:
+    places = {text.place for text in advice_texts()}
+    assert [] == [place for advice in ADVICE.values() for place in advice.places if place not in places]
+    for place, words in NO_ADVICE.items():
+        assert any(text.place == place and words in text.words for text in found_texts()), place
+
+
+@pytest.mark.parametrize(
+    ("words", "destroys"),
+    [
+        ("to let it join, empty its data directory", True),
+        ("Delete {data_dir} and start again", True),
+        ("rm -rf /var/lib/quorumdns", True),
+        ("docker compose down -v", True),
+        ("wipe the volume", True),
+        ("move it away", False),
+        ("replace the node", False),
+        ("run qdns node delete ns3", False),
+    ],
+)
+def test_search_finds_advice(words: str, destroys: bool) -> None:
+    assert (True, destroys) == (is_advice(words), destroys_data(words))

@@ -72,7 +72,7 @@ metadata:
 spec:
   serviceName: nodes
   replicas: 3
-  podManagementPolicy: Parallel # no pod of a new cluster is ready without a majority
+  podManagementPolicy: Parallel # no pod of a new cluster is ready before all three run
   selector:
     matchLabels: { app: quorumdns }
   updateStrategy:

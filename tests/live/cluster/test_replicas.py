@@ -44,6 +44,10 @@ def configure(cluster: LocalCluster, name: str, more: str) -> None:
 def start_with_record(cluster: LocalCluster, *replicas: str) -> None:
     for name in (VOTER, *replicas):
         cluster.start(name)
+    is_listed = OTHER_REPLICA in (cluster.folder / f"{VOTER}.toml").read_text()
+    if is_listed and OTHER_REPLICA not in replicas:  # the first start would wait for it
+        cluster.wait_for_api(VOTER)
+        cluster.qdns("node", "bootstrap", "-c", f"{VOTER}.toml", "--node", VOTER, "--yes")
     wait_answer(cluster, VOTER, "ns1")
     put(cluster, "before")
     for name in replicas:

@@ -127,6 +127,20 @@ ADVICE = {
             "raft/storage/force_new_cluster.py:force_new_cluster",
         ],
     ),
+    "keep one of two clusters": Advice(
+        [
+            "failures/clusters/bootstrap.py:two_clusters",
+            "failures/clusters/bootstrap.py:majority_without_data",
+            "cluster/test_nodes_come_and_go.py:test_force_new_cluster",
+        ],
+        [
+            f"{_OPERATIONS}:Two clusters with one name",
+            "node/cluster/startup.py:describe_empty_majority",
+            "node/monitoring/bootstrap_problems.py:_describe_clusters",
+            "node/monitoring/bootstrap_problems.py:_compare",
+            "raft/storage/bootstrap_mark.py:require_empty_voter",
+        ],
+    ),
     "restore a backup": Advice(
         [
             "cluster/test_backup_restore.py:test_restore_into_a_seeded_cluster_is_refused",
@@ -143,6 +157,7 @@ ADVICE = {
             "node/cluster/restore.py:_START_OVER",
             "node/cluster/startup.py:waits_for",
             "node/daemon/run.py:_refuse_second_cluster",
+            "node/daemon/run.py:_refuse_unfinished_restore",
             "node/daemon/run.py:_with_backup",
         ],
     ),
@@ -154,8 +169,11 @@ NO_ADVICE = {
     "deploy/kubernetes.yaml": "Updates replace one pod",
     "docs/dns.md:UDP workers": "If you delete the data directory",
     "docs/health.md:Settings without effect": "when you remove a node",
+    f"{_OPERATIONS}:First start": "`qdns restore` also needs",
+    f"{_OPERATIONS}:Two clusters with one name": "or `qdns restore`. The two clusters",
     f"{_OPERATIONS}:When the wait is longer": "After a [restore](#restore)",
     "docs/secondaries.md:Migration": "To move away",
+    "docs/tutorial.md:Tutorial": "and replace a machine",
     f"{_NODE}:log_level": "is reset when the node",
     "node/api/v1/dnssec.py:unsign": "remove dnssec there on all nodes",
     "node/api/v1/settings.py:put_settings": "Replace the settings of all nodes",

@@ -82,7 +82,7 @@ def test_all_addresses_need_the_recipe(tmp_path: Path, machine: Path) -> None:
         wait_until(lambda: ask(STUB, 53, "localhost"), "systemd-resolved answers")
         command = [QDNS, "run", "-c", "cluster.toml"]
         refused = subprocess.run(command, cwd=tmp_path, check=False, capture_output=True, text=True, timeout=60)
-    assert 3 == refused.returncode
+    assert 75 == refused.returncode
     assert "systemd-resolved listens on 127.0.0.53:53" in refused.stderr
     assert "DNSStubListener=no" in refused.stderr
 

@@ -10,7 +10,6 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from node.certificates import renewer
 from node.certificates.authority import CertificateError
 from node.certificates.files import CertificateFiles, read_certificates
 from node.certificates.issuing import (
@@ -27,7 +26,6 @@ from node.certificates.replicas import proven_certificate, renew_for_replica
 from node.certificates.rules import ClusterTime, is_due, issue_successor
 from node.state.model.command import Member
 from node.state.state import Learner, State
-from node.util.faults import Faults
 from raft.consensus.clocks import ClockStatus
 from raft.identity import NodeIdentity
 from raft.membership import RaftMember
@@ -175,10 +173,3 @@ def test_voter_adds_its_role(tmp_path: Path) -> None:
 def test_certificate_of_another_ca_stays(tmp_path: Path) -> None:
     api = issue_server_certificate(create_ca("public"), "ns1", ["ns1.example.net"], days=5)
     assert parse(api.certificate) == renew_voter(tmp_path, CA, api)
-
-
-def test_end_of_the_ca_is_a_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    faults, ca = Faults(), create_ca("lab", days=100)
-    monkeypatch.setattr(renewer, "faults", faults)
-    renew_voter(tmp_path, ca, issue_server_certificate(ca, "ns1", ["ns1"]))
-    assert ["ca_ends"] == [fault.code for fault in faults.present()]

@@ -1,0 +1,55 @@
+"""Conditions that pass never end a node."""
+
+import errno
+from pathlib import Path
+
+import pytest
+
+from node.cluster.cluster import Machine
+from node.config.errors import ConfigError
+from node.config.reader import loads
+from node.daemon.conditions import find_conditions
+from raft.errors import exit_code_of
+from raft.network.tls import CertificateStatus
+from raft.storage.journal import WalJournal
+
+DAY_S = 86_400
+
+
+@pytest.mark.parametrize(
+    ("day", "codes"),
+    [(5, ["certificate_not_yet_valid"]), (20, []), (900, ["ca_ends"]), (1001, ["ca_expired"])],
+)
+def test_dates_of_certificate_and_ca(day: int, codes: list[str]) -> None:
+    certificate = CertificateStatus(10 * DAY_S, 2000 * DAY_S, "", 1000 * DAY_S)
+    assert codes == [fault.code for fault in find_conditions(["127.0.0.1"], certificate, day * DAY_S)]
+
+
+@pytest.mark.parametrize(
+    ("number", "exit_code"), [(errno.EADDRINUSE, 75), (errno.ENOMEM, 75), (errno.EACCES, 3)]
+)
+def test_exit_code_of_system_error(number: int, exit_code: int) -> None:
+    assert exit_code == exit_code_of(OSError(number, ""))
+
+
+@pytest.mark.parametrize("data_dir", ["data", "data/{node}"])
+def test_node_without_its_address_finds_its_name_in_its_data(tmp_path: Path, data_dir: str) -> None:
+    text = f'[cluster]\nname = "lab"\nsecret = "env:SECRET"\n[raft]\ndata_dir = "{data_dir}"\n'
+    text += '[api]\nlisten = "127.0.0.1:7380"\n'
+    text += "".join(f'[[nodes]]\nname = "ns{n}"\nraft = "203.0.113.{n}:7300"\n' for n in (1, 2, 3))
+    with pytest.raises(ConfigError) as caught:
+        loads(text, {}, base=tmp_path)
+    assert ["no-own-address"] == [item.code for item in caught.value.diagnostics if item.level == "error"]
+    WalJournal(tmp_path / data_dir.format(node="ns2") / "journal", "lab", "ns2").close()
+    assert "ns2" == loads(text, {}, base=tmp_path).node.name
+
+
+def test_entry_is_not_skipped_for_lack_of_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    def apply(*_: object) -> None:
+        raise MemoryError
+
+    monkeypatch.setattr("node.state.machine.apply", apply)
+    machine = Machine(lambda _: None)
+    with pytest.raises(MemoryError):
+        machine.apply(1, b"")
+    assert (0, None) == (machine.state.index, machine.skipped)

@@ -44,7 +44,7 @@ class ClockStatus:
     offsets_s: Mapping[str, float] = field(default_factory=dict)
     """Seconds that the clock of this node, and of each one that it has read, is ahead of the cluster's time."""
     jump_s: float = 0.0
-    """Seconds that this node's clock has jumped forward since a majority last confirmed the time."""
+    """Seconds that this node's clock has jumped ahead of the cluster's time since a majority last confirmed that."""
 
     def now_ms(self) -> int:
         """Return the cluster's time in milliseconds since 1970 UTC; thread-safe."""
@@ -133,7 +133,8 @@ class Clocks:
             is_agreed,
             is_disputed=bool(closest_s) and not is_agreed,
             offsets_s={str(node.id): origins_s[node] - origin_s for node in by_name(origins_s)},
-            jump_s=max(0.0, own_s - origin_s - self._confirmed_offset_s),
+            # A clock that was 400 days behind and is right now was corrected. Its machine has not slept for 400 days.
+            jump_s=max(0.0, own_s - origin_s - max(0.0, self._confirmed_offset_s)),
         )
 
 

@@ -96,6 +96,16 @@ def test_jump_without_a_majority_may_be_a_suspension() -> None:
             assert pytest.approx(jump_s, abs=1) == clock_of(cluster, "n1").jump_s
 
 
+def test_correction_without_a_majority_is_no_suspension() -> None:
+    with fault_free_cluster() as cluster:
+        jump(cluster, "n1", -9_000 * HOUR_S)
+        for name in ("n2", "n3"):
+            cluster.crash(name, power=False)
+        cluster.wait(lambda: not cluster.driver("n1").core.members.connected, 10)
+        jump(cluster, "n1", 0)
+        assert clock_of(cluster, "n1").jump_s < 1
+
+
 @pytest.mark.parametrize(
     ("readings_s", "latest_s"),
     [

@@ -72,12 +72,13 @@ def issue_certificates(
     hosts: Sequence[str],
     raft_key: ec.EllipticCurvePublicKey,
     api_key: ec.EllipticCurvePublicKey,
+    now_ms: int,
 ) -> NodeCertificates:
-    """Issue the first certificates of a node. Raises ``CertificateError`` for a host that is not valid.
+    """Issue the first certificates of a node, valid from ``now_ms``. Raises ``CertificateError`` for a host that is not valid.
 
     The node makes its keys with ``node.certificates.issuing.create_key``, and sends them with ``signing_request``.
     """
-    validity = Validity.starting(dt.datetime.now(dt.UTC), LIFETIME_DAYS)
+    validity = Validity.starting(dt.datetime.fromtimestamp(now_ms / 1000, dt.UTC), LIFETIME_DAYS)
     try:
         api = certify_server(authority, identity.node, hosts, api_key, validity, identity.role)
     except ValueError as error:

@@ -1,6 +1,7 @@
 """Reports that the certificate of the API, or of DNS over TLS, expires."""
 
 import datetime as dt
+from collections.abc import Callable
 from pathlib import Path
 
 from node.certificates.files import BadCertificate, read_certificates
@@ -13,11 +14,13 @@ _LAST_SHARE = 0.1
 """Warn in this last share of a certificate's life: 9 days of 90. ACME clients renew with a third left."""
 
 
-async def watch_expiry(certificate: Certificate) -> None:
-    """Report the fault of ``expiry_fault`` until cancelled."""
+async def watch_expiry(certificate: Certificate, now_ms: Callable[[], int]) -> None:
+    """Report the fault of ``expiry_fault`` until cancelled. ``now_ms`` returns the cluster's time."""
     purpose = certificate.purpose
     while True:
-        fault = expiry_fault(certificate.files.cert, purpose, dt.datetime.now(dt.UTC))
+        fault = expiry_fault(
+            certificate.files.cert, purpose, dt.datetime.fromtimestamp(now_ms() / 1000, dt.UTC)
+        )
         if fault is None:
             faults.end("server_certificate_ends", purpose)
         else:

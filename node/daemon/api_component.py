@@ -64,7 +64,7 @@ class ApiComponent:
         for certificate in filter(None, (self._certificate, self._public)):
             purpose = certificate.purpose
             self._tasks.append(start_task(certificate.watch(), f"reloads the certificate of {purpose}"))
-            expiry = watch_expiry(certificate)
+            expiry = watch_expiry(certificate, self._context.cluster.latest_ms)
             self._tasks.append(start_task(expiry, f"reports the end of the certificate of {purpose}"))
         if self._certificate is not None and self._public is not None:
             names = self._watch_public_names(self._certificate, self._public)

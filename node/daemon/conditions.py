@@ -5,7 +5,6 @@ other nodes, so it needs no restart when they pass.
 """
 
 import datetime as dt
-import time
 from collections.abc import Callable, Iterator, Sequence
 
 import structlog
@@ -14,7 +13,7 @@ from node.config.model import Node
 from node.util.addresses import host_of, is_assigned, is_host_name
 from node.util.faults import Fault, faults
 from node.util.timers import next_period
-from raft.network.tls import CertificateStatus
+from raft.status import CertificateStatus, RaftStatus
 
 logger = structlog.get_logger()
 
@@ -22,13 +21,15 @@ PERIOD_S = 5.0
 CA_WARN_S = 180 * 86_400
 
 
-async def watch_conditions(node: Node, certificate: Callable[[], CertificateStatus | None]) -> None:
+async def watch_conditions(node: Node, status: Callable[[], RaftStatus]) -> None:
     """Report each condition in the status, and log its beginning and end, until cancelled."""
     hosts = {host_of(address) for address in (node.bind, node.api_listen, *node.dns, *node.dns_tls)}
     addresses = sorted(host for host in hosts if not is_host_name(host))
     reported: dict[str, Fault] = {}
     while True:
-        present = {fault.code: fault for fault in find_conditions(addresses, certificate(), time.time())}
+        raft = status()
+        conditions = find_conditions(addresses, raft.certificate, raft.clock.latest_ms() / 1000)
+        present = {fault.code: fault for fault in conditions}
         for code in reported.keys() - present.keys():
             faults.end(code)
             logger.info("condition.ended", code=code)
@@ -43,7 +44,7 @@ async def watch_conditions(node: Node, certificate: Callable[[], CertificateStat
 def find_conditions(
     addresses: Sequence[str], certificate: CertificateStatus | None, now_s: float
 ) -> Iterator[Fault]:
-    """``now_s`` is the Unix time of this machine, which TLS uses. The status itself reports an expired certificate."""
+    """``now_s`` is the Unix time by which the node checks certificates. The status itself reports an expired certificate."""
     if missing := [address for address in addresses if not is_assigned(address)]:
         text = (
             f"its machine does not have the address {', '.join(missing)}; "
@@ -54,7 +55,7 @@ def find_conditions(
         return
     if now_s < certificate.begins_at_s:
         text = (
-            f"its certificate is not valid before {_day(certificate.begins_at_s)}, and its clock says {_day(now_s)}, "
+            f"its certificate is not valid before {_day(certificate.begins_at_s)}, and its time is {_day(now_s)}, "
             "so it cannot connect to other nodes; synchronize the clock with NTP"
         )
         yield Fault("certificate_not_yet_valid", "warning", text)

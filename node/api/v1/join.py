@@ -99,7 +99,8 @@ async def join_cluster(context: ApiContext, request: Request) -> Response:
         raise Problem(
             "conflict", f"{token.replaces} is still running, so it cannot be replaced", "stop it first"
         )
-    certificates = _issue(config, body, NodeIdentity(config.cluster.name, member.name, token.role), member)
+    identity = NodeIdentity(config.cluster.name, member.name, token.role)
+    certificates = _issue(config, body, identity, member, context.cluster.now_ms())
     files = _read_shared_files(config, token.role)
 
     actor = join_actor(token.name)
@@ -245,7 +246,9 @@ def _require_compatible(context: ApiContext, config: Config, body: JoinBody, mem
         raise Problem("conflict", detail, "choose another address with --address")
 
 
-def _issue(config: Config, body: JoinBody, identity: NodeIdentity, member: Member) -> NodeCertificates:
+def _issue(
+    config: Config, body: JoinBody, identity: NodeIdentity, member: Member, now_ms: int
+) -> NodeCertificates:
     tls = config.cluster.tls
     assert tls is not None
     assert tls.ca_key is not None
@@ -255,7 +258,8 @@ def _issue(config: Config, body: JoinBody, identity: NodeIdentity, member: Membe
         raise Problem("conflict", f"{config.node.name} {error}", "join through another voter") from None
     try:
         keys = requested_key(body.raft_request.encode()), requested_key(body.api_request.encode())
-        return issue_certificates(authority, identity, node_hosts(member.name, member.raft, member.api), *keys)
+        hosts = node_hosts(member.name, member.raft, member.api)
+        return issue_certificates(authority, identity, hosts, *keys, now_ms)
     except CertificateError as error:
         raise Problem("invalid", str(error)) from None
 

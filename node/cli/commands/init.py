@@ -4,6 +4,7 @@ import hashlib
 import ipaddress
 import secrets
 import shlex
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -417,7 +418,9 @@ def _first_node_files(config: Config) -> dict[Path, NewFile]:
     ca, raft_key, api_key = create_ca(config.cluster.name), create_key(), create_key()
     identity = NodeIdentity(config.cluster.name, node.name, "voter")
     hosts = node_hosts(node.name, node.raft, node.api)
-    issued = issue_certificates(ca, identity, hosts, raft_key.public_key(), api_key.public_key())
+    issued = issue_certificates(
+        ca, identity, hosts, raft_key.public_key(), api_key.public_key(), int(1000 * time.time())
+    )
     return {
         tls.ca: NewFile(ca.certificate),
         tls.ca_key: NewFile(ca.key, PRIVATE),

@@ -176,7 +176,7 @@ class DnsComponent:
         self._tasks.append(start_task(self.freshness.keep_saved(), "saves the time of the last quorum"))
         if self._certificate is not None:
             self._tasks.append(start_task(self._certificate.watch(), "reloads the certificate of DNS"))
-            expiry = watch_expiry(self._certificate)
+            expiry = watch_expiry(self._certificate, self._cluster.latest_ms)
             self._tasks.append(start_task(expiry, "reports the end of the certificate of DNS"))
 
     async def _await_readiness(self) -> None:

@@ -17,7 +17,8 @@ from node.util.faults import Faults
 def test_end_of_a_certificate_is_a_fault(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, age_days: int, severities: list[str]
 ) -> None:
-    issued = dt.datetime.now(dt.UTC) - dt.timedelta(days=age_days)
+    now = dt.datetime(2001, 1, 1, tzinfo=dt.UTC)  # the cluster's time, far from the machine's clock
+    issued = now - dt.timedelta(days=age_days)
     pair = issue_server_certificate(create_ca("test"), "ns1", ["ns1.test"], days=90, now=lambda: issued)
     files = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
     files.cert.write_bytes(pair.certificate)
@@ -26,7 +27,7 @@ def test_end_of_a_certificate_is_a_fault(
     monkeypatch.setattr(expiry, "faults", faults)
 
     async def look_once() -> None:
-        task = asyncio.create_task(expiry.watch_expiry(Certificate(files)))
+        task = asyncio.create_task(expiry.watch_expiry(Certificate(files), lambda: int(1000 * now.timestamp())))
         await asyncio.sleep(0)
         task.cancel()
 

@@ -23,6 +23,7 @@ from node.cli.decoding import decode
 from node.cli.errors import Failure
 from node.cli.machine.join_token import JoinTokenText, ca_certificates, pin_of
 from node.responses.status import ClusterStatus
+from raft.consensus.clocks import wall_clock_ms
 from raft.identity import NodeIdentity, Role
 from raft.network.certificates import key_pem
 from tests.node.cli.fake import complete
@@ -36,7 +37,9 @@ def api_of(role: Role, folder: Path) -> Iterator[tuple[str, list[str]]]:
     """Yield the address of a server with the certificate of a join, and the tokens that it receives."""
     key, tokens = create_key(), []
     identity = NodeIdentity("lab", "edge", role)
-    issued = issue_certificates(CA, identity, ["127.0.0.1"], key.public_key(), key.public_key())
+    issued = issue_certificates(
+        CA, identity, ["127.0.0.1"], key.public_key(), key.public_key(), wall_clock_ms()
+    )
     (folder / "api.pem").write_bytes(issued.api + key_pem(key))
     (folder / "ca.pem").write_bytes(CA.certificate)
 

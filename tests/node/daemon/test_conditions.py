@@ -1,14 +1,19 @@
 """Conditions that pass never end a node."""
 
+import asyncio
 import errno
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from node.cluster.cluster import Machine
 from node.config.errors import ConfigError
 from node.config.reader import loads
-from node.daemon.conditions import find_conditions
+from node.daemon.conditions import find_conditions, watch_conditions
+from node.util.faults import Faults
+from raft.consensus.clocks import ClockStatus
+from raft.consensus.pysyncobj_adapter import now_s
 from raft.errors import exit_code_of
 from raft.network.tls import CertificateStatus
 from raft.storage.journal import WalJournal
@@ -23,6 +28,26 @@ DAY_S = 86_400
 def test_dates_of_certificate_and_ca(day: int, codes: list[str]) -> None:
     certificate = CertificateStatus(10 * DAY_S, 2000 * DAY_S, "", 1000 * DAY_S)
     assert codes == [fault.code for fault in find_conditions(["127.0.0.1"], certificate, day * DAY_S)]
+
+
+@pytest.mark.parametrize(("day", "codes"), [(5, ["certificate_not_yet_valid"]), (20, [])])
+def test_dates_count_by_the_time_of_the_cluster(
+    monkeypatch: pytest.MonkeyPatch, day: int, codes: list[str]
+) -> None:
+    """By this machine's clock, the CA expired decades ago."""
+    faults = Mock(Faults)
+    monkeypatch.setattr("node.daemon.conditions.faults", faults)
+    node = Mock(bind="127.0.0.1:7300", api_listen="127.0.0.1:7380", dns=(), dns_tls=())
+    certificate = CertificateStatus(10 * DAY_S, 100 * DAY_S, "", 1000 * DAY_S)
+    status = Mock(certificate=certificate, clock=ClockStatus(origin_s=day * DAY_S - now_s()))
+
+    async def look_once() -> None:
+        task = asyncio.create_task(watch_conditions(node, lambda: status))
+        await asyncio.sleep(0)
+        task.cancel()
+
+    asyncio.run(look_once())
+    assert codes == [call.args[0].code for call in faults.begin.call_args_list]
 
 
 @pytest.mark.parametrize(

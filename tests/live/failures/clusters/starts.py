@@ -179,7 +179,8 @@ def clock_before_ntp(incident: Incident) -> None:
     incident.cluster.move_clock(2, -400 * DAY_S)
     incident.nodes.start(2)
     incident.expect_answer("first", ADDRESS, 2)
-    incident.confirm("ns2", by=2)
+    incident.write("before-ntp", 1, 2)
+    incident.confirm("ns2", by=1)
     incident.cluster.move_clock(2, 0)
     incident.write("with-ntp", 1, 2)
 

@@ -28,6 +28,8 @@ class DataSurvey:
     """Voters that have lost their data, if they are so many that the others are no majority."""
     holders: tuple[str, ...] = ()
     """With ``empty_voters``: the nodes that are known to have the data."""
+    has_data_vanished: bool = False
+    """All listed nodes are connected and empty, but one had data earlier. So this node creates no cluster."""
     other_clusters: Mapping[str, ClusterSummary] = field(default_factory=dict)
     """By node: another cluster with the same name."""
     own_cluster: ClusterSummary | None = None
@@ -44,6 +46,7 @@ class DataSurveyor:
         self._stored_commit_index = core.engine.commit_index
         self._refusals: dict[str, Refusal] = {}
         """By member: its latest refusal that says something about its data, or about that of this node."""
+        self._was_refused_as_empty = False
         self._other_clusters: dict[str, tuple[float, ClusterSummary]] = {}
 
     def summarize(self) -> ClusterSummary | None:
@@ -56,6 +59,8 @@ class DataSurveyor:
 
     def note_refusal(self, name: str, refusal: Refusal) -> None:
         """Remember a refusal of, or by, an authenticated node."""
+        if refusal.code == "data-directory" and refusal.by_peer:
+            self._was_refused_as_empty = True
         if refusal.code in MEMBER_CODES and self._core.members.log.current.member(name) is not None:
             self._refusals[name] = refusal
         is_within_limit = name in self._other_clusters or len(self._other_clusters) < NODES_MAX
@@ -76,12 +81,24 @@ class DataSurveyor:
             others = {name: summary for name, (_, summary) in sorted(self._other_clusters.items())}
             return DataSurvey(other_clusters=others, own_cluster=own_cluster)
         if not self._refusals:
-            return DataSurvey(awaited=members.awaited_for_bootstrap)
+            return DataSurvey(
+                awaited=members.awaited_for_bootstrap, has_data_vanished=self._has_data_vanished()
+            )
         empty, holders = self._find_empty_and_holders()
         voters = set(members.log.current.voters)
         if holders and len(voters - empty) < len(voters) // 2 + 1:
             return DataSurvey(empty_voters=tuple(sorted(voters & empty)), holders=tuple(sorted(holders)))
         return DataSurvey()
+
+    def _has_data_vanished(self) -> bool:
+        members = self._core.members
+        return (
+            self._was_refused_as_empty
+            and self._settings.may_bootstrap
+            and members.log.is_bootstrapping
+            and members.voters | members.learners <= members.connected
+            and not any(self._transport.cluster_id_of(node) for node in members.connected)
+        )
 
     def _find_empty_and_holders(self) -> tuple[set[str], set[str]]:
         members = self._core.members

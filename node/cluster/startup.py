@@ -36,6 +36,11 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
     if replica.leader is None or not replica.has_quorum:
         if replica.survey.empty_voters:
             return describe_empty_majority(replica)
+        if replica.survey.has_data_vanished:
+            return (
+                "no node has data now, but one had it since this node started. Mount the data directories and "
+                "restart their nodes. Only for a new, empty cluster, restart the nodes that show this message"
+            )
         return _describe_bootstrap_wait(replica) if replica.survey.awaited else _majority_problem(replica)
     if state.seeded:
         return f"applied {replica.applied_index} of {replica.commit_index} log entries"
@@ -66,11 +71,13 @@ def describe_empty_majority(status: RaftStatus) -> str:
     """Return which nodes have the data if too many have lost it, and how the cluster goes on with it."""
     empty, holders = status.survey.empty_voters, status.survey.holders
     voters = [name for name in holders if name not in status.replica_names]
+    # An unreachable voter may have later changes than those that are known here.
+    candidates = [name for name in status.voters if name not in empty]
     if not voters:
         recovery = f"run qdns backup create FILE --stale on the replica {holders[0]}, and restore that backup"
+        if candidates:
+            recovery = f"start {', '.join(candidates)}; only if no voter has data, {recovery}"
     else:
-        # An unreachable voter may have later changes than those that are known here.
-        candidates = [name for name in status.voters if name not in empty]
         chosen = (
             candidates[0]
             if len(candidates) == 1

@@ -1,9 +1,10 @@
 """The file by which an operator lets a new cluster start without some of its listed nodes.
 
-It is in the data directory, and is removed as soon as there is a cluster. An option or a setting would stay, and
-would create a second cluster on the day that the nodes boot without their volumes.
+It is in the data directory only until the running node takes it. A file, option or setting that stayed would create
+a second cluster on the day that the nodes boot without their volumes.
 """
 
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -14,6 +15,8 @@ from raft.settings import RaftSettings
 from raft.storage.stored_log import open_stored_log
 
 FILE_NAME: Final = "bootstrap"
+TAKE_TIMEOUT_S: Final = 15.0
+_POLL_S: Final = 0.05
 
 
 def require_empty_voter(settings: RaftSettings) -> None:
@@ -40,15 +43,36 @@ def _has_entries(settings: RaftSettings) -> bool:
         raise _unusable(settings, error) from None
 
 
-def write_mark(settings: RaftSettings) -> None:
-    """Let the node create a cluster with a majority of the voters. Raises ``RaftError``."""
+def request_bootstrap(settings: RaftSettings, timeout_s: float = TAKE_TIMEOUT_S) -> None:
+    """Let the running node create a cluster with a majority of the voters. Raises ``RaftError`` if it will not."""
     assert settings.data_dir is not None
     path = settings.data_dir / FILE_NAME
+    deadline_s = time.monotonic() + timeout_s
     try:
         with suppress(FileExistsError):
             path.touch(exist_ok=False)  # root follows no link that the node's user has put there
+        try:
+            while path.exists() and time.monotonic() < deadline_s:
+                time.sleep(_POLL_S)
+        finally:
+            is_withdrawn = _remove(path)
     except OSError as error:
         raise _unusable(settings, error) from None
+    if is_withdrawn:
+        raise RaftError(
+            f"{settings.node} creates no cluster: it does not run, or it has met a node with data. "
+            "`qdns status` shows the next step.",
+            exit_code=EXIT_WRONG_SETUP,
+        )
+
+
+def _remove(path: Path) -> bool:
+    """Return whether the file was there. If the node and the command both try, only one of them gets True."""
+    try:
+        path.unlink()
+    except FileNotFoundError:
+        return False
+    return True
 
 
 def _unusable(settings: RaftSettings, error: OSError) -> RaftError:
@@ -62,14 +86,17 @@ class BootstrapMark:
         self._path = None if data_dir is None else data_dir / FILE_NAME
         """None once the file no longer matters."""
         self._members = members
+        if self._path is not None:
+            with suppress(OSError):
+                _remove(self._path)  # of a command that was killed
 
     def run(self) -> None:
-        """Look for the file while the node waits for a new cluster; then remove it."""
+        """Take the file while the node waits for a new cluster."""
         if self._path is None:
             return
+        if self._members.cluster_id or self._members.cluster_exists:
+            self._path = None
+            return
         with suppress(OSError):  # the journal reports a failing disk
-            if self._members.cluster_id or self._members.cluster_exists:
-                path, self._path = self._path, None
-                path.unlink(missing_ok=True)
-            elif self._path.exists():
+            if _remove(self._path):
                 self._members.is_bootstrap_forced = True

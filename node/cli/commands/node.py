@@ -255,14 +255,14 @@ def bootstrap(session: Session, name: str | None) -> None:
     """
     from node.daemon.settings import StartError, node_settings
     from raft.errors import RaftError
-    from raft.storage.bootstrap_mark import require_empty_voter, write_mark
+    from raft.storage.bootstrap_mark import request_bootstrap, require_empty_voter
 
     try:
         settings = node_settings(load_config(session.settings.config, os.environ, name)).raft
         require_empty_voter(settings)
         session.out.line("If a missing node has data, this creates a second cluster that denies its names.")
         session.confirm("create an empty cluster with", settings.node)
-        write_mark(settings)
+        request_bootstrap(settings)
     except (StartError, RaftError) as error:
         raise Failure(str(error), ExitCode.CONFIG) from None
     session.out.line(f"{settings.node} creates the cluster as soon as it reaches a majority of the voters")

@@ -18,7 +18,7 @@ from node.cli import times
 from node.cli.errors import Failure, usage
 from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.machine.ca import CA_KEY, REVOKED_HEAD
-from node.cli.machine.init_attempt import INIT_ATTEMPT, attempt_file, recover_attempt
+from node.cli.machine.init_attempt import INIT_WRITTEN, attempt_file, note_unused, note_written, recover_attempt
 from node.cli.machine.installation import (
     ADMIN_TOKEN,
     CONFIG_NAME,
@@ -359,6 +359,7 @@ def _create_first_node(
         files[installation.config_path] = NewFile(text.encode())
         files = attempt_file(installation.directory, attempt_options, setup_code, files) | files
         installation.write(files)
+        note_written(installation.directory)
         mark = created_mark(config)
         assert mark is not None
         new_paths = [*files, mark]
@@ -375,6 +376,7 @@ def _create_first_node(
             tokens = [create_join_token(installation.client(machine.name), {})[0] for _ in range(_FIRST_TOKENS)]
         except (Failure, KeyboardInterrupt):
             if new_paths:  # the node of an earlier attempt may have been in use since
+                note_unused(installation.directory)
                 installation.remove(machine.name, new_paths)
             raise
         say(f"Created the cluster {cluster}. {machine.name} answers DNS at {join(machine.host, dns_port)}.")
@@ -393,7 +395,7 @@ def _create_first_node(
 
 def _end_attempt(session: Session, directory: Path) -> None:
     session.out.flush()  # the file has the only other copy of the setup link
-    (directory / INIT_ATTEMPT).unlink()
+    (directory / INIT_WRITTEN).unlink()
 
 
 def _rehearsal_options(machine: LocalMachine, installation: Installation, number: int) -> str:
@@ -445,6 +447,7 @@ def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
         attempt_first = attempt_file(out, repr(new), setup_code, files)
         config_last = {config_path: files.pop(config_path)}
         write_new(attempt_first | files | config_last)
+        note_written(out)
     _show_created(session, new, out, paths, setup_code)
     _end_attempt(session, out)
 

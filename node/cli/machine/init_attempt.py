@@ -1,7 +1,8 @@
 """The file with which ``qdns init`` continues after it was killed.
 
 It is written before all other files, and removed when the command has printed everything. The configuration is written
-last, so no node can have used the files before it exists.
+last, so no node can have used the files before it exists. Then the file is renamed: if the configuration is missing
+later, it was moved, and a cluster may depend on the secrets and the CA.
 """
 
 import hashlib
@@ -13,8 +14,10 @@ from typing import Final
 import msgspec
 
 from node.cli.machine.atomic_files import PRIVATE, NewFile, remove_files, unwritable
+from node.util.files import sync_folder
 
 INIT_ATTEMPT: Final = "init-attempt"
+INIT_WRITTEN: Final = "init-written"
 
 
 class InitAttempt(msgspec.Struct, frozen=True):
@@ -42,12 +45,13 @@ def recover_attempt(config_path: Path, options: str) -> InitAttempt | None:
     A file whose content has changed stays. Raises ``Failure``.
     """
     directory = config_path.parent
-    try:
-        attempt = msgspec.json.decode((directory / INIT_ATTEMPT).read_bytes(), type=InitAttempt)
-    except (OSError, msgspec.DecodeError):
-        return None
     if config_path.exists():
-        return attempt if attempt.options == options else None
+        note_written(directory)
+        attempt = _read(directory / INIT_WRITTEN)
+        return attempt if attempt is not None and attempt.options == options else None
+    attempt = _read(directory / INIT_ATTEMPT)
+    if attempt is None:
+        return None
     leftovers = []
     for name, digest in attempt.digests.items():
         with suppress(OSError):
@@ -58,6 +62,30 @@ def recover_attempt(config_path: Path, options: str) -> InitAttempt | None:
     except OSError as error:
         raise unwritable(error) from None
     return None
+
+
+def note_written(directory: Path) -> None:
+    """Keep later attempts from removing the files. Call it before anything uses them. Raises ``Failure``."""
+    if not (directory / INIT_ATTEMPT).exists():
+        return
+    try:
+        (directory / INIT_ATTEMPT).rename(directory / INIT_WRITTEN)
+        sync_folder(directory)
+    except OSError as error:
+        raise unwritable(error) from None
+
+
+def note_unused(directory: Path) -> None:
+    """Undo ``note_written`` before the files are removed, so that the next attempt can remove the rest."""
+    with suppress(OSError):
+        (directory / INIT_WRITTEN).rename(directory / INIT_ATTEMPT)
+
+
+def _read(path: Path) -> InitAttempt | None:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=InitAttempt)
+    except (OSError, msgspec.DecodeError):
+        return None
 
 
 def _digest(content: bytes) -> str:

@@ -60,7 +60,10 @@ class NodeProcess:
         """Start the process in its own session, so that Ctrl-C does not reach it."""
         self.pid_path.parent.mkdir(parents=True, exist_ok=True)
         self.forget()
-        with self.log_path.open("ab") as log, self.pid_path.open("wb") as pid_file:
+        with self.log_path.open("ab") as log, self.pid_path.open("wb", buffering=0) as pid_file:
+            # A full disk fails here with ``OSError``. In the child it would be an error without a reason.
+            pid_file.write(b"\n")
+            pid_file.seek(0)
             process = subprocess.Popen(  # noqa: S603
                 self.words,
                 stdin=subprocess.DEVNULL,

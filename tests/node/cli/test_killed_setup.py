@@ -31,3 +31,19 @@ def test_init_continues(tmp_path_factory: pytest.TempPathFactory, options: str) 
         assert names(root / "whole") == names(out), step
         assert written in (None, config.read_text()), "a node may have used these files"
     assert step > 10
+
+
+@pytest.mark.parametrize("options", ["--name=ns1 --address=127.0.0.1 --no-start", "--node=ns1=127.0.0.1"])
+def test_secrets_stay_if_the_configuration_was_moved(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch, options: str
+) -> None:
+    """The first run was killed at its very end, and its cluster may have been in use since."""
+    out = tmp_path_factory.mktemp("init")
+    words = ["init", *options.split(), f"--out={out}"]
+    with monkeypatch.context() as patch:
+        patch.setattr("node.cli.commands.init._end_attempt", lambda *_: None)
+        assert 0 == main(words)
+    secret = (out / "secrets/encryption").read_bytes()
+    (out / "cluster.toml").rename(out / "moved.toml")
+    assert 0 != main(words)
+    assert secret == (out / "secrets/encryption").read_bytes()

@@ -1,22 +1,18 @@
 """``qdns init`` and ``qdns join`` on machines that are network namespaces."""
 
-import json
-import os
 import re
 import shlex
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
 
 import pytest
 import tomli
 
 from node.cli.machine import local_cluster
 from node.config.toml import toml_document
+from tests.live.machines import Machines, create_cluster, roles, started_machines
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import ask
 from tests.support.wait import wait_until
@@ -27,76 +23,11 @@ pytestmark = [
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 
-ROOT = Path(__file__).parents[3]
-MACHINES = range(1, 6)
-
-
-class Machines:
-    """Each machine has a folder that stands for /etc/quorumdns."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.lab = Lab(len(MACHINES))
-
-    def home(self, number: int) -> Path:
-        return self.folder / str(number)
-
-    def spawn(self, number: int, command: str) -> "subprocess.Popen[str]":
-        """Start a command line that begins with qdns."""
-        words = shlex.split(command)[1:]
-        own = ["--out", self.home(number)] if words[0] in ("init", "join") else ["-c", self.config(number)]
-        kept = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
-        return subprocess.Popen(
-            self.lab.command(number, sys.executable, "-m", "node", *words, *map(str, own)),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            env=kept | {"PYTHONPATH": str(ROOT)},
-        )
-
-    def run(self, number: int, command: str, code: int | None = 0) -> str:
-        process = self.spawn(number, command)
-        output, _ = process.communicate(timeout=240)
-        assert code in (None, process.returncode), f"{command}\n{output}"
-        return output
-
-    def config(self, number: int) -> Path:
-        return self.home(number) / "cluster.toml"
-
-    def files(self, number: int) -> list[str]:
-        return sorted(path.name for path in self.home(number).rglob("*") if path.is_file())
-
-    def status(self, number: int) -> dict[str, Any]:
-        return json.loads(self.run(number, "qdns status -o json", None))
-
-    def join_command(self, number: int, options: str = "") -> str:
-        return json.loads(self.run(number, f"qdns node join-token -o json {options}"))["command"]
-
-    def stop(self, number: int) -> None:
-        if self.config(number).exists():
-            local_cluster.load(self.config(number), {}, local_cluster.NODE_COMMAND).stop()
-
 
 @pytest.fixture(name="machines")
 def _machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
-    machines = Machines(tmp_path_factory.mktemp("join"))  # short, for the Unix sockets
-    try:
-        machines.lab.start()
+    with started_machines(tmp_path_factory.mktemp("join"), 5) as machines:  # short, for the Unix sockets
         yield machines
-    finally:
-        for number in MACHINES:
-            machines.stop(number)
-        machines.lab.stop()
-
-
-def create_cluster(machines: Machines) -> list[str]:
-    output = machines.run(1, f"qdns init --name ns1 --address {Lab.address(1)}")
-    assert f"https://{Lab.address(1)}:7380/setup#" in output
-    return [line.strip() for line in output.splitlines() if line.startswith("  qdns join ")]
-
-
-def roles(status: dict[str, Any]) -> dict[str, str]:
-    return {row["name"]: row["member_role"] for row in status["nodes"]}
 
 
 def test_cluster_commands_find_the_node_after_a_restart(machines: Machines) -> None:

@@ -13,6 +13,7 @@ from tests.live.disks import SmallDisks
 from tests.live.history import History
 from tests.live.queries import Queries
 from tests.support.nodes import Nodes, three_nodes
+from tests.support.wait import wait_until
 from tests.support.write_log import WriteLog, check
 from tests.support.writers import Writers, threads
 
@@ -84,7 +85,8 @@ class LoadedCluster:
         self.writes.wait_acknowledged(count, *nodes)
 
     def last_line(self, node: int, event: str) -> str:
-        """Return the last log line with this event."""
+        """Wait for a log line with this event; return the last one."""
+        wait_until(lambda: event in self.nodes.log(node), f"ns{node} logs {event}")
         return next(line for line in reversed(self.nodes.log(node).splitlines()) if event in line)
 
     def restart(self, node: int) -> None:

@@ -197,7 +197,8 @@ def test_transfers_with_client_certificates(nodes: Nodes) -> None:
         issue(each.folder)
     with running(servers):
         wait_for_zone(nodes, servers, "example.org")
-    assert re.search(r"transfer.started.*tls\W+true", "".join(map(nodes.log, nodes.numbers)), re.IGNORECASE)
+    started = re.compile(r"transfer.started.*tls\W+true", re.IGNORECASE)
+    wait_until(lambda: started.search("".join(map(nodes.log, nodes.numbers))), "a transfer over TLS is logged")
 
 
 def test_timers_of_a_zone_from_bind_over_tls_survive_the_leader(nodes: Nodes) -> None:

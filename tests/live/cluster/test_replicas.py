@@ -108,7 +108,7 @@ def assert_halted(cluster: LocalCluster, reason: str) -> None:
         wait_state(cluster, by, REPLICA, "halted")
         # A restarted replica can halt before it has connected to the voter.
         wait_until(partial(reports_only_the_halt, by), f"{by} says why, and has a quorum", PATIENCE_S, 0.1)
-    assert reason in (cluster.folder / f"{REPLICA}.log").read_text()
+    wait_until(lambda: reason in (cluster.folder / f"{REPLICA}.log").read_text(), "the reason is logged")
     readiness = get(cluster, REPLICA, "/readyz")
     assert (503, True) == (readiness.status_code, reason in readiness.text)
     wait_until(lambda: get(cluster, REPLICA, "/readyz?noleader").ok, "its UDP workers are ready", PATIENCE_S)
@@ -194,7 +194,7 @@ def test_replica_keeps_its_data_if_snapshot_is_unusable(cluster: LocalCluster, r
     configure(cluster, REPLICA, ENCRYPTION)
     restart(cluster, REPLICA, NEXT_VERSION)
     assert_caught_up(cluster)
-    assert "snapshot.received" in (cluster.folder / f"{REPLICA}.log").read_text()
+    wait_until(lambda: "snapshot.received" in (cluster.folder / f"{REPLICA}.log").read_text(), "a snapshot")
 
 
 def test_replica_without_secret(cluster: LocalCluster) -> None:

@@ -48,9 +48,8 @@ def wipe(nodes: Nodes, writes: WriteLog) -> None:
         writes.wait_acknowledged(10, up_to_date, behind)
     check(nodes, writes, up_to_date, behind)
     assert "ready" != (nodes.status(wiped) or {})["state"]
-    for number in (up_to_date, behind):
-        assert REFUSED in nodes.log(number)
-    assert f"refuses this node, which {REFUSED}" in nodes.log(wiped)
+    wait_until(lambda: all(REFUSED in nodes.log(number) for number in (up_to_date, behind)), "both refuse it")
+    wait_until(lambda: f"refuses this node, which {REFUSED}" in nodes.log(wiped), "the wiped node logs why")
     nodes.kill(wiped)
     shutil.rmtree(data)
     backup.rename(data)

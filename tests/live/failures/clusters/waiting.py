@@ -29,8 +29,9 @@ def _pipe(folder: Path, node: int) -> Path:
 
 
 def _tables(folder: Path) -> str:
-    """The receiver "slow" takes a notification, and then does not end while the file "busy" exists."""
-    script = f"{{ cat; echo; }} >> {folder}/slow; while [ -e {folder}/busy ]; do sleep 0.5; done"
+    """The receiver "slow" takes a notification. After a "down", it does not end while the file "busy" exists."""
+    is_busy = f"[ $QDNS_EVENT = endpoint.down ] && [ -e {folder}/busy ]"
+    script = f"{{ cat; echo; }} >> {folder}/slow; while {is_busy}; do sleep 0.5; done"
     return f"""{common_tables(folder)}
 [[notify]]
 name   = "slow"
@@ -138,7 +139,7 @@ def log_not_read(incident: Incident) -> None:
             return all(problem["code"] != "log_blocked" for problem in status["problems"])
 
         wait_for(is_resolved, "the problem ends")
-        assert "log_blocked" in incident.nodes.log(1), "lines that have waited are written"
+        wait_for(lambda: "log_blocked" in incident.nodes.log(1), "lines that have waited are written")
 
 
 @scenario("a node restarts while it sends a notification")

@@ -223,9 +223,8 @@ class SigningTasks:
             return
         self._sign_configured_at_s = now_s + PERIOD_S
         for zone, settings in self._configured.items():
-            present = self._cluster.state.zones.get(
-                zone
-            )  # it may have changed while an earlier zone was signed
+            # The State may have changed while an earlier zone was signed.
+            present = self._cluster.state.zones.get(zone)
             if present is None or present.is_signed:
                 continue
             problem = self._cluster.signing_problem()

@@ -234,7 +234,6 @@ class Pusher:
         started = _now()
         if schedule.refresh:
             schedule.reset()
-        schedule.sent_plan = None
         schedule.next_serial_at = started + self._settings.serial_every_s * self._jitter()
         failure: PushError | None = None
         replaced = 0
@@ -262,6 +261,7 @@ class Pusher:
         """
         check_current = self._check_current(schedule)
         await check_current()
+        schedule.sent_plan = None  # not earlier: a node that is cut off has yet to learn of newer pushes
         now, state, target = _now(), self._seen, schedule.target
         delivery = state.deliveries.get(target.name, Delivery())
         plan, zones = latest_change_index(state, target), zones_of(state, target)

@@ -70,7 +70,7 @@ class TargetSchedule:
     retry_at: float = 0.0
     sent_at: float | None = None
     sent_plan: int | None = None
-    """The plan of the last attempt, if that has sent a message."""
+    """The plan of the last attempt that reached the majority, if it has sent a message."""
     caught_up_index: int = 0
     """Withdrawals up to this log index were pushed by others before this node saw them."""
     unreported: int | None = None

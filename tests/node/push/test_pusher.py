@@ -498,6 +498,35 @@ def test_slow_node_does_not_undo_a_newer_push(monkeypatch: pytest.MonkeyPatch, s
     assert {"read": 2, "replace": 4}[slow_call] == len(nodes.server.updates)
 
 
+def test_node_that_was_cut_off_repairs_its_late_push(monkeypatch: pytest.MonkeyPatch) -> None:
+    original, slow_nodes = MemoryClient.replace, set()
+
+    async def replace(client: MemoryClient, zone: Any, items: Any) -> Any:
+        if client.node in slow_nodes:
+            slow_nodes.clear()
+            await asyncio.sleep(20)
+            items = [msgspec.structs.replace(item, before=client.server.rrsets.get(item.key)) for item in items]
+            await original(client, zone, items)
+            raise PushError("retryable", "timeout", "the response is lost")
+        return await original(client, zone, items)
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        slow_nodes.add(FIRST)
+        nodes.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(1)
+        nodes.without_quorum.add(FIRST)
+        nodes.log.vote("192.0.2.1", up=True)
+        nodes.log.vote("192.0.2.2", up=False)
+        await asyncio.sleep(30)
+        nodes.without_quorum.clear()
+        await asyncio.sleep(120)
+        assert addresses("192.0.2.1", "192.0.2.3") == nodes.server.rdatas()
+
+    monkeypatch.setattr(MemoryClient, "replace", replace)
+    run_pushers(scenario, serial_every_s=600.0, verify_every_s=600.0)
+
+
 def test_node_that_catches_up_sees_no_mass_withdrawal() -> None:
     all_addresses = [f"192.0.2.{number}" for number in range(1, 9)]
     log = with_target(*all_addresses, withdrawal_percent_max=50)

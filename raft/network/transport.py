@@ -4,7 +4,10 @@ Everything, including callbacks, runs in the thread of the given event loop. A c
 the connection of its message, and the loop's exception handler gets the error.
 """
 
+import _thread
 import asyncio
+import contextlib
+import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, Final
@@ -57,6 +60,8 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         """None unless there are certificate files."""
         if settings.tls is not None:
             self._trust = TlsReloader(settings.tls, NodeIdentity(local.cluster, local.node, local.role))
+        self._reading_files = threading.Lock()
+        self._is_reload_requested = False
         self._derived = SecretCredentials(settings.secret)
         self._resolver = PeerResolver(loop, settings.lookup, settings.address_hints, settings.data_dir)
         self._refusals = RefusalLog(on_refused, time.monotonic)
@@ -187,9 +192,9 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         return self._trust.status if self._trust is not None else None
 
     def reload(self) -> None:
-        """Reload certificates and the list of revoked ones; close connections that are no longer trusted."""
-        if self._trust is not None and self._trust.reload():
-            self._close_untrusted()
+        """Start to reload certificates and the list of revoked ones; close connections that are no longer trusted."""
+        self._is_reload_requested = True
+        self._start_file_reader()
 
     def destroy(self) -> None:
         """Close everything and call no more callbacks. ``wait_closed`` waits for the rest."""
@@ -333,10 +338,31 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
 
     def _reload_changed_files(self) -> None:
         self._pings += 1
-        if self._trust is not None and self._pings % _LOOK_PINGS == 0:
-            self._trust.warn_of_expiry()
-            if self._trust.look():
-                self._close_untrusted()
+        if self._pings % _LOOK_PINGS == 0:
+            self._start_file_reader()
+
+    def _start_file_reader(self) -> None:
+        """Look at the TLS files in a thread. While their disk hangs, the last ones stay in use."""
+        if self._trust is not None:
+            # ``threading.Thread.start`` would wait for the thread: for ever, if that has no memory to begin.
+            with contextlib.suppress(RuntimeError):  # no thread is available; a later ping tries again
+                _thread.start_new_thread(self._read_files, (self._trust,))
+
+    def _read_files(self, trust: TlsReloader) -> None:
+        if not self._reading_files.acquire(blocking=False):
+            return
+        try:
+            trust.warn_of_expiry()
+            if self._is_reload_requested:
+                self._is_reload_requested = False
+                has_new_files = trust.reload()
+            else:
+                has_new_files = trust.look()
+        finally:
+            self._reading_files.release()
+        if has_new_files:
+            with contextlib.suppress(RuntimeError):  # the event loop was closed meanwhile
+                self._loop.call_soon_threadsafe(self._close_untrusted)
 
     def _close_untrusted(self) -> None:
         in_use = [peer.current for peer in self._peers.values() if peer.current is not None]

@@ -3,6 +3,7 @@
 import asyncio
 import datetime as dt
 import gc
+import threading
 from pathlib import Path
 
 import pytest
@@ -60,6 +61,13 @@ class CertificateFolder:
         refused.write_text(f"{what}  # revoked\n")
 
 
+async def reload(node: TransportNode) -> None:
+    """Reload the files, and wait until the new ones are in use."""
+    before = node.transport.credentials
+    node.transport.reload()
+    await until(lambda: node.transport.credentials is not before)
+
+
 def test_revoked_certificate_ends_the_connection(tmp_path: Path) -> None:
     async def run() -> None:
         certificates = CertificateFolder(tmp_path)
@@ -71,7 +79,7 @@ def test_revoked_certificate_ends_the_connection(tmp_path: Path) -> None:
             await until(lambda: a.transport.is_connected(to_b) and a.transport.is_connected(to_c))
             certificates.revoke("a", certificates.fingerprint_of("b").upper())
             a.transport.reload()
-            assert not a.transport.is_connected(to_b)
+            await until(lambda: not a.transport.is_connected(to_b))
             assert a.transport.is_connected(to_c)
             await until(lambda: any("a revoked certificate" in reason for _, reason in b.refusals))
             await until(lambda: any("a revoked certificate" in reason for _, reason in a.refusals))
@@ -99,6 +107,32 @@ def test_changed_files_are_loaded_automatically(tmp_path: Path, monkeypatch: pyt
     asyncio.run(run())
 
 
+def test_connections_are_made_while_a_file_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    release, readings = threading.Event(), []
+
+    def read_slowly(path: Path) -> frozenset[str]:
+        readings.append(path)
+        assert release.wait(30), "the event loop has waited"
+        return read_revoked(path)
+
+    async def run() -> None:
+        certificates = CertificateFolder(tmp_path)
+        a, b = (TransportNode(name, security=certificates.issue_files(name)) for name in "ab")
+        monkeypatch.setattr("raft.network.tls.read_revoked", read_slowly)
+        async with closing(a, b):
+            a.transport.reload()
+            await until(lambda: bool(readings))
+            a.transport.reload()
+            to_b = a.add_peer(b)
+            b.add_peer(a)
+            await until(lambda: a.transport.is_connected(to_b))
+            assert 1 == len(readings)
+            release.set()
+            await until(lambda: len(readings) == 2)
+
+    asyncio.run(run())
+
+
 def test_ca_is_replaced_without_disconnecting(tmp_path: Path) -> None:
     async def run() -> None:
         certificates = CertificateFolder(tmp_path)
@@ -114,10 +148,10 @@ def test_ca_is_replaced_without_disconnecting(tmp_path: Path) -> None:
             bundle = certificates.files("a").authority
             bundle.write_bytes(certificates.authority.certificate + new.certificate)
             for node in (a, b, late):
-                node.transport.reload()
+                await reload(node)
             for name, node in (("a", a), ("b", b)):
                 certificates.issue_files(name, new)
-                node.transport.reload()
+                await reload(node)
             assert a.transport.is_connected(to_b)
             bundle.write_bytes(new.certificate)
             a.transport.reload()

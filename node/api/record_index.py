@@ -18,6 +18,7 @@ from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import own_rrsets
 from node.state.state import State
 from node.util.cancellation import TimeLimitExceeded, start_work, until_cancelled
+from node.util.threads import start_thread
 from node.zone.name import Name, iter_labels, plain, relative_text, sort_key
 from node.zone.rrset import (
     ALIAS,
@@ -355,7 +356,7 @@ class RecordIndexes:
                     self.list_records(apex, read_state)
 
         if apexes:
-            threading.Thread(target=build, name="record-indexes", daemon=True).start()
+            start_thread(build)
 
     def list_records(self, apex: Name, read_state: Callable[[], State]) -> RecordList | None:
         """Return the records of a zone in the newest State; None if the zone does not exist."""

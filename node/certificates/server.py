@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from functools import partial
+from contextlib import suppress
 
 from node.certificates.files import (
     BadCertificate,
@@ -82,8 +82,18 @@ class Certificate:
         """Reload when a file changes, until cancelled."""
         while True:
             await asyncio.sleep(self.poll_s)
-            if await run_in_own_thread(self, partial(_marks, self.files)) != self._marks:
+            if await run_in_own_thread(self, self._has_changed):
                 self.reload()
+
+    def _has_changed(self) -> bool:
+        """Changed files are also read: if their disk hangs, this thread waits, and not the event loop."""
+        files = self.files
+        if _marks(files) == self._marks:
+            return False
+        for path in filter(None, (files.cert, files.key, files.ca)):
+            with suppress(OSError):  # ``reload`` reports it
+                path.read_bytes()
+        return True
 
 
 def _server_context(files: CertificateFiles, alpn: tuple[str, ...]) -> ssl.SSLContext:

@@ -6,7 +6,6 @@ An answer is cached for a second. Concurrent clients share one request.
 import asyncio
 import contextlib
 import json
-import threading
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
@@ -20,6 +19,7 @@ from node.cluster.cluster import Cluster
 from node.state.node_tags import decode
 from node.util.addresses import parse_api_url
 from node.util.http_client import HttpError, Limits, fetch
+from node.util.threads import start_thread
 from raft.consensus.clocks import wall_clock_ms
 from raft.status import PeerStatus
 
@@ -186,7 +186,7 @@ class Peers:
 
         await self._free_threads.acquire()
         try:
-            threading.Thread(target=run, name="api-peers", daemon=True).start()
+            start_thread(run)
         except RuntimeError as error:  # the limit of threads is reached
             finished.set_result(PeerAnswer(error=str(error)))
         # The thread keeps its slot until it really ends, even if the caller has given up.

@@ -54,6 +54,7 @@ class SelfRestart:
                     self._mark.touch(0o600)
             with contextlib.suppress(Exception):
                 logger.error("node.restarting", detail="out of memory, or an internal error in the Raft thread")
+            with contextlib.suppress(Exception):
                 log_queue.flush()
             if self._follows_failure and not self.is_stopping:
                 time.sleep(max(0.0, self._started_s + PAUSE_S - time.monotonic()))

@@ -45,7 +45,7 @@ class SystemdNotifier:
         self._watchdog_s = 0.0
         if watchdog_us.isdigit() and watched_pid in ("", str(os.getpid())):
             self._watchdog_s = int(watchdog_us) / 1e6
-        self._queue = WriteQueue("systemd")
+        self._queue = WriteQueue()
         self.inherited: Sockets = _inherited(environ)
         """Sockets stored by a previous process, or of a socket unit."""
 

@@ -18,7 +18,7 @@ JOURNAL_SOCKET = "/run/systemd/journal/socket"
 _LINE_CHARACTERS_MAX = 64 * 1024
 """A longer text is written before its line has ended."""
 
-log_queue = WriteQueue("log")
+log_queue = WriteQueue()
 
 
 class QueuedStream(io.TextIOBase):

@@ -5,11 +5,10 @@ import contextlib
 import os
 import signal
 import subprocess
-import threading
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import Future
 
-from node.util.threads import run_in_own_thread
+from node.util.threads import run_in_own_thread, start_thread
 
 _OUTPUT_BYTES_MAX = 4096
 _PIPE_BYTES = 65_536
@@ -32,7 +31,7 @@ class Program:
             os.set_blocking(pipe.fileno(), False)
         exit_code: Future[int] = Future()
         self._exit_code = asyncio.wrap_future(exit_code)
-        threading.Thread(target=lambda: exit_code.set_result(self._process.wait()), daemon=True).start()
+        start_thread(lambda: exit_code.set_result(self._process.wait()))
 
     @classmethod
     async def start(
@@ -107,7 +106,7 @@ def _discard(process: "subprocess.Popen[bytes]") -> None:
 
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGKILL)
-    threading.Thread(target=reap, daemon=True).start()
+    start_thread(reap)
 
 
 async def _until_ready(

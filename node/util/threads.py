@@ -4,6 +4,7 @@ A pool of threads does not suit them. A few such calls fill it, and then a push 
 Its threads also keep the process from ending.
 """
 
+import _thread
 import asyncio
 import atexit
 import contextlib
@@ -12,6 +13,7 @@ import errno
 import socket
 import threading
 import time
+import weakref
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -30,12 +32,36 @@ STOP_WAIT_S = 3.0
 QUEUE_BYTES_MAX = 1024 * 1024
 EXIT_WAIT_S = 2.0
 """Seconds for which a process that ends waits for a ``WriteQueue``."""
+_START_POLL_S = 0.01
 _BATCH_BYTES = 64 * 1024
 _PAUSE_S = 0.005
 """A ``WriteQueue`` pauses after a write, so that a busy node does not switch threads for each line."""
 
 _abandoned: Counter[object] = Counter()
 _abandoned_lock = threading.Lock()
+
+
+def start_thread(work: Callable[[], object]) -> None:
+    """Run ``work`` in a new daemon thread. Raises ``RuntimeError`` at a limit of threads or memory.
+
+    ``threading.Thread.start`` never returns if the new thread has no memory for its first call. That would stop an event
+    loop for good, even after a short lack of memory.
+    """
+    starting = threading.Lock()
+    starting.acquire()
+    call = partial(work)
+    # Only the thread keeps ``call``, so the reference ends when the thread does.
+    held_call = weakref.ref(call)
+    _thread.start_new_thread(_begin, (starting, call))
+    del call
+    while not starting.acquire(timeout=_START_POLL_S):
+        if held_call() is None and starting.locked():
+            raise RuntimeError("can't start new thread")
+
+
+def _begin(starting: _thread.LockType, call: Callable[[], object]) -> None:
+    starting.release()
+    call()
 
 
 async def run_in_own_thread(
@@ -64,7 +90,7 @@ async def run_in_own_thread(
 
     work = partial(contextvars.copy_context().run, run)
     try:
-        threading.Thread(target=work, daemon=True).start()
+        start_thread(work)
     except RuntimeError:  # at a limit of threads or memory, those of the pool still exist
         asyncio.get_running_loop().run_in_executor(None, work)
     try:
@@ -98,7 +124,7 @@ Write = Callable[[list[bytes]], int]
 class WriteQueue:
     """Writes messages in order, in a thread. Any thread may add one, and never waits."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self) -> None:
         self.dropped = 0
         """Number of messages that did not fit into the queue, or could not be written."""
         self._messages: SimpleQueue[tuple[Write, bytes]] = SimpleQueue()
@@ -106,7 +132,8 @@ class WriteQueue:
         """Size of the messages that wait or are being written."""
         self._writing_since_s: float | None = None
         self._lock = threading.RLock()  # the garbage collector may log a warning while this thread has it
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        self._has_thread = False
+        atexit.register(self.flush)
 
     def add(self, write: Write, message: bytes) -> None:
         """Queue a message, or drop it if ``QUEUE_BYTES_MAX`` are waiting. Neighbours with the same ``write`` share a call."""
@@ -116,10 +143,12 @@ class WriteQueue:
                 return
             self._bytes += len(message)
             self._messages.put((write, message))
-            if self._thread.ident is None:
-                with contextlib.suppress(RuntimeError):  # no thread is available; the next message tries again
-                    self._thread.start()
-                    atexit.register(self.flush)
+            if not self._has_thread:
+                self._has_thread = True  # first, in case the garbage collector logs meanwhile
+                try:
+                    start_thread(self._run)
+                except (RuntimeError, MemoryError):  # the next message tries again
+                    self._has_thread = False
 
     def blocked_s(self) -> float:
         """Return the seconds that the running write has taken; 0 if there is none."""
@@ -128,6 +157,10 @@ class WriteQueue:
 
     def flush(self) -> None:
         """Wait until all is written, for at most ``EXIT_WAIT_S``. This happens by itself when the interpreter ends."""
+        with self._lock:
+            # The last lines may say that no thread is available. Then the caller has to write, however long that takes.
+            while not self._has_thread and not self._messages.empty():
+                self._write_batch()
         until_s = time.monotonic() + EXIT_WAIT_S
         while self._bytes and time.monotonic() < until_s:
             time.sleep(_PAUSE_S)

@@ -11,7 +11,9 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import trustme
 
+from node.certificates.files import CertificateFiles
 from node.health.check import Check
 from node.notify.alarm_file import AlarmFile
 from node.probe.credentials import REREAD_S, CheckCredentials, CredentialSource, CredentialStore
@@ -19,6 +21,7 @@ from node.util.http_client import HttpError, Limits, fetch
 from node.util.programs import running_program
 from node.util.threads import ABANDONED_MAX, run_in_own_thread
 from node.zone.name import from_text
+from tests.support.dns.tls import issue
 from tests.support.wait import wait_until
 
 
@@ -118,3 +121,63 @@ def test_checks_keep_their_credentials_while_the_file_hangs() -> None:
 
     asyncio.run(main())
     release.set()
+
+
+def test_certificate_that_hangs_does_not_stop_the_event_loop(tmp_path: Path) -> None:
+    files = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
+    issue(trustme.CA(), "ns.example", files)
+    code = f"""
+import asyncio, os, pathlib
+from node.certificates.server import Certificate, CertificateFiles
+
+async def main():
+    files = CertificateFiles(pathlib.Path("{files.cert}"), pathlib.Path("{files.key}"))
+    certificate = Certificate(files, poll_s=0.01)
+    files.cert.unlink()
+    os.mkfifo(files.cert)
+    await asyncio.wait([asyncio.create_task(certificate.watch())], timeout=0.5)
+
+asyncio.run(main())
+"""
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=20)
+
+
+def test_last_lines_are_written_without_a_thread() -> None:
+    code = """
+import _thread
+from node.util.log_output import queue_standard_streams
+
+def refuse(*_):
+    raise RuntimeError("can't start new thread")
+
+_thread.start_new_thread = refuse
+queue_standard_streams()
+refuse()
+"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=False, timeout=60)
+    assert done.stderr.endswith(b"RuntimeError: can't start new thread\n")
+
+
+def test_call_ends_if_a_new_thread_has_no_memory() -> None:
+    """The second thread gets the stack of the first one, and so fails only after it has started."""
+    code = """
+import asyncio, pathlib, resource
+from node.util.threads import run_in_own_thread
+
+async def main():
+    await asyncio.to_thread(int)
+    await run_in_own_thread("disk", int)
+    await asyncio.sleep(0.2)
+    used_kb = int(pathlib.Path("/proc/self/status").read_text().partition("VmData:")[2].split()[0])
+    former = resource.getrlimit(resource.RLIMIT_DATA)
+    resource.setrlimit(resource.RLIMIT_DATA, (used_kb * 1024, former[1]))
+    try:
+        await run_in_own_thread("disk", int)
+    except MemoryError:
+        pass
+    resource.setrlimit(resource.RLIMIT_DATA, former)
+    await run_in_own_thread("disk", int)
+
+asyncio.run(main())
+"""
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=60)

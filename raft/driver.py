@@ -128,16 +128,21 @@ class Driver:
             snapshot_sender = SnapshotSender(store, self._transport.backlog_bytes)
         self.core = Core(settings, own, peers, self._journal, self._transport, self, snapshot_sender)
         self.compaction = Compaction(
-            self.core, self._machine, store, settings.snapshot_entries, self._snapshot_installed
+            self.core,
+            self._machine,
+            store,
+            settings.snapshot_entries,
+            self._snapshot_installed,
+            settings.tags.get(PROGRAM_TAG, ""),
         )
         self.compaction.load()
         self._disk_recovery = DiskRecovery(self.core, self.compaction)
         self._load_commit_index()
-        self.comparison = StateComparison(self.core, self._machine, self.wake)
+        self.comparison = StateComparison(self.core, self._machine, self.compaction, self.wake)
         self.repair = None
         if store is not None:
-            program = settings.tags.get(PROGRAM_TAG, "")
-            self.repair = StateRepair(self.core, self.comparison, self.compaction, store, program)
+            assert settings.data_dir is not None
+            self.repair = StateRepair(self.core, self.comparison, self.compaction, store, settings.data_dir)
         self.changes = MembershipChanges(self.core)
         self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)
         self._is_open = True

@@ -11,7 +11,7 @@ from raft.identity import is_loopback
 from raft.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
 
 PROGRAM_TAG = "program"
-"""The key in ``RaftSettings.tags`` that identifies the rules of the state machine. Repairs need equal values."""
+"""The key in ``RaftSettings.tags`` that identifies the rules of the state machine. Automatic repairs need equal values."""
 
 Lookup = Callable[[str], Sequence[str]]
 """Returns the IP addresses of a host name. It may block, and raises ``OSError``."""

@@ -19,6 +19,7 @@ from raft.consensus.core import Core
 from raft.consensus.member_tracker import by_name
 from raft.consensus.pysyncobj_adapter import LEADER, Message, Node, now_s
 from raft.state_machine import StateMachine
+from raft.storage.compaction import Compaction
 
 logger = structlog.get_logger()
 
@@ -53,6 +54,8 @@ class _Comparison:
     index: int
     digests: dict[str, str] = field(default_factory=dict)
     """The digests that have arrived, by node name."""
+    programs: dict[str, str | None] = field(default_factory=dict)
+    """The program that has computed each of these states; None for several."""
     is_awaited: bool = False
     """Whether this node has yet to take its own state."""
     wait_until_s: float = inf
@@ -62,9 +65,14 @@ class _Comparison:
 class StateComparison:
     """Compares the state of one node with those of the others. Used in the Raft thread only."""
 
-    def __init__(self, core: Core, machine: StateMachine, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, core: Core, machine: StateMachine, compaction: Compaction, wake: Callable[[], None]
+    ) -> None:
         self.majority: tuple[str, ...] = ()
         """The voters that agreed in the latest comparison with a majority."""
+        self.programs: dict[str, str | None] = {}
+        """The programs that had computed the states in that comparison, by node name."""
+        self._compaction = compaction
         self.handlers = {"compare_states": self._on_compare_states, "state_digest": self._on_state_digest}
         self._core = core
         self._machine = machine
@@ -175,7 +183,7 @@ class StateComparison:
         self._send_to_all("compare_states", (engine.term, self._count), engine.commit_index)
         self._await_index((engine.term, self._count), engine.commit_index)
 
-    def _send_to_all(self, kind: str, number: _Number, index: int, **fields: str) -> None:
+    def _send_to_all(self, kind: str, number: _Number, index: int, **fields: str | None) -> None:
         message = {"type": kind, "term": number[0], "count": number[1], "index": index, **fields}
         for node in by_name(self._core.members.connected):
             self._core.outbox.send(node, message)
@@ -219,8 +227,9 @@ class StateComparison:
         if comparison is None:
             return
         comparison.digests[self._name] = digest
+        program = comparison.programs[self._name] = self._compaction.state_program
         comparison.wait_until_s = now_s() + REPORT_WAIT_S
-        self._send_to_all("state_digest", number, comparison.index, digest=digest)
+        self._send_to_all("state_digest", number, comparison.index, digest=digest, program=program)
         self._evaluate(number, comparison)
 
     # --- conclusions ---------------------------------------------------------------------------------
@@ -232,6 +241,7 @@ class StateComparison:
         comparison = self._find_or_add(number, message["index"])
         if comparison.index == message["index"]:
             comparison.digests[str(node.id)] = message["digest"]
+            comparison.programs[str(node.id)] = message["program"]
             self._evaluate(number, comparison)
 
     def _evaluate(self, number: _Number, comparison: _Comparison) -> None:
@@ -246,6 +256,8 @@ class StateComparison:
         if has_majority:
             self._note_differing(number, comparison, comparison.digests[largest[0]])
         has_own = self._name in comparison.digests
+        if has_majority and len(largest) == len(voters) and comparison.digests.get(self._name) in by_digest:
+            self._compaction.note_unanimous(comparison.index)
         is_complete = has_majority or self._witnesses() <= comparison.digests.keys()
         if not has_own or not (is_complete or now_s() >= comparison.wait_until_s):
             return
@@ -257,7 +269,7 @@ class StateComparison:
         # A voter that a majority has found wrong casts no doubt on the others.
         credible = tuple(side for side in sides if not self._differing.keys() >= set(side))
         if has_majority:
-            self.majority, self._sides = largest, ()
+            self.majority, self.programs, self._sides = largest, comparison.programs, ()
         elif len(credible) > 1:
             self._note_sides(credible, comparison.index)
         elif not self._is_opponent_silent(comparison):

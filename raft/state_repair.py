@@ -3,12 +3,16 @@
 Only the state and the snapshot file change. Term, vote and log stay, so the node votes and acknowledges entries as
 before. It applies none during the transfer: the snapshot is then at least as new as its state, which never goes back.
 
-The snapshot must come from the same program. If two versions apply an entry differently, the majority is only the
-version that more nodes happen to run, and a repair would silently drop what the other one has acknowledged.
+The replaced files are set aside.
+
+A repair is automatic only if one program has computed both states. If two versions apply an entry differently, the
+majority is only the version that more nodes happen to have run, and a repair would drop what the other one has
+acknowledged. An operator then names the node with the right state: see ``raft.storage.repair_request``.
 """
 
 from dataclasses import dataclass
 from math import inf
+from pathlib import Path
 from typing import Any, Final
 
 import structlog
@@ -18,9 +22,9 @@ from raft.consensus.member_tracker import by_name
 from raft.consensus.pysyncobj_adapter import LEADER, Message, Node, now_s
 from raft.consensus.snapshot_sender import SnapshotSender
 from raft.errors import RaftError
-from raft.settings import PROGRAM_TAG
 from raft.state_comparison import StateComparison
 from raft.storage.compaction import Compaction
+from raft.storage.repair_request import read_repair_request, remove_repair_request
 from raft.storage.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
 
 logger = structlog.get_logger()
@@ -52,7 +56,7 @@ class RepairStatus:
     repaired_s: float | None = None
     """Seconds since the latest successful repair; None for never."""
     is_other_program: bool = False
-    """The node differs from the majority, but is not repaired: all of those nodes run another program."""
+    """The node differs from the majority, but is not repaired: different programs have computed the states."""
 
 
 @dataclass(slots=True)
@@ -74,10 +78,12 @@ class StateRepair:
         comparison: StateComparison,
         compaction: Compaction,
         store: SnapshotStore,
-        program: str,
+        data_dir: Path,
     ) -> None:
         self._core = core
-        self._program = program
+        self._data_dir = data_dir
+        self._chosen_source = read_repair_request(data_dir)
+        """The node whose state an operator wants this node to have, until it has it."""
         self._comparison = comparison
         self._compaction = compaction
         self._store = store
@@ -117,8 +123,17 @@ class StateRepair:
         ]
 
     def _sources(self) -> list[Node]:
-        tags_of = self._core.transport.tags_of
-        return [node for node in self._majority() if tags_of(node).get(PROGRAM_TAG, "") == self._program]
+        if self._chosen_source is not None:
+            voters = self._core.members.voters & self._core.halts.working_peers
+            return [node for node in voters if node.id == self._chosen_source]
+        program, programs = self._compaction.state_program, self._comparison.programs
+        if program is None:
+            return []
+        return [node for node in self._majority() if programs.get(str(node.id)) == program]
+
+    @property
+    def _needs_repair(self) -> bool:
+        return self._comparison.is_diverged or (self._chosen_source is not None and bool(self._sources()))
 
     def run(self) -> None:
         """Do what is due. Raises ``RaftError`` if the snapshot file cannot be replaced."""
@@ -132,7 +147,7 @@ class StateRepair:
             return
         if self._attempt is not None:
             self._continue(self._attempt)
-        elif self._comparison.is_diverged and now_s() >= self._next_attempt_s:
+        elif self._needs_repair and now_s() >= self._next_attempt_s:
             self._start()
 
     # --- leadership ----------------------------------------------------------------------------------
@@ -141,7 +156,7 @@ class StateRepair:
         engine, election, now = self._core.engine, self._core.election, now_s()
         if election.hears_leader():
             self._had_leader_s = now
-        is_diverged = self._comparison.is_diverged
+        is_diverged = self._needs_repair
         election.stands_aside = (
             is_diverged and now - self._had_leader_s < LEADERLESS_TIMEOUTS * election.timeout_s()
         )
@@ -173,7 +188,15 @@ class StateRepair:
         core.is_applying_paused = self._compaction.is_paused = True
         index = core.engine.applied_index
         logger.warning("repair.started", source=source.id, index=index)
-        core.outbox.send(source, {"type": "repair_request", "number": self._number, "index": index})
+        core.outbox.send(
+            source,
+            {
+                "type": "repair_request",
+                "number": self._number,
+                "index": index,
+                "by_operator": self._chosen_source is not None,
+            },
+        )
 
     def _attempt_for(self, node: Node, message: Message) -> _Attempt | None:
         """Return the attempt that waits for this message."""
@@ -229,6 +252,12 @@ class StateRepair:
         self._error, self._repaired_s = "", now_s()
         logger.warning("repair.finished", source=source.id, index=meta.last_index)
         self._end_attempt()
+        if self._chosen_source is not None:
+            self._chosen_source = None
+            try:
+                remove_repair_request(self._data_dir)
+            except OSError as error:
+                logger.warning("repair.request_kept", detail=f"the next start repeats the repair: {error}")
 
     def _fail(self, reason: str) -> None:
         self._store.abort()
@@ -259,7 +288,7 @@ class StateRepair:
             request = self._requests[node]
             if node not in self._core.members.connected:
                 self._forget_request(node)
-            elif self._comparison.is_disputed:
+            elif self._comparison.is_disputed and not request["by_operator"]:
                 self._core.outbox.send(node, {"type": "repair_refused", "number": request["number"]})
                 self._forget_request(node)
             # The other node's state must not go back. If it has applied entry 95, a snapshot up to 90 will not

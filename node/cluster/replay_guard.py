@@ -11,7 +11,7 @@ import platform
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -26,11 +26,13 @@ from node.state.state import State
 from node.util.files import replace_file
 from node.util.tasks import start_task
 from node.util.threads import run_in_own_thread
+from node.util.text import pluralize
 from node.util.version import program_id
 from node.zone.dnssec.keys import Keyring
 from raft.errors import EXIT_WRONG_SETUP, RaftError
 from raft.settings import RaftSettings
 from raft.state_comparison import INTERVAL_S, TIME_SHARE_MAX
+from raft.storage.repair_request import read_repair_request
 from raft.storage.stored_log import open_stored_log
 
 logger = structlog.get_logger()
@@ -40,6 +42,8 @@ _STOP_S = 10.0
 FILE_NAME = "checkpoint"
 WAIT_S_MAX = 2 * INTERVAL_S
 """Seconds that a check waits for the running node to note its latest changes."""
+CHANGES_MIN = 1000
+"""Fewer changes after a snapshot say too little about the rules of another version."""
 _POLL_S = 0.1
 
 
@@ -135,17 +139,24 @@ class DataCheck:
     """The data up to this log index is known to be read as the node had it."""
     written_by: str | None
     """The program that wrote the checkpoint; None without one."""
+    compared_changes: int
+    """Number of changes that were applied again and compared. Those in the snapshot are not among them."""
+    snapshot_index: int
+    doubt: str = ""
+    """Why the replay does not show that this version has the same rules; empty if it does."""
 
 
 def guard_start(settings: RaftSettings, keyring: Keyring) -> None:
     """Compare the replay with the checkpoint, if another program wrote that. Raises ``RaftError`` and ``OSError``."""
     if settings.data_dir is None or not has_data(settings):
         return
+    if read_repair_request(settings.data_dir):
+        return  # the operator has given this data up
     checkpoint = read_checkpoint(settings.data_dir)
     if checkpoint is not None and not checkpoint.is_own:
         # Later entries are left to the log: a replica that cannot apply one must halt and answer, not end.
         check = _replay(settings, keyring, checkpoint, until_index=checkpoint.index)
-        logger.info("data.checked", written_by=checkpoint.program, index=check.compared_index)
+        logger.info("data.checked", written_by=checkpoint.program, changes=check.compared_changes)
 
 
 def has_data(settings: RaftSettings) -> bool:
@@ -157,15 +168,29 @@ def check_data(settings: RaftSettings, keyring: Keyring, wait_s: float = WAIT_S_
     """Load and replay all data of a node that may be running, and compare. Raises ``RaftError`` and ``OSError``."""
     assert settings.data_dir is not None
     checkpoint = read_checkpoint(settings.data_dir)
-    # A new node has no checkpoint for its first seconds. Without one, nothing would be compared.
-    if checkpoint is None or not checkpoint.is_own:
-        with open_stored_log(settings) as stored:
-            last_index = stored.last_index
-        until_s = time.monotonic() + wait_s
-        while (checkpoint.index if checkpoint else 0) < last_index and time.monotonic() < until_s:
-            time.sleep(_POLL_S)
-            checkpoint = read_checkpoint(settings.data_dir) or checkpoint
-    return _replay(settings, keyring, checkpoint)
+    if checkpoint is not None and checkpoint.is_own:
+        return _replay(settings, keyring, checkpoint)
+    with open_stored_log(settings) as stored:
+        last_index = stored.last_index if stored.entries else 0
+    # The checkpoint is some seconds behind the journal, and a new node has none yet.
+    until_s = time.monotonic() + wait_s
+    while (checkpoint.index if checkpoint else 0) < last_index and time.monotonic() < until_s:
+        time.sleep(_POLL_S)
+        checkpoint = read_checkpoint(settings.data_dir) or checkpoint
+    check = _replay(settings, keyring, checkpoint)
+    return replace(check, doubt=_find_doubt(check, last_index))
+
+
+def _find_doubt(check: DataCheck, last_index: int) -> str:
+    """``last_index`` is the last change that was in the journal when the check began."""
+    if check.written_by is None:
+        return "the version that ran last has left no result to compare with"
+    if check.compared_index < last_index:
+        return f"the version that ran last has left no result for the changes after log index {check.compared_index}"
+    if check.compared_changes < (CHANGES_MIN if check.snapshot_index else 1):
+        changes = pluralize(check.compared_changes, "change")
+        return f"it could apply only {changes} again; of the earlier ones, the snapshot has just the result"
+    return ""
 
 
 def _replay(
@@ -183,7 +208,10 @@ def _replay(
             if until_index is not None and index >= until_index:
                 break
     written_by = None if checkpoint is None else checkpoint.program
-    return DataCheck(machine.state.format, stored.last_index, compared_index, written_by)
+    changes = sum(index <= compared_index for _, index, _ in stored.entries)
+    return DataCheck(
+        machine.state.format, stored.last_index, compared_index, written_by, changes, stored.snapshot_index
+    )
 
 
 def _differs(settings: RaftSettings, checkpoint: Checkpoint) -> RaftError:
@@ -193,6 +221,6 @@ def _differs(settings: RaftSettings, checkpoint: Checkpoint) -> RaftError:
     return RaftError(
         f"This version ({own}) reads the data in {settings.data_dir} differently than version "
         f"{former} did, so confirmed changes could be lost: run that version and report this bug. "
-        f"If qdns status told you to go back to this version, delete {settings.data_dir}/{FILE_NAME} first.",
+        "If you go back to this version because the versions disagree, first run `qdns node repair --from NODE`.",
         exit_code=EXIT_WRONG_SETUP,
     )

@@ -45,7 +45,7 @@ class Consistency(Struct):
     repair_error: Annotated[str, doc("why the latest repair failed")]
     repaired_s: Annotated[int | None, doc("seconds since the latest repair")]
     skipped_index: Annotated[int | None, doc("a log entry that it could not apply in the last hour")]
-    is_other_program: Annotated[bool, doc("it is not repaired, as the majority runs another version")] = False
+    is_other_program: Annotated[bool, doc("it is not repaired, as another version may be the cause")] = False
 
 
 class ReplicaReport(Struct):

@@ -126,11 +126,15 @@ class _CompareStates(_WithTerm):
 
 class _StateDigest(_CompareStates):
     digest: Annotated[str, msgspec.Meta(max_length=128)]
+    program: Annotated[str, msgspec.Meta(max_length=255)] | None
+    """The program that has computed the state; None for several."""
 
 
 class _RepairRequest(_Request):
     index: Index
     """The snapshot must include this entry."""
+    by_operator: bool
+    """An operator has chosen the receiver's state, so it counts even against a majority."""
 
 
 class _RepairChunk(_Request):

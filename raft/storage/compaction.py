@@ -53,7 +53,11 @@ class Compaction:
         store: SnapshotStore | None,
         entries: int,
         on_replaced: Callable[[], None],
+        program: str,
     ) -> None:
+        self._program = program
+        self._inherited_index = 0
+        """Last index of a snapshot that another program has helped to compute; 0 once all voters agree with it."""
         self._engine = core.engine
         self._members = core.members
         self._halts = core.halts
@@ -79,6 +83,19 @@ class Compaction:
         """Last index in the newest snapshot."""
         self.is_paused = False
         """Set while a repair uses the store: no snapshot is written, and none is taken from the leader."""
+
+    @property
+    def state_program(self) -> str | None:
+        """The program that has computed the state since all voters last agreed on it; None for several programs.
+
+        A node that goes back from version 2 to 1 runs version 1, but its snapshot has the results of version 2.
+        """
+        return None if self._inherited_index else self._program
+
+    def note_unanimous(self, index: int) -> None:
+        """Note that all voters had this node's state at a log index."""
+        if index >= self._inherited_index:
+            self._inherited_index = 0
 
     # --- start ---------------------------------------------------------------------------------
 
@@ -109,11 +126,12 @@ class Compaction:
             self._machine.install(self._machine.prepare(pieces))
         except BadSnapshot as error:
             raise _unusable(f"The snapshot at entry {meta.last_index}", error) from None
-        self._note_state(meta.last_index)
+        self._note_state(meta)
 
-    def _note_state(self, index: int) -> None:
+    def _note_state(self, meta: SnapshotMeta) -> None:
         """The state machine has the state of this snapshot."""
-        self.index = self._counted_index = index
+        self.index = self._counted_index = meta.last_index
+        self._inherited_index = 0 if meta.program == self._program else meta.last_index
         self._applied_bytes = 0
 
     def _restore_log(self, meta: SnapshotMeta, reset: Callable[[list[Entry]], None]) -> None:
@@ -180,7 +198,7 @@ class Compaction:
         membership = self._members.log.at(last)
         names = tuple(member.name for member in self._members.log.current.members)
         encoded = encode_membership(membership) if membership is not None else b""
-        meta = SnapshotMeta(last, last_term, last - 1, previous_term, names, encoded)
+        meta = SnapshotMeta(last, last_term, last - 1, previous_term, names, encoded, self.state_program)
         self._applied_bytes = 0
         store = self._store
         if store is None:
@@ -273,13 +291,19 @@ class Compaction:
         if store is not None and not self.is_busy and not self.is_paused:
             self._is_received = store.accept(identity, offset, total, data)
 
-    def _read_received(self) -> "tuple[SnapshotMeta, Any] | SnapshotDamaged":
-        """Verify and decode the received snapshot. Runs in the worker."""
+    def _read_received(self, *, is_repair: bool = False) -> "tuple[SnapshotMeta, Any] | SnapshotDamaged":
+        """Verify and decode the received snapshot, and set aside a state that it may contradict. Runs in the worker."""
         store = self._store
         assert store is not None
         try:
             meta, pieces = store.received()
-            return meta, self._machine.prepare(self._throttled(pieces))
+            prepared = self._machine.prepare(self._throttled(pieces))
+            is_same_program = meta.program == self.state_program == self._program
+            if is_repair:
+                store.set_aside("repair")
+            elif not is_same_program and self._engine.applied_index > 1:
+                store.set_aside("other-version")
+            return meta, prepared
         except SnapshotDamaged as damage:
             return damage
         except BadSnapshot as error:
@@ -310,7 +334,7 @@ class Compaction:
         store.promote()
         self._restore_log(meta, engine.log.reset)  # the disk may fail up to here, and the state stays as it is
         self._machine.install(prepared)
-        self._note_state(meta.last_index)
+        self._note_state(meta)
         engine.applied_index = meta.last_index
         engine.advance_commit(meta.last_index)
         self._members.reconfigure()
@@ -336,7 +360,7 @@ class Compaction:
 
         def read() -> "tuple[SnapshotMeta, Any] | Exception":
             try:
-                return self._read_received()
+                return self._read_received(is_repair=True)
             except RaftError as error:
                 return error
 

@@ -57,6 +57,8 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     """Names of the members; only for display."""
     membership: bytes = b""
     """The valid membership, encoded as in the log."""
+    program: str | None = None
+    """See ``Compaction.state_program``."""
 
 
 class _Header(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -199,6 +201,13 @@ class SnapshotStore:
             raise SnapshotDamaged(f"it belongs to the cluster {header.cluster}")
         receiving.verified = (_identity(header.meta, digest), header.meta.last_index, receiving.total)
         return header.meta, self._pieces(self._part_path, receiving.total)
+
+    def set_aside(self, reason: str) -> None:
+        """Keep a copy of the snapshot and the journal, from which the same program gets the present state again."""
+        try:
+            self._disk.set_aside(self._path.parent, reason)
+        except OSError as error:
+            raise self._fault("set aside", error) from error
 
     def promote(self) -> None:
         """Replace the current snapshot by the received one."""

@@ -284,20 +284,62 @@ def test_late_digest_of_a_replica_does_not_vouch_for_a_newer_snapshot() -> None:
             assert not driver.comparison.may_send_snapshot(driver.core.engine.applied_index)
 
 
-def test_other_program_is_no_source_of_a_repair() -> None:
-    with cluster_to_damage() as cluster:
-        leader = cluster.find_leader()
-        upgraded = next(name for name in cluster.names if name != leader)
-        old_tags: list[Any] = [
-            cluster.network.transports[name].local.tags for name in cluster.names if name != upgraded
-        ]
-        for tags in old_tags:
-            tags[PROGRAM_TAG] = "old"
-        damage(cluster, upgraded)
-        cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
-        assert [upgraded] == differing(cluster, leader)
-        assert is_damaged(cluster, upgraded)
-        assert cluster.driver(upgraded).status.repair.is_other_program
-        old_tags[0].clear()  # a node of the majority now runs the same program
-        cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
-        assert all_agree(cluster)
+def restart_as(cluster: FaultFreeCluster, name: str, program: str) -> None:
+    cluster.crash(name, power=False)
+    cluster.machines[name].tags = {PROGRAM_TAG: program} if program else {}
+    cluster.start(name)
+
+
+def disagree_after_upgrade(cluster: FaultFreeCluster) -> None:
+    """Leave n1 with the only right state. The snapshots of the upgraded nodes have the wrong one."""
+    for name in ("n2", "n3"):
+        restart_as(cluster, name, "new")
+    cluster.run_until(cluster.now_s + 2 * FOUND_S)
+    for name in ("n2", "n3"):
+        damage(cluster, name)
+    cluster.write(cluster.find_leader(), 30)
+    cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
+    assert cluster.driver("n1").status.repair.is_other_program
+
+
+@pytest.mark.parametrize("programs", [{"n2": "", "n3": ""}, {"n1": "new"}])
+def test_change_of_the_program_starts_no_repair(programs: dict[str, str]) -> None:
+    with cluster_to_damage(snapshot_entries=20) as cluster:
+        disagree_after_upgrade(cluster)
+        for name, program in programs.items():
+            restart_as(cluster, name, program)
+            cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
+        assert [False, True, True] == [is_damaged(cluster, name) for name in cluster.names]
+        assert cluster.driver("n1").status.repair.is_other_program
+
+
+def test_operator_chooses_the_state_of_the_minority(monkeypatch: pytest.MonkeyPatch) -> None:
+    with cluster_to_damage(snapshot_entries=20) as cluster:
+        disagree_after_upgrade(cluster)
+        monkeypatch.setattr("raft.state_repair.read_repair_request", lambda _: "n1")
+        for name in ("n2", "n3"):
+            restart_as(cluster, name, "")
+            cluster.run_until(cluster.now_s + REPAIRED_S)
+            assert ["repair"] == [reason for reason, _ in cluster.machines[name].disk.copies]
+        cluster.wait(lambda: all_agree(cluster), REPAIRED_S)
+        assert not is_damaged(cluster, "n1")
+
+
+def test_repairs_are_automatic_again_after_all_voters_agreed() -> None:
+    with cluster_to_damage(snapshot_entries=20) as cluster:
+        cluster.write(cluster.find_leader(), 30)
+        for name in cluster.names:
+            restart_as(cluster, name, "new")
+        cluster.run_until(cluster.now_s + 2 * FOUND_S)
+        damage(cluster, "n1")
+        cluster.wait(lambda: not is_damaged(cluster, "n1"), 2 * REPAIRED_S)
+
+
+def test_snapshot_of_another_program_sets_the_state_aside() -> None:
+    with cluster_to_damage(snapshot_entries=20) as cluster:
+        disagree_after_upgrade(cluster)
+        cluster.crash("n1", power=False)
+        cluster.write(cluster.find_leader(), 60)
+        cluster.start("n1")
+        cluster.wait(lambda: is_damaged(cluster, "n1"), REPAIRED_S)
+        assert ["other-version"] == [reason for reason, _ in cluster.machines["n1"].disk.copies]

@@ -242,6 +242,40 @@ def transfer_leader(session: Session, name: str) -> None:
     session.out.line(f"{name} is the leader (term {status.term})")
 
 
+@node.command("repair", example="qdns node repair --from ns1 -c cluster.toml --node ns2")
+@click.option("--from", "source", metavar="NAME", required=True, help="Voter that has the right data.")
+@click.option("--node", "name", metavar="NAME", help="Node to repair (LOCAL_NODE, or by address).")
+@dry_run_option
+@yes_option
+@CONFIG
+@click.pass_obj
+def repair_node(session: Session, source: str, name: str | None) -> None:
+    """Let a node take the data of another one.
+
+    Run it on the machine of the node with the wrong data, and restart that node. It sets its own data aside.
+    """
+    from node.cli.errors import os_reason
+    from raft.storage.repair_request import write_repair_request
+
+    config = load_config(session.settings.config, os.environ, name)
+    own, data_dir = config.node.name, config.data_dir
+    if source == own:
+        raise usage(
+            f"{own} cannot take its own data", "run this on the machine of the node with the wrong data"
+        )
+    if data_dir is None or not (data_dir / "journal").exists():
+        raise Failure(f"{own} has no data in {data_dir}", ExitCode.NOT_FOUND, hint="run this on its machine")
+    session.out.line(f"At its next start, {own} sets its data aside and takes that of {source}.")
+    if session.settings.dry_run:
+        raise click.exceptions.Exit(ExitCode.DIFFERENT)
+    session.confirm("repair", own)
+    try:
+        write_repair_request(data_dir, source)
+    except OSError as error:
+        raise Failure(f"cannot write to {data_dir}: {os_reason(error)}", ExitCode.CONFIG) from None
+    session.out.line(f'Restart {own}. Its log shows "repair.finished" when it has the data.')
+
+
 @node.command("force-new-cluster", example="qdns node force-new-cluster -c cluster.toml --node ns1")
 @click.option("--node", "name", metavar="NAME", help="Node to recover (LOCAL_NODE, or by address).")
 @dry_run_option

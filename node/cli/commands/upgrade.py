@@ -17,6 +17,7 @@ from node.cli.output import Column, Printer, field_column
 from node.cli.session import Session
 from node.cli.writes import member_write_options
 from node.responses.upgrade import UpgradeFinished, UpgradeNode, UpgradeStatus
+from node.util.text import pluralize
 from node.util.version import program_id
 
 _COLUMNS: Sequence[Column[UpgradeNode]] = (
@@ -61,7 +62,7 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
 
     Run it with the new version on the node's machine, before you restart the node. It loads the data, applies the
     stored changes, and compares the result with that of the version that ran last. It changes nothing, and the node
-    may keep running. It needs as much memory as the node.
+    may keep running. It needs as much memory as the node. Exit code 13 if too few changes could be compared.
 
     If the node gets its name or its secrets from systemd or from environment variables, give its process with --pid.
     Then root also checks that the user of that process can read the configuration, secrets and certificates.
@@ -69,6 +70,7 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
     from node.cluster.replay_guard import check_data, has_data
     from node.daemon.settings import StartError, check_certificates, node_settings
     from raft.errors import RaftError
+    from raft.storage.repair_request import read_repair_request
 
     try:
         environ = os.environ if pid is None else _environment_of(pid)
@@ -82,6 +84,10 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
         if not has_data(settings.raft):
             hint = "run this on the machine of a node, with its configuration"
             raise Failure(f"{data_dir} has no data to check", ExitCode.NOT_FOUND, hint=hint)
+        if data_dir is not None and (source := read_repair_request(data_dir)):
+            text = f"the data in {data_dir} is not compared: the node takes that of {source} at its next start"
+            session.out.result({"repair_from": source}, text)
+            return
         result = check_data(settings.raft, settings.keyring)
     except (StartError, RaftError) as error:
         raise Failure(str(error), ExitCode.CONFIG) from None
@@ -89,10 +95,15 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
         message = f"cannot read {error.filename or 'the data'}: {os_reason(error)}"
         raise Failure(message, ExitCode.CONFIG, hint="run this as root, or as the user of the node") from None
     text = f"version {program_id()} reads the data in {data_dir} (format {result.format}, log index {result.index})"
-    if result.written_by is None or not result.compared_index:
-        text += "; there is no earlier result to compare with"
-    else:
-        text += f"; it agrees with version {result.written_by} up to index {result.compared_index}"
+    if result.doubt:
+        message = f"cannot tell whether this version has the same rules: {result.doubt}"
+        hint = "make a backup, restart the node, and watch qdns status for versions_disagree"
+        raise Failure(message, ExitCode.UNCONFIRMED, facts=[text], hint=hint)
+    text += f"; it agrees with version {result.written_by} on {pluralize(result.compared_changes, 'change')}"
+    if result.snapshot_index:
+        text += (
+            f"; those up to log index {result.snapshot_index} are in the snapshot, and were not applied again"
+        )
     session.out.result(asdict(result), text)
 
 

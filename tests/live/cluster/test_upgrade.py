@@ -2,6 +2,8 @@
 
 import contextlib
 import os
+import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -48,6 +50,7 @@ QUERY_TIMEOUT_S = 10.0
 REPLAY_S = 240.0
 """Limit for a start, which replays the journal up to three times."""
 EXIT_REFUSED = 3
+SNAPSHOT_EVERY = 100
 
 
 class SignedQueries:
@@ -81,6 +84,7 @@ class Cluster:
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
         self.writes = WriteLog()
+        self.repaired: set[int] = set()
 
     def qdns(self, code: Path, *words: str, exit_code: int = 0, number: int = 1) -> str:
         """Run the command of a version on the machine of a node; return its output."""
@@ -215,7 +219,7 @@ def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
         assert set(nodes.numbers) == set(queries.answered)
         check(nodes, cluster.writes)
         cluster.check_zones()
-        for number in nodes.numbers:  # a repair would have hidden a difference
+        for number in set(nodes.numbers) - cluster.repaired:  # a repair would have hidden a difference
             assert (
                 nodes.api("GET", number, "/v1/status?scope=local").json()["consistency"]["repaired_s"] is None
             )
@@ -284,7 +288,7 @@ def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) ->
         assert set() == nodes.answer(first, f"after.{ZONE}")
 
 
-def test_careless_and_skipped_versions_are_refused(tmp_path: Path) -> None:
+def test_careless_and_skipped_versions_lose_no_write(tmp_path: Path) -> None:
     careless = versions.make_careless_version(tmp_path / "careless")
     after_next = versions.make_version_after_next(tmp_path / "after-next")
     with cluster_under_load(tmp_path, ROOT) as cluster:
@@ -294,3 +298,52 @@ def test_careless_and_skipped_versions_are_refused(tmp_path: Path) -> None:
         skipped = f"first run a version with formats {FORMAT} and {NEXT_FORMAT}, and `qdns upgrade finish`"
         cluster.refuse_both_ways(2, after_next, skipped, running=ROOT)
         cluster.wait_for_record("confirmed")
+        follow_versions_that_disagree(cluster, careless)
+
+
+def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
+    """Upgrade a majority behind a snapshot, and go back with the commands of the page."""
+    nodes = cluster.nodes
+    section = (ROOT / "docs/upgrade.md").read_text().split("## Versions that disagree")[1]
+    *backups, repair, diff_old, diff_new = map(shlex.split, re.findall(r"^ +qdns (.*)", section, re.MULTILINE))
+    config = ("-c", str(nodes.folder / "cluster.toml"))
+
+    def wait_for_snapshots(*numbers: int) -> None:
+        for number in numbers:
+            # One snapshot may have begun before the latest write.
+            count = nodes.log(number).count("snapshot.written") + 2
+            wait_until(
+                lambda n=number, c=count: nodes.log(n).count("snapshot.written") >= c, "a snapshot", 120, 1
+            )
+
+    def problems() -> str:
+        return nodes.api("GET", 1, "/v1/status", timeout_s=60).text
+
+    path = nodes.folder / "cluster.toml"
+    path.write_text(path.read_text().replace("[raft]\n", f"[raft]\nsnapshot_every = {SNAPSHOT_EVERY}\n"))
+    with Writers(nodes, cluster.writes, 1, 0.02):
+        for number in (2, 3):
+            cluster.replace(number, ROOT)
+        wait_for_snapshots(2, 3)
+        assert "cannot tell" in cluster.qdns(careless, "upgrade", "check", *config, number=2, exit_code=13)
+        for number in (2, 3):
+            cluster.replace(number, careless)
+        cluster.write_short_ttl(1, "disputed")
+        wait_for_snapshots(2, 3)
+    wait_until(lambda: "versions_disagree" in problems(), "the versions disagree", 120, 1)
+    assert set() == nodes.answer(2, f"disputed.{ZONE}")
+
+    for words in backups:
+        cluster.qdns(ROOT, *words)
+    for number in (2, 3):
+        cluster.qdns(careless, *repair, *config, number=number)
+        cluster.qdns(ROOT, "upgrade", "check", *config, number=number)
+        cluster.replace(number, ROOT)
+        wait_until(lambda n=number: "repair.finished" in nodes.log(n), f"ns{number} is repaired", 120, 1)
+        assert list((nodes.folder / "data" / f"ns{number}").glob("set-aside/*-repair/snapshot"))
+    wait_until(lambda: "versions_disagree" not in problems(), "the versions agree", 120, 1)
+    cluster.wait_for_record("disputed")
+    # The other clients have written since the backups.
+    assert "disputed" not in cluster.qdns(ROOT, *diff_old, "--lines", "9999", exit_code=12)
+    assert "disputed" in cluster.qdns(ROOT, *diff_new, "--lines", "9999", exit_code=12)
+    cluster.repaired = {2, 3}

@@ -102,6 +102,14 @@ def test_same_rules_agree(settings: RaftSettings, monkeypatch: pytest.MonkeyPatc
     guard_start(settings, NO_KEYRING)
     check = check_data(settings, NO_KEYRING)
     assert 2 < check.index == check.compared_index
+    assert "" == check.doubt
+
+
+def test_snapshot_leaves_too_little_to_compare(settings: RaftSettings, monkeypatch: pytest.MonkeyPatch) -> None:
+    run_node(settings, SEED, PUT_ZONE)
+    run_node(replace(settings, snapshot_entries=2), then=wait_for_compaction)
+    become_next_version(monkeypatch, refuses_zones=True)
+    assert "could apply only 0 changes" in check_data(settings, NO_KEYRING).doubt
 
 
 @pytest.mark.parametrize("check", [guard_start, check_data])

@@ -25,8 +25,8 @@ from node.state import snapshot
 from node.state.state import State
 from node.util.files import replace_file
 from node.util.tasks import start_task
-from node.util.threads import run_in_own_thread
 from node.util.text import pluralize
+from node.util.threads import run_in_own_thread
 from node.util.version import program_id
 from node.zone.dnssec.keys import Keyring
 from raft.errors import EXIT_WRONG_SETUP, RaftError

@@ -338,8 +338,11 @@ def test_repairs_are_automatic_again_after_all_voters_agreed() -> None:
 def test_snapshot_of_another_program_sets_the_state_aside() -> None:
     with cluster_to_damage(snapshot_entries=20) as cluster:
         disagree_after_upgrade(cluster)
+        last_index = cluster.driver("n1").core.engine.last_index
         cluster.crash("n1", power=False)
-        cluster.write(cluster.find_leader(), 60)
+        leader = cluster.find_leader()
+        cluster.write(leader, 60)
+        cluster.wait(lambda: cluster.driver(leader).core.engine.base_index > last_index)
         cluster.start("n1")
         cluster.wait(lambda: is_damaged(cluster, "n1"), REPAIRED_S)
         assert ["other-version"] == [reason for reason, _ in cluster.machines["n1"].disk.copies]

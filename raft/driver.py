@@ -11,6 +11,7 @@ from raft.consensus.membership_changes import MembershipChanges
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
 from raft.consensus.request_dispatcher import RequestDispatcher
 from raft.consensus.snapshot_sender import SnapshotSender
+from raft.data_survey import DataSurveyor
 from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, DiskFault, RaftError, Refusal, rejoin_advice
 from raft.identity import LocalIdentity, is_loopback, peer_node
 from raft.membership import Membership
@@ -20,6 +21,7 @@ from raft.state_comparison import StateComparison
 from raft.state_machine import CannotApply, StateMachine
 from raft.state_repair import RepairStatus, StateRepair
 from raft.status import StatusBuilder
+from raft.storage.bootstrap_mark import BootstrapMark
 from raft.storage.commit_file import CommitFile
 from raft.storage.compaction import Compaction
 from raft.storage.disk_recovery import DiskRecovery
@@ -119,6 +121,9 @@ class Driver:
             lambda: self.core.members.members_index,
             self._note_refusal,
             settings.tags,
+            lambda: self._surveyor.summarize(),  # noqa: PLW0108  # there is no surveyor yet
+            now_s=lambda: self.core.clocks.compare().latest_ms() / 1000,
+            clock_read=lambda *reading: self.core.clocks.on_handshake(*reading),  # noqa: PLW0108
         )
         self._transport = make_transport(settings, peers, self._loop, local)
         own = peer_node(settings.node, settings.members[settings.node])
@@ -138,6 +143,8 @@ class Driver:
         self.compaction.load()
         self._disk_recovery = DiskRecovery(self.core, self.compaction)
         self._load_commit_index()
+        self._surveyor: DataSurveyor = DataSurveyor(settings, self.core, self._transport)
+        self._bootstrap_mark = BootstrapMark(settings.data_dir, self.core.members)
         self.comparison = StateComparison(self.core, self._machine, self.compaction, self.wake)
         self.repair = None
         if store is not None:
@@ -171,12 +178,15 @@ class Driver:
 
     def _note_refusal(self, name: str, refusal: Refusal) -> None:
         """Remember why a node and this one cannot connect."""
-        self._refusals[name] = refusal.reason
+        members = self.core.members
+        if any(node.id == name for node in members.voters | members.learners):
+            self._refusals[name] = refusal.reason
+        self._surveyor.note_refusal(name, refusal)
         # Only a member of a cluster refuses like this, so this node must not bootstrap another one.
         if refusal.by_peer and refusal.code in MEMBER_CODES:
-            self.core.members.cluster_exists = True
+            members.cluster_exists = True
         if refusal.code == "initial-members" and not refusal.by_peer:
-            self.core.members.note_bootstrap_conflict(name)
+            members.note_bootstrap_conflict(name)
 
     def _require_member(self) -> None:
         """Raise ``RaftError`` if the cluster has removed this node."""
@@ -217,6 +227,14 @@ class Driver:
         except BaseException as error:
             self._ended.set_exception(error)
 
+    def handle_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """End ``run`` if a callback lacked memory: its work is half done, and a timer would not be set again."""
+        error = context.get("exception")
+        if isinstance(error, MemoryError) and not self._ended.done():
+            self._ended.set_exception(error)
+        else:
+            loop.default_exception_handler(context)
+
     def _tick(self) -> None:
         try:
             self._run_parts()
@@ -240,6 +258,7 @@ class Driver:
         self.dispatcher.run()
         self.changes.run()
         self._disk_recovery.run()
+        self._bootstrap_mark.run()
         if not self.core.halts.reason:
             self.compaction.run()
             self.comparison.run()
@@ -388,4 +407,5 @@ class Driver:
             refusals,
             self.comparison.divergence,
             repair,
+            self._surveyor.survey(),
         )

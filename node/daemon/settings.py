@@ -20,7 +20,6 @@ from node.certificates.server import Certificate
 from node.cluster.cluster_tables import token_key
 from node.cluster.restore import BackupFile
 from node.config.model import Config
-from node.config.nodes import is_own_address
 from node.config.reader import loads
 from node.config.schema import ClusterTlsTable, TokenTable
 from node.config.secret import SecretError
@@ -35,7 +34,7 @@ from node.notify.settings import (
 )
 from node.push.settings import PusherSettings
 from node.state.node_tags import NodeTags
-from node.util.addresses import node_hosts
+from node.util.addresses import is_assigned, node_hosts
 from node.util.faults import Fault, faults
 from node.util.version import program_id, version
 from node.zone.dnssec.keys import Keyring
@@ -302,7 +301,7 @@ def dev_settings(settings: DevSettings, demo: Demo | None = None) -> NodeSetting
 
 def _dev_config(settings: DevSettings) -> Config:
     dns_addresses, notes = [f"{LOOPBACK}:{settings.dns_port}"], []
-    if is_own_address(LOOPBACK6):
+    if is_assigned(LOOPBACK6):
         dns_addresses.append(f"[{LOOPBACK6}]:{settings.dns_port}")
     else:
         notes.append(f"this machine has no {LOOPBACK6}: DNS is answered on {LOOPBACK} only")

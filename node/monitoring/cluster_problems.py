@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from node.monitoring.bootstrap_problems import explained_nodes, find_bootstrap_problems
 from node.monitoring.class_problems import find_class_problems
 from node.monitoring.context import NodeContext
 from node.monitoring.delivery_problems import (
@@ -73,9 +74,10 @@ def find_problems(
     """
     now_ms = context.cluster.now_ms()
     own = next(row for row in nodes if row.name == context.node)
-    zone_problems = list(_find_zone_problems(context, state, services, now_ms))
+    latest_ms = now_ms if replica.clock.is_agreed else now_ms + int(1000 * replica.clock.jump_s)
+    zone_problems = list(_find_zone_problems(context, state, services, now_ms, latest_ms))
     if not replica.clock.is_agreed:
-        zone_problems = [_doubt_time(problem, context.node, now_ms) for problem in zone_problems]
+        zone_problems = [_doubt_time(problem, context.node, latest_ms) for problem in zone_problems]
     if isinstance(state, ZoneView):  # a client of some zones learns only what affects their answers
         if replica.is_diverged:
             zone_problems.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
@@ -97,6 +99,7 @@ def find_problems(
         failing = {(problem.code, problem.subject) for problem in receiver_problems}
         fault_problems = [fault for fault in fault_problems if (fault.code, fault.subject) not in failing]
     problems = [
+        *find_bootstrap_problems(replica),
         *find_digest_problems(nodes),
         *find_consistency_problems(nodes),
         *find_restore_problems(state),
@@ -106,7 +109,7 @@ def find_problems(
         *(_summarize(replica_problems) if is_for_people else replica_problems),
         *fault_problems,
         *find_upgrade_problems(state.format, nodes),
-        *find_trust_problems(nodes),
+        *find_trust_problems(nodes, explained_nodes(replica)),
         *find_clock_problems(replica),
         *find_token_problems(state, context.file.tokens, now_ms),
         *find_config_problems(context, state, nodes),
@@ -130,11 +133,11 @@ def find_problems(
 
 
 def _find_zone_problems(
-    context: NodeContext, state: State, services: Mapping[Name, ServiceSummary], now_ms: int
+    context: NodeContext, state: State, services: Mapping[Name, ServiceSummary], now_ms: int, latest_ms: int
 ) -> Iterator[StatusProblem]:
-    """Yield the problems of signatures, records and services."""
-    yield from find_signing_problems(state, now_ms // 1000)
-    for fault in find_record_faults(context.zone_checks, state, now_ms // 1000):
+    """Yield the problems of signatures, records and services; see ``ClockStatus.latest_ms``."""
+    yield from find_signing_problems(state, latest_ms // 1000)
+    for fault in find_record_faults(context.zone_checks, state, latest_ms // 1000):
         yield problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
     for stored in unsettled_services(state):
         row = services.get(stored.service.fqdn) or service_row(stored)

@@ -3,7 +3,9 @@
 Files are reloaded when they change. If new files cannot be used, the old ones stay in use and the error is logged.
 """
 
+import ctypes
 import datetime as dt
+import math
 import os
 import ssl
 import stat
@@ -23,13 +25,11 @@ from raft.identity import NodeIdentity
 from raft.network.certificates import derive_certificate, is_issued_by, read_identity
 from raft.settings import TlsFiles
 
-_NOT_YET_VALID: Final = 9
-_HAS_EXPIRED: Final = 10
-"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+NO_CHECK_TIME: Final = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. OpenSSL can compare dates only with the machine's clock, which may be wrong."""
 _CODES: Final[tuple[tuple[str, RefusalCode], ...]] = (
-    ("CERTIFICATE_EXPIRED", "expired"),
     ("UNKNOWN_CA", "unknown-ca"),
-    ("BAD_CERTIFICATE", "not-yet-valid"),  # OpenSSL's alert for a certificate that is not valid yet
+    ("BAD_CERTIFICATE", "unknown-ca"),
     ("CERTIFICATE_UNKNOWN", "unknown-ca"),
     ("CERTIFICATE_VERIFY", "unknown-ca"),
     ("DECRYPT_ERROR", "unknown-ca"),
@@ -37,6 +37,7 @@ _CODES: Final[tuple[tuple[str, RefusalCode], ...]] = (
 )
 REVOKED_BYTES_MAX: Final = 1024 * 1024
 _FINGERPRINT_DIGITS: Final = 64
+_MFD_CLOEXEC: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +48,8 @@ class CertificateStatus:
     ends_at_s: float
     problem: str
     """Reason why newer files are not in use; empty if they are."""
+    ca_ends_at_s: float = math.inf
+    """The end of the CA that has issued it."""
 
 
 class Credentials(Protocol):
@@ -57,6 +60,9 @@ class Credentials(Protocol):
 
     def certified(self, der: bytes, /) -> NodeIdentity | None:
         """Return the identity in a peer's certificate, if it has one. Raises ``Refusal`` unless it is trusted now."""
+
+    def date_refusal(self, der: bytes, now_s: float, /) -> Refusal | None:
+        """Return why a trusted certificate or its CA is not valid at a Unix time, or None. TLS does not check that."""
 
     def refusal_of(self, error: ssl.SSLError, /) -> Refusal:
         """Return why TLS failed."""
@@ -80,9 +86,12 @@ class SecretCredentials:
     def certified(self, _der: bytes) -> None:
         """The derived certificate names no node, and cannot be revoked."""
 
+    def date_refusal(self, _der: bytes, _now_s: float) -> None:
+        """The derived certificate is valid at any time."""
+
     def refusal_of(self, error: ssl.SSLError) -> Refusal:
         refusal = _refusal_of(error)
-        if refusal.code in ("unknown-ca", "expired", "not-yet-valid"):  # only another certificate can fail
+        if refusal.code == "unknown-ca":  # only another certificate can fail
             return Refusal("secret", "", by_peer=refusal.by_peer)
         return refusal
 
@@ -90,23 +99,28 @@ class SecretCredentials:
 @contextmanager
 def _readable_at_path(data: bytes) -> Iterator[str]:
     """Yield the path of a private file in memory: the ssl module reads keys only from paths."""
-    if Path("/proc/self/fd").is_dir() and hasattr(os, "memfd_create"):
-        with os.fdopen(os.memfd_create("raft-key"), "wb", buffering=0) as file:
+    # Portable builds of Python lack os.memfd_create. Unlike /dev/shm, this memory cannot be full.
+    fd = ctypes.CDLL(None).memfd_create(b"raft-key", _MFD_CLOEXEC) if Path("/proc/self/fd").is_dir() else -1
+    if fd >= 0:
+        with os.fdopen(fd, "wb", buffering=0) as file:
             file.write(data)
             yield f"/proc/self/fd/{file.fileno()}"
-    else:  # a strict container, or a portable build of Python
+    else:  # a strict container
         with tempfile.NamedTemporaryFile(dir="/dev/shm", buffering=0) as named:
             named.write(data)
             yield named.name
 
 
 class FileCredentials:
-    """The TLS files of a node, read once. Raises ``RaftError`` unless they are valid for ``own``."""
+    """The TLS files of a node, read once. Raises ``RaftError`` unless they belong to ``own``.
+
+    Their dates do not matter here: the clock may be wrong, and a node answers DNS while it waits for new files.
+    """
 
     def __init__(self, files: TlsFiles, own: NodeIdentity) -> None:
         self.certificate = self._check_own(files, own)
         self.authorities = _read_authorities(files.authority)
-        self._check_issuer(files)
+        self.issuer = self._find_issuer(files)
         self.revoked = read_revoked(files.revoked) if files.revoked is not None else frozenset()
         """SHA-256 fingerprints of revoked certificates."""
         self.accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
@@ -125,6 +139,13 @@ class FileCredentials:
             raise Refusal("unknown-ca", identity.node)  # its CA was removed after the connection began
         return identity
 
+    def date_refusal(self, der: bytes, now_s: float) -> Refusal | None:
+        certificate = x509.load_der_x509_certificate(der)
+        # The file may have a CA twice, with the same key and other dates.
+        issuers = [authority for authority in self.authorities if is_issued_by(certificate, authority)]
+        refusals = [_date_refusal(issuer, "its CA", now_s) for issuer in issuers]
+        return _date_refusal(certificate, "certificate", now_s) or (refusals[0] if all(refusals) else None)
+
     def refusal_of(self, error: ssl.SSLError) -> Refusal:
         return _refusal_of(error)
 
@@ -140,17 +161,22 @@ class FileCredentials:
                 f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: give this node its own.",
                 exit_code=EXIT_WRONG_SETUP,
             )
-        if not files.is_renewed:
-            _check_time(files, certificate)
         return certificate
 
-    def _check_issuer(self, files: TlsFiles) -> None:
-        if not any(is_issued_by(self.certificate, authority) for authority in self.authorities):
+    def _find_issuer(self, files: TlsFiles) -> x509.Certificate:
+        issuers = [authority for authority in self.authorities if is_issued_by(self.certificate, authority)]
+        if not issuers:
             raise RaftError(
                 f"The certificate {files.certificate} was not issued by the CA in {files.authority}: give "
                 "this node the ca.pem and the certificate of the same cluster.",
                 exit_code=EXIT_WRONG_SETUP,
             )
+        return max(issuers, key=lambda issuer: issuer.not_valid_after_utc)
+
+    def is_valid_at(self, now: dt.datetime) -> bool:
+        """Return whether the certificate and its CA are valid at this time."""
+        chain = (self.certificate, self.issuer)
+        return all(link.not_valid_before_utc <= now <= link.not_valid_after_utc for link in chain)
 
 
 def fingerprint(certificate: x509.Certificate) -> str:
@@ -178,7 +204,7 @@ def read_revoked(path: Path) -> frozenset[str]:
 
 def _refusal_of(error: ssl.SSLError) -> Refusal:
     if isinstance(error, ssl.SSLCertVerificationError):
-        return Refusal(_verification_code(error.verify_code), error.verify_message)
+        return Refusal("unknown-ca", error.verify_message)
     reason = error.reason or ""
     detail = reason.lower().replace("_", " ")
     for part, code in _CODES:
@@ -187,22 +213,24 @@ def _refusal_of(error: ssl.SSLError) -> Refusal:
     return Refusal("tls", detail)
 
 
-def _verification_code(openssl_code: int) -> RefusalCode:
-    if openssl_code == _NOT_YET_VALID:
-        return "not-yet-valid"
-    return "expired" if openssl_code == _HAS_EXPIRED else "unknown-ca"
-
-
-def _check_time(files: TlsFiles, certificate: x509.Certificate) -> None:
-    now = dt.datetime.now(dt.UTC)
+def _date_refusal(certificate: x509.Certificate, what: str, now_s: float) -> Refusal | None:
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    if begins <= now <= ends:
-        return
+    if now_s > ends.timestamp():
+        return Refusal("expired", f"{what} has expired on {ends:%Y-%m-%d}")
+    if now_s < begins.timestamp():
+        return Refusal("not-yet-valid", f"{what} is valid from {begins:%Y-%m-%d}")
+    return None
+
+
+def _untimely(files: TlsFiles, credentials: FileCredentials, now: dt.datetime) -> RaftError:
+    chain = (credentials.certificate, credentials.issuer)
+    begins = max(link.not_valid_before_utc for link in chain)
+    ends = min(link.not_valid_after_utc for link in chain)
     if now > ends:
         what = "it has expired: run qdns cert renew NODE on the machine that has the CA key"
     else:
         what = "it is not valid yet: synchronize the clock of this machine with NTP"
-    raise RaftError(
+    return RaftError(
         f"The certificate {files.certificate} is valid from {begins:%Y-%m-%d} to {ends:%Y-%m-%d}, and the clock says "
         f"{now:%Y-%m-%d}; {what}.",
         exit_code=EXIT_WRONG_SETUP,
@@ -228,6 +256,7 @@ def _new_context(protocol: int) -> ssl.SSLContext:
 
 def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
     context = _new_context(protocol)
+    context.verify_flags |= NO_CHECK_TIME  # see ``date_refusal``
     try:
         context.load_verify_locations(files.authority)
     except (OSError, ValueError) as error:
@@ -284,6 +313,8 @@ class TlsReloader:
         self._own = own
         self._now = now
         self._loaded = self._seen = _stamps(files)
+        self._waiting: FileCredentials | None = None
+        """Newer files that were refused only for their dates."""
         self._warned_event = ""
         self._warned_at = dt.datetime.min.replace(tzinfo=dt.UTC)
         self.credentials = FileCredentials(files, own)
@@ -296,17 +327,26 @@ class TlsReloader:
         stamps = _stamps(self._files)
         # Certificate and key are replaced one after the other. In between they do not match.
         is_still, self._seen = stamps == self._seen, stamps
-        return is_still and stamps != self._loaded and self.reload()
+        is_due = self._waiting is not None and self._may_use(self._waiting)
+        return is_still and (stamps != self._loaded or is_due) and self.reload()
+
+    def _may_use(self, fresh: FileCredentials) -> bool:
+        """Files that are not valid now never replace valid ones, unless the node has renewed them itself."""
+        now = self._now()
+        return self._files.is_renewed or fresh.is_valid_at(now) or not self.credentials.is_valid_at(now)
 
     def reload(self) -> bool:
         """Reload the files now. False if they cannot be used; ``status`` has the reason."""
         self._loaded = self._seen = _stamps(self._files)
+        self._waiting = None
         try:
-            self.credentials = FileCredentials(self._files, self._own)
+            fresh = FileCredentials(self._files, self._own)
         except RaftError as error:
-            self.status = self._described(str(error))
-            logger.error("certificate.not_reloaded", detail=str(error))
-            return False
+            return self._refuse(error)
+        if not self._may_use(fresh):
+            self._waiting = fresh
+            return self._refuse(_untimely(self._files, fresh, self._now()))
+        self.credentials = fresh
         self.status = self._described()
         self._warned_event = ""
         ends = self.credentials.certificate.not_valid_after_utc
@@ -314,6 +354,11 @@ class TlsReloader:
         self._warn_if_key_is_exposed()
         self.warn_of_expiry()
         return True
+
+    def _refuse(self, error: RaftError) -> bool:
+        self.status = self._described(str(error))
+        logger.error("certificate.not_reloaded", detail=str(error))
+        return False
 
     def warn_of_expiry(self) -> None:
         """Log, at most every 12 hours, that the certificate expires soon or has expired."""
@@ -336,6 +381,7 @@ class TlsReloader:
             begins_at_s=certificate.not_valid_before_utc.timestamp(),
             ends_at_s=certificate.not_valid_after_utc.timestamp(),
             problem=problem,
+            ca_ends_at_s=self.credentials.issuer.not_valid_after_utc.timestamp(),
         )
 
     def _warn_if_key_is_exposed(self) -> None:
@@ -346,7 +392,7 @@ class TlsReloader:
 
 
 def check_files(files: TlsFiles, own: NodeIdentity) -> dt.datetime:
-    """Return when the certificate expires. Raises ``RaftError`` unless the files are valid for ``own`` now."""
+    """Return when the certificate expires. Raises ``RaftError`` unless the files belong to ``own``."""
     return FileCredentials(files, own).certificate.not_valid_after_utc
 
 

@@ -17,6 +17,11 @@ from raft.storage.journal import WalJournal
 from raft.storage.set_aside import set_aside
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
 
+_NO_DATA_ADVICE = (
+    "Check that the data directory is mounted, or run this on another node. For a first start without some of the "
+    "listed nodes, use `qdns node bootstrap`."
+)
+
 
 @dataclass(frozen=True, slots=True)
 class RecoveredLog:
@@ -54,7 +59,8 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
         term = recovered.term + 1
         cluster_id = secrets.token_hex(8)  # random: another node may be forced, too
         journal.setCurrentTerm(term, None)
-        journal.add(encode_membership(Membership(cluster_id, (member,))), recovered.last_index + 1, term)
+        alone = Membership(cluster_id, (member,), created_ms=membership.created_ms)
+        journal.add(encode_membership(alone), recovered.last_index + 1, term)
         journal.sync()
         return recovered
     finally:
@@ -64,8 +70,7 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
 def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
     if settings.data_dir is None or not (settings.data_dir / "journal").exists():
         raise RaftError(
-            f"There is no journal in {settings.data_dir}: nothing to recover. Check that the data directory is "
-            "mounted, or run this on another node.",
+            f"There is no journal in {settings.data_dir}: nothing to recover. {_NO_DATA_ADVICE}",
             exit_code=EXIT_WRONG_SETUP,
         )
     journal = WalJournal(settings.data_dir / "journal", settings.cluster, settings.node)
@@ -104,7 +109,7 @@ def _recover(
 ) -> RecoveredLog:
     if not len(journal) or (journal[-1][1] <= 1 and not snapshot_index):
         raise RaftError(
-            f"The journal in {settings.data_dir} is empty: nothing to recover.",
+            f"The journal in {settings.data_dir} is empty: nothing to recover. {_NO_DATA_ADVICE}",
             exit_code=EXIT_WRONG_SETUP,
         )
     lost = tuple(name for name in membership.voters if name != settings.node)

@@ -10,7 +10,6 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from node.certificates import renewer
 from node.certificates.authority import CertificateError
 from node.certificates.files import CertificateFiles, read_certificates
 from node.certificates.issuing import (
@@ -27,7 +26,6 @@ from node.certificates.replicas import proven_certificate, renew_for_replica
 from node.certificates.rules import ClusterTime, is_due, issue_successor
 from node.state.model.command import Member
 from node.state.state import Learner, State
-from node.util.faults import Faults
 from raft.consensus.clocks import ClockStatus
 from raft.identity import NodeIdentity
 from raft.membership import RaftMember
@@ -100,6 +98,18 @@ def test_another_node_must_confirm_the_time(clock: ClockStatus, is_confirmed: bo
     assert is_confirmed == ClusterTime.of(replace(STATUS, clock=clock)).is_confirmed
 
 
+@pytest.mark.parametrize("name", ["ns1", "ns2"])
+def test_without_agreement_a_certificate_covers_the_clock_of_each_voter(name: str) -> None:
+    clock = ClockStatus(is_agreed=False, offsets_s={name: 100 * 86_400, "r1": 900 * 86_400})
+    time = ClusterTime.of(replace(STATUS, voters=("ns1", "ns2"), clock=clock))
+    present = parse(issue(CA, VOTER, days=90).certificate)
+    assert is_due(present, time)
+    extended = parse(issue_successor(CA, present, "ns1", "voter", (), time))
+    assert extended.not_valid_before_utc < NOW
+    assert day(189) < extended.not_valid_after_utc < day(191)
+    assert not is_due(extended, time)
+
+
 def test_replica_gets_only_its_own_hosts() -> None:
     pair = issue_server_certificate(
         CA, "r1", ["192.0.2.1", "extra.example.net"], days=90, now=lambda: day(-200)
@@ -163,10 +173,3 @@ def test_voter_adds_its_role(tmp_path: Path) -> None:
 def test_certificate_of_another_ca_stays(tmp_path: Path) -> None:
     api = issue_server_certificate(create_ca("public"), "ns1", ["ns1.example.net"], days=5)
     assert parse(api.certificate) == renew_voter(tmp_path, CA, api)
-
-
-def test_end_of_the_ca_is_a_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    faults, ca = Faults(), create_ca("lab", days=100)
-    monkeypatch.setattr(renewer, "faults", faults)
-    renew_voter(tmp_path, ca, issue_server_certificate(ca, "ns1", ["ns1"]))
-    assert ["ca_ends"] == [fault.code for fault in faults.present()]

@@ -3,10 +3,11 @@
 import pytest
 
 from node.config.errors import ConfigError
-from node.config.nodes import UnknownNode, choose, is_own_address
+from node.config.nodes import UnknownNode, choose
 from node.config.origin import dump_with_origin
 from node.config.parse import find
 from node.config.reader import load
+from node.util.addresses import is_assigned
 from tests.node.config.helpers import MINIMAL, accepted
 from tests.support.secrets import CLUSTER_SECRET
 
@@ -112,7 +113,7 @@ def test_config_check_on_other_machine(tmp_path):
     )
     config = load(path, {"S": CLUSTER_SECRET}, needs_node=False)
     assert ("ns1", "unknown") == (config.node.name, config.node_source)
-    assert ["no-identity"] == [each.code for each in config.warnings]
+    assert ["no-own-address"] == [each.code for each in config.warnings]
     with pytest.raises(ConfigError, match="does not match a node in this file"):
         load(path, {"S": CLUSTER_SECRET}, "ns9", needs_node=False)
 
@@ -123,8 +124,8 @@ def test_unknown_node_suggestion():
     assert 'did you mean "ns2"?' in caught.value.render()
 
 
-def test_is_own_address():
-    assert (True, False) == (is_own_address("127.0.0.1"), is_own_address("203.0.113.77"))
+def test_is_assigned():
+    assert (True, False) == (is_assigned("127.0.0.1"), is_assigned("203.0.113.77"))
 
 
 # --- where values came from -----------------------------------------------------------------------

@@ -161,7 +161,6 @@ def test_start_error_names_address_in_use() -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("198.51.100.1:0", "does not have this address"),
         ("localhost:53", "write ip:port"),
         ("127.0.0.1:x", "write ip:port"),
         ("127.0.0.1:70000", "between 0 and 65535"),

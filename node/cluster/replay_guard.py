@@ -221,6 +221,6 @@ def _differs(settings: RaftSettings, checkpoint: Checkpoint) -> RaftError:
     return RaftError(
         f"This version ({own}) reads the data in {settings.data_dir} differently than version "
         f"{former} did, so confirmed changes could be lost: run that version and report this bug. "
-        "If you go back to this version because the versions disagree, first run `qdns node repair --from NODE`.",
+        "If you go back to this version because the versions disagree, first run `qdns node repair --from-node NODE`.",
         exit_code=EXIT_WRONG_SETUP,
     )

@@ -242,8 +242,8 @@ def transfer_leader(session: Session, name: str) -> None:
     session.out.line(f"{name} is the leader (term {status.term})")
 
 
-@node.command("repair", example="qdns node repair --from ns1 -c cluster.toml --node ns2")
-@click.option("--from", "source", metavar="NAME", required=True, help="Voter that has the right data.")
+@node.command("repair", example="qdns node repair --from-node ns1 -c cluster.toml --node ns2")
+@click.option("--from-node", "source", metavar="NAME", required=True, help="Voter that has the right data.")
 @click.option("--node", "name", metavar="NAME", help="Node to repair (LOCAL_NODE, or by address).")
 @dry_run_option
 @yes_option
@@ -263,7 +263,7 @@ def repair_node(session: Session, source: str, name: str | None) -> None:
         raise usage(
             f"{own} cannot take its own data", "run this on the machine of the node with the wrong data"
         )
-    if data_dir is None or not (data_dir / "journal").exists():
+    if not (data_dir / "journal").exists():
         raise Failure(f"{own} has no data in {data_dir}", ExitCode.NOT_FOUND, hint="run this on its machine")
     session.out.line(f"At its next start, {own} sets its data aside and takes that of {source}.")
     if session.settings.dry_run:

@@ -8,6 +8,7 @@ from pathlib import Path
 from subprocess import PIPE, STDOUT
 
 from node.util.programs import read_output, running_program
+from tests.support.wait import wait_until
 
 
 def run_script(script: str, data: bytes = b"") -> tuple[int, str]:
@@ -59,4 +60,5 @@ def test_descriptors_are_closed_when_the_caller_is_cancelled() -> None:
     before = len(list(Path("/proc/self/fd").iterdir()))
     for turns in range(1, 10):
         asyncio.run(cancel_after(turns))
-    assert len(list(Path("/proc/self/fd").iterdir())) <= before
+    # A thread discards a program that starts after the cancellation.
+    wait_until(lambda: len(list(Path("/proc/self/fd").iterdir())) <= before, "the descriptors are closed")

@@ -139,18 +139,23 @@ class Driver:
             snapshot_sender = SnapshotSender(store, self._transport.backlog_bytes)
         self.core = Core(settings, own, peers, self._journal, self._transport, self, snapshot_sender)
         self.compaction = Compaction(
-            self.core, self._machine, store, settings.snapshot_entries, self._snapshot_installed
+            self.core,
+            self._machine,
+            store,
+            settings.snapshot_entries,
+            self._snapshot_installed,
+            settings.tags.get(PROGRAM_TAG, ""),
         )
         self.compaction.load()
         self._disk_recovery = DiskRecovery(self.core, self.compaction)
         self._load_commit_index()
         self._surveyor: DataSurveyor = DataSurveyor(settings, self.core, self._transport)
         self._bootstrap_mark = BootstrapMark(settings.data_dir, self.core.members)
-        self.comparison = StateComparison(self.core, self._machine, self.wake)
+        self.comparison = StateComparison(self.core, self._machine, self.compaction, self.wake)
         self.repair = None
         if store is not None:
-            program = settings.tags.get(PROGRAM_TAG, "")
-            self.repair = StateRepair(self.core, self.comparison, self.compaction, store, program)
+            assert settings.data_dir is not None
+            self.repair = StateRepair(self.core, self.comparison, self.compaction, store, settings.data_dir)
             self._file_check = FileCheck(self._journal, store.written, self._commit_file, self.compaction)
         self.changes = MembershipChanges(self.core)
         self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)

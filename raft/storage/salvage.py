@@ -10,7 +10,7 @@ from raft.errors import EXIT_DISK_FAULT, RaftError
 from raft.membership import MEMBERSHIP
 from raft.storage.journal_records import BadHeader, Damaged, Entry, Torn, decode_header, replay, scan
 from raft.storage.snapshot_file import SnapshotStore
-from raft.storage.stored_log import OpenSnapshot, StoredLog
+from raft.storage.stored_log import OpenFileDisk, StoredLog
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
         index, term, pieces = 0, 0, None
         if (path := folder / "snapshot").exists():
             try:
-                disk = OpenSnapshot(files.enter_context(path.open("rb")).fileno())
+                disk = OpenFileDisk(files.enter_context(path.open("rb")).fileno())
                 snapshot = SnapshotStore(path, cluster, disk).read()
                 assert snapshot is not None
                 index, term, pieces = snapshot[0].last_index, snapshot[0].last_term, snapshot[1]

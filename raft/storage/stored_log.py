@@ -51,7 +51,7 @@ class StoredLog:
             yield index
 
 
-class OpenSnapshot(RealDisk):
+class OpenFileDisk(RealDisk):
     """A disk with one open file, which stays readable when the running node replaces it."""
 
     def __init__(self, descriptor: int) -> None:
@@ -78,7 +78,7 @@ def open_stored_log(settings: RaftSettings) -> Iterator[StoredLog]:
         yield _join(settings, committed, 0, None)
         return
     with path.open("rb") as file:
-        snapshot = SnapshotStore(path, settings.cluster, OpenSnapshot(file.fileno())).read()
+        snapshot = SnapshotStore(path, settings.cluster, OpenFileDisk(file.fileno())).read()
         assert snapshot is not None
         meta, pieces = snapshot
         yield _join(settings, committed, meta.last_index, pieces)

@@ -165,7 +165,7 @@ class Installation:
 
     @property
     def start_over_advice(self) -> str:
-        """How the operator makes room for another node. The old files stay, because their secret decrypts the old data."""
+        """How the operator clears the way for another node. The old files stay, because their secret decrypts the old data."""
         folder = shlex.quote(str(self.directory))
         return (
             f"stop the node, run `qdns node set-aside{self.config_option}`, "

@@ -227,12 +227,15 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
     def handshake(self, connection: Connection) -> Handshake:
         der = connection.tls.peer_certificate
         assert der is not None
+        credentials = (
+            self.credentials
+        )  # another thread may replace them, and drop the CA between the two checks
         return Handshake(
             self._local,
             dialled=connection.dialled,
             role_of=self._role_of,
-            certified=self.credentials.certified(der),
-            date_refusal=self.credentials.date_refusal(der, self._local.now_s()),
+            certified=credentials.certified(der),
+            date_refusal=credentials.date_refusal(der, self._local.now_s()),
         )
 
     def handshake_done(self, connection: Connection) -> None:

@@ -72,7 +72,7 @@ class StateComparison:
         self._name = str(core.engine.own.id)
         self._comparisons: dict[_Number, _Comparison] = {}
         self._awaited_indexes: set[int] = set()
-        self._worker: asyncio.Future[tuple[str, float]] | None = None
+        self._worker: asyncio.Future[tuple[str | None, float]] | None = None
         self._worker_number: _Number = (0, 0)
         self._digest_s = 0.0
         """Processor time of the latest digest."""
@@ -113,7 +113,8 @@ class StateComparison:
         if self._worker is not None and self._worker.done():
             digest, self._digest_s = self._worker.result()
             self._worker = None
-            self._report(self._worker_number, digest)
+            if digest is not None:
+                self._report(self._worker_number, digest)
         for number, comparison in self._comparisons.items():
             if not comparison.is_concluded and now_s() >= comparison.wait_until_s:
                 self._evaluate(number, comparison)
@@ -292,11 +293,15 @@ class StateComparison:
         return any(not silent.isdisjoint(side) for side in self._sides)
 
 
-def _timed_digest(compute: Callable[[], str]) -> tuple[str, float]:
-    """Return the digest and the processor seconds for it. Runs in a worker thread."""
+def _timed_digest(compute: Callable[[], str]) -> tuple[str | None, float]:
+    """Return the digest, None without memory, and the processor seconds for it. Runs in a worker thread."""
     started_s = time.thread_time()
     try:
         digest = compute()
+    except MemoryError:
+        # The state is not at fault, and a repair would need memory for a second one.
+        logger.exception("state.digest_failed")
+        digest = None
     except Exception:
         logger.exception("state.digest_failed")
         digest = _NO_DIGEST  # such a state is damaged, and differs from every sound one

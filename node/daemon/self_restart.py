@@ -7,14 +7,18 @@ the next process applies every entry from its beginning.
 import asyncio
 import contextlib
 import os
+import signal
 import sys
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import NoReturn
 
 import structlog
 
+from node.dns.server.component import WORKERS_DIRECTORY
+from node.dns.worker.process import kill_workers
 from node.util.faults import INTERNAL_ERROR_S, Fault, faults
 from node.util.log_output import log_queue
 from raft.errors import EXIT_TRY_AGAIN
@@ -24,8 +28,10 @@ logger = structlog.get_logger()
 MARK_NAME = "restarted"
 """An empty file in the data directory, which tells the next process why it was started."""
 PAUSE_S = 10.0
-"""A process that fails again lives at least this long, so that restarts do not take a whole processor."""
+"""A process that fails lives at least this long, so that restarts do not take a whole processor."""
+_POLL_S = 0.1
 _REAP_INTERVAL_S = 5.0
+_STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 class SelfRestart:
@@ -36,14 +42,29 @@ class SelfRestart:
     """
 
     def __init__(self, data_dir: Path | None, *, runs_again: bool) -> None:
+        self._data_dir = data_dir
         self._mark = None if data_dir is None else data_dir / MARK_NAME
         self._runs_again = runs_again
         self._started_s = time.monotonic()
         self._once = threading.Lock()
         self._follows_failure = self._mark is not None and os.path.exists(self._mark)  # noqa: PTH110 - it never raises
         self._former_children = _children() if self._follows_failure else []
+        self._has_stop_signal = False
         self.is_stopping = False
-        """Set when the node was told to stop: a failure then only ends it."""
+        """Set when the node has begun to stop: a failure then only ends it."""
+
+    def handle_stop_signals(self, stop: Callable[[], None]) -> None:
+        """Call ``stop`` in the running event loop after SIGTERM or SIGINT, also for one sent during the restart."""
+
+        def note_signal(*_: object) -> None:
+            self._has_stop_signal = True
+
+        for number in _STOP_SIGNALS:
+            asyncio.get_running_loop().add_signal_handler(number, stop)
+            # The loop learns of signals from a pipe. This handler runs even while ``restart`` holds the loop up.
+            signal.signal(number, note_signal)
+            signal.siginterrupt(number, False)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOP_SIGNALS)
 
     def restart(self) -> NoReturn:
         """Call it in any thread. Even if every step fails for lack of memory, the process ends."""
@@ -54,13 +75,21 @@ class SelfRestart:
                     self._mark.touch(0o600)
             with contextlib.suppress(Exception):
                 logger.error("node.restarting", detail="out of memory, or an internal error in the Raft thread")
+            while time.monotonic() < self._started_s + PAUSE_S and not self._must_end():
+                time.sleep(_POLL_S)
+            with contextlib.suppress(Exception):
                 log_queue.flush()
-            if self._follows_failure and not self.is_stopping:
-                time.sleep(max(0.0, self._started_s + PAUSE_S - time.monotonic()))
-            if self._runs_again and not self.is_stopping:
+            if self._runs_again and not self._must_end():
+                # The mask outlasts exec. Without it, a stop would kill the new process and leave the workers running.
+                signal.pthread_sigmask(signal.SIG_BLOCK, _STOP_SIGNALS)
                 os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own command
+            if self._has_stop_signal and self._data_dir is not None:
+                kill_workers(self._data_dir / WORKERS_DIRECTORY)
         finally:
             os._exit(EXIT_TRY_AGAIN)
+
+    def _must_end(self) -> bool:
+        return self.is_stopping or self._has_stop_signal
 
     async def follow_up(self) -> None:
         """Report the restart that led to this process, and collect the children of the former one as they end."""

@@ -18,16 +18,23 @@ out_of_memory_handlers: list[Callable[[], object]] = []
 """Called in any thread when a task or callback has ended for lack of memory. The node restarts then."""
 
 
-def is_out_of_memory(error: BaseException | None) -> bool:
-    """Return whether an error comes from a lack of memory; a thread needs some for its stack."""
-    return isinstance(error, MemoryError) or (
-        isinstance(error, RuntimeError) and "start new thread" in str(error)
-    )
+@contextlib.contextmanager
+def restarting_without_memory(event: str) -> Iterator[None]:
+    """If the block lacks memory, log ``event`` and restart the node. Any other exception passes."""
+    try:
+        yield
+    except Exception as error:
+        _restart_if_out_of_memory(event, error)
+        raise
 
 
-def _notify_if_out_of_memory(error: BaseException | None) -> None:
-    if is_out_of_memory(error):
+def _restart_if_out_of_memory(event: str, error: BaseException | None) -> None:
+    # A thread needs memory for its stack.
+    lacks_thread = isinstance(error, RuntimeError) and "start new thread" in str(error)
+    if isinstance(error, MemoryError) or lacks_thread:
         for handler in out_of_memory_handlers:
+            with contextlib.suppress(Exception):  # logging needs memory
+                logger.error(event, detail="out of memory", exc_info=error)
             handler()
 
 
@@ -40,7 +47,7 @@ def reporting_failure(purpose: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        _notify_if_out_of_memory(error)
+        _restart_if_out_of_memory("task.failed", error)
         logger.exception("task.failed", purpose=purpose)
         text = f"the task that {purpose} has stopped after an internal error; see the log and restart the node"
         faults.begin(Fault("task_failed", "critical", text), purpose)
@@ -61,7 +68,7 @@ def start_task(work: Coroutine[Any, Any, None], purpose: str) -> "asyncio.Task[N
 def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Exception handler of the event loop: log the errors of callbacks and short tasks as internal errors."""
     error = context.get("exception")
-    _notify_if_out_of_memory(error)
+    _restart_if_out_of_memory("callback.failed", error)
     if error is None or isinstance(error, OSError):  # clients cause these, for example by a reset
         loop.default_exception_handler(context)
     else:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from raft.consensus.member_tracker import MemberTracker
-from raft.errors import EXIT_WRONG_SETUP, RaftError
+from raft.errors import EXIT_WRONG_SETUP, RaftError, exit_code_of
 from raft.settings import RaftSettings
 from raft.storage.stored_log import open_stored_log
 
@@ -52,7 +52,7 @@ def write_mark(settings: RaftSettings) -> None:
 
 
 def _unusable(settings: RaftSettings, error: OSError) -> RaftError:
-    return RaftError(f"{settings.data_dir} cannot be used: {error.strerror}.", exit_code=EXIT_WRONG_SETUP)
+    return RaftError(f"{settings.data_dir} cannot be used: {error.strerror}.", exit_code=exit_code_of(error))
 
 
 class BootstrapMark:

@@ -231,6 +231,12 @@ def test_only_a_restart_keeps_the_udp_workers() -> None:
     assert "KillSignal=SIGTERM" in lines or not any(line.startswith("KillSignal=") for line in lines)
 
 
+def test_only_lasting_errors_end_the_restarts() -> None:
+    lines = UNIT.read_text().splitlines()
+    assert {"RestartPreventExitStatus=3 70", "StartLimitIntervalSec=0"} <= set(lines)
+    assert all(line.startswith("ExecStartPre=-") for line in lines if line.startswith("ExecStartPre="))
+
+
 def test_missing_notify_socket_is_ignored(tmp_path: Path) -> None:
     SystemdNotifier({"NOTIFY_SOCKET": str(tmp_path / "gone")}).started("here")
     SystemdNotifier({}).stopping()

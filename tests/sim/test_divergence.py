@@ -222,7 +222,7 @@ def fail_next_entry(cluster: FaultFreeCluster, monkeypatch: pytest.MonkeyPatch, 
 
     def apply(state: Any, at: int, *arguments: Any) -> Any:
         if at == index and any(state is cluster.process(name).machine.state for name in names):
-            raise MemoryError
+            raise RuntimeError("a bug")
         return original(state, at, *arguments)
 
     monkeypatch.setattr(machine, "apply", apply)
@@ -254,7 +254,7 @@ def test_entry_that_fails_everywhere_stops_no_node(monkeypatch: pytest.MonkeyPat
 
 def test_two_nodes_without_a_digest_are_no_majority(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail() -> str:
-        raise MemoryError
+        raise RuntimeError("a bug")
 
     with cluster_to_damage() as cluster:
         for name, value in (("n1", "one"), ("n2", "two")):
@@ -263,6 +263,21 @@ def test_two_nodes_without_a_digest_are_no_majority(monkeypatch: pytest.MonkeyPa
         cluster.run_until(cluster.now_s + REPAIRED_S)
         assert not is_damaged(cluster, "n3")
         assert Divergence(sides=(("n1", "n2"), ("n3",))) == cluster.driver("n3").status.divergence
+
+
+def test_lack_of_memory_for_a_digest_is_no_difference(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail() -> str:
+        raise MemoryError
+
+    with cluster_to_damage() as cluster:
+        name = cluster.followers()[0]
+        monkeypatch.setattr(cluster.process(name).machine, "digest", lambda: fail)
+        cluster.write(cluster.find_leader())
+        assert not cluster.run_until(cluster.now_s + REPAIRED_S, lambda: not is_undisputed(cluster))
+
+
+def is_undisputed(cluster: FaultFreeCluster) -> bool:
+    return all(cluster.driver(name).status.divergence == Divergence() for name in cluster.names)
 
 
 def test_late_digest_of_a_replica_does_not_vouch_for_a_newer_snapshot() -> None:

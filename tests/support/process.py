@@ -35,6 +35,9 @@ format = "json"
 
 
 class Process:
+    program: tuple[str, ...] = ("-m", "node")
+    """Python's arguments before those of qdns."""
+
     def __init__(
         self, folder: Path, more: str, secrets: Mapping[str, str] | None = None, scheme: str = "http"
     ) -> None:
@@ -58,7 +61,7 @@ class Process:
         (self.folder / "cluster.toml").write_text(text)
 
     def __enter__(self) -> Self:
-        words = [sys.executable, "-m", "node", "run", "-c", str(self.folder / "cluster.toml")]
+        words = [sys.executable, *self.program, "run", "-c", str(self.folder / "cluster.toml")]
         environ = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
         with (self.folder / "log").open("wb") as log:
             self.process = subprocess.Popen(words, stdout=log, stderr=log, cwd=self.folder, env=environ)

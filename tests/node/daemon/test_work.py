@@ -159,7 +159,10 @@ async def running_node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Counted
     monkeypatch.setattr(Prober, "_run_due", lambda _self: 1.0)  # only the test votes
     settings = dev_settings(DevSettings(None, dns_port=0, api_port=0, with_demo=False))
     async with contextlib.AsyncExitStack() as stack:
-        info = await run._start_all(stack, settings, None, lambda _code: None, SystemdNotifier())
+        ended = asyncio.get_running_loop().create_future()
+        info = await run._start_all(
+            stack, settings, None, ended.set_result, SystemdNotifier(), lambda _code: None, ended
+        )
         node = CountedNode(contexts[0], int(info.api.rpartition(":")[2]))
         async with asyncio.timeout(60):
             while not node.cluster.status().ready:  # noqa: ASYNC110 - no event tells

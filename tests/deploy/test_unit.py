@@ -67,7 +67,7 @@ def test_security_exposure_is_at_most_2(unit: Path) -> None:
 
 
 def test_unit_runs_existing_commands() -> None:
-    lines = re.findall(r"^ExecStart(?:Pre)?=/usr/bin/qdns (.*)$", UNIT.read_text(), re.MULTILINE)
+    lines = re.findall(r"^ExecStart(?:Pre)?=-?/usr/bin/qdns (.*)$", UNIT.read_text(), re.MULTILINE)
     assert 2 == len(lines)
     for line in lines:
         assert 0 == main([*shlex.split(line), "--help"]), line

@@ -88,8 +88,8 @@ def _version_conflict(nodes: list[NodeStatus], sides: list[list[str]]) -> Status
     groups = " and ".join(", ".join(f"{name} ({versions.get(name)})" for name in side) for side in sides)
     text = (
         f"the versions disagree: {groups} have different data after the same changes, and are not repaired; "
-        "stop the upgrade, make a backup on a node with the old version, "
-        "go back to the old version on the upgraded nodes, and report this bug"
+        "stop the upgrade, make a backup of each side with qdns backup create --stale, and report this bug; "
+        'then go back to the old version as "Versions that disagree" in docs/upgrade.md says, with qdns node repair'
     )
     return problem_row("versions_disagree", "critical", text, "qdns upgrade status")
 
@@ -154,7 +154,7 @@ def find_quorum_problems(replica: RaftStatus, own: NodeStatus) -> Iterator[Statu
         reached, count = replica.reached_voters, len(replica.voters)
         is_late = 2 * reached > count  # a majority is connected, and still there is no quorum
         why = "the other nodes reply too late" if is_late else f"this node reaches {reached} of {count} nodes"
-        if replica.survey.empty_voters:
+        if replica.survey.empty_voters or replica.survey.has_data_vanished:
             why = "too few voters have data"
         text = f"no quorum: {why}; {answers}, and failover is frozen"
         yield problem_row("no_quorum", "critical", text, "qdns node list")

@@ -242,6 +242,40 @@ def transfer_leader(session: Session, name: str) -> None:
     session.out.line(f"{name} is the leader (term {status.term})")
 
 
+@node.command("repair", example="qdns node repair --from-node ns1 -c cluster.toml --node ns2")
+@click.option("--from-node", "source", metavar="NAME", required=True, help="Voter that has the right data.")
+@click.option("--node", "name", metavar="NAME", help="Node to repair (LOCAL_NODE, or by address).")
+@dry_run_option
+@yes_option
+@CONFIG
+@click.pass_obj
+def repair_node(session: Session, source: str, name: str | None) -> None:
+    """Let a node take the data of another one.
+
+    Run it on the machine of the node with the wrong data, and restart that node. It sets its own data aside.
+    """
+    from node.cli.errors import os_reason
+    from raft.storage.repair_request import write_repair_request
+
+    config = load_config(session.settings.config, os.environ, name)
+    own, data_dir = config.node.name, config.data_dir
+    if source == own:
+        raise usage(
+            f"{own} cannot take its own data", "run this on the machine of the node with the wrong data"
+        )
+    if not (data_dir / "journal").exists():
+        raise Failure(f"{own} has no data in {data_dir}", ExitCode.NOT_FOUND, hint="run this on its machine")
+    session.out.line(f"At its next start, {own} sets its data aside and takes that of {source}.")
+    if session.settings.dry_run:
+        raise click.exceptions.Exit(ExitCode.DIFFERENT)
+    session.confirm("repair", own)
+    try:
+        write_repair_request(data_dir, source)
+    except OSError as error:
+        raise Failure(f"cannot write to {data_dir}: {os_reason(error)}", ExitCode.CONFIG) from None
+    session.out.line(f'Restart {own}. Its log shows "repair.finished" when it has the data.')
+
+
 @node.command("bootstrap", example="qdns node bootstrap -c cluster.toml --node ns1")
 @click.option("--node", "name", metavar="NAME", help="Node that waits (LOCAL_NODE, or by address).")
 @yes_option
@@ -255,14 +289,14 @@ def bootstrap(session: Session, name: str | None) -> None:
     """
     from node.daemon.settings import StartError, node_settings
     from raft.errors import RaftError
-    from raft.storage.bootstrap_mark import require_empty_voter, write_mark
+    from raft.storage.bootstrap_mark import request_bootstrap, require_empty_voter
 
     try:
         settings = node_settings(load_config(session.settings.config, os.environ, name)).raft
         require_empty_voter(settings)
         session.out.line("If a missing node has data, this creates a second cluster that denies its names.")
         session.confirm("create an empty cluster with", settings.node)
-        write_mark(settings)
+        request_bootstrap(settings)
     except (StartError, RaftError) as error:
         raise Failure(str(error), ExitCode.CONFIG) from None
     session.out.line(f"{settings.node} creates the cluster as soon as it reaches a majority of the voters")

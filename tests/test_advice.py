@@ -44,6 +44,7 @@ ADVICE = {
         ],
         [
             *_DAMAGE,
+            f"{_OPERATIONS}:Disks",
             f"{_OPERATIONS}:Failures",
             f"{_OPERATIONS}:Lost data directory",
             f"{_NODE}:create_node",
@@ -183,7 +184,15 @@ NO_ADVICE = {
 }
 """Words that only look like such advice. The rest of their place still counts."""
 
-_COMMANDS = ("node replace", "node delete", "node set-aside", "force-new-cluster", "--replace", "restore")
+_COMMANDS = (
+    "node repair",
+    "node replace",
+    "node delete",
+    "node set-aside",
+    "force-new-cluster",
+    "--replace",
+    "restore",
+)
 
 
 @cache

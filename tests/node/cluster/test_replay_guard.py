@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,63 +12,24 @@ import pytest
 from node.cluster import cluster as cluster_module
 from node.cluster import replay_guard
 from node.cluster.cluster import Cluster
-from node.cluster.replay_guard import CheckpointWriter, check_data, guard_start, read_checkpoint
+from node.cluster.replay_guard import check_data, guard_start, read_checkpoint
 from node.state.draft import Draft
-from node.state.model.command import Command, Member, PutZone, Seed, SetFormat
+from node.state.model.command import PutZone, SetFormat
 from node.state.model.command_base import HANDLERS
-from node.state.state import Accepted, Result
+from node.state.state import Result
 from node.util.version import program_id
 from node.zone.dnssec.keys import NO_KEYRING
 from raft.errors import RaftError
-from raft.proposal import Committed
 from raft.settings import RaftSettings
 from raft.storage.stored_log import open_stored_log
-from tests.node.state.conftest import SETTINGS, ZONE
+from tests.node.cluster.stored_node import PUT_ZONE, SEED, commit, run_node, wait_for_compaction
+from tests.node.state.conftest import ZONE
 from tests.support.wait import wait_until
-
-SEED = Seed((Member("ns1"),))
-PUT_ZONE = PutZone(ZONE, SETTINGS)
 
 
 @pytest.fixture(name="settings")
 def _settings(tmp_path: Path) -> RaftSettings:
     return RaftSettings("ns1", {"ns1": "127.0.0.1:0"}, "127.0.0.1:0", "test", tmp_path, None)
-
-
-async def commit(cluster: Cluster, command: Command) -> None:
-    outcome = await cluster.propose(command, timeout_s=30)
-    assert isinstance(outcome, Committed)
-    assert isinstance(outcome.result, Accepted)
-
-
-def run_node(
-    settings: RaftSettings, *commands: Command, then: Callable[[Cluster], Awaitable[None]] | None = None
-) -> None:
-    """Run a node that reads format 2, commit the commands, and stop it."""
-
-    async def main() -> None:
-        assert settings.data_dir is not None
-        cluster = Cluster(settings, lambda _: None, newest=2)
-        writer = CheckpointWriter(settings.data_dir, cluster.applied_state)
-        await cluster.start()
-        writer.start()
-        try:
-            await asyncio.to_thread(wait_until, lambda: cluster.status().has_quorum, "the node", 30)
-            for command in commands:
-                await commit(cluster, command)
-            if then is not None:
-                await then(cluster)
-        finally:
-            await cluster.stop()
-            await writer.stop()
-
-    asyncio.run(asyncio.wait_for(main(), 60))
-
-
-async def wait_for_compaction(cluster: Cluster) -> None:
-    await asyncio.to_thread(
-        wait_until, lambda: cluster.status().snapshot_index >= cluster.state.index, "the node", 30
-    )
 
 
 async def wait_for_snapshot(cluster: Cluster) -> None:

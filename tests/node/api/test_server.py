@@ -90,6 +90,26 @@ def test_unix_socket(cluster: FakeCluster, tmp_path: Path) -> None:
     assert not path.exists()
 
 
+def test_deleted_unix_socket_is_created_again_without_a_leak(cluster: FakeCluster, tmp_path: Path) -> None:
+    path, unix_sockets = tmp_path / "api.sock", Path("/proc/net/unix")
+
+    async def go() -> None:
+        server = ApiServer(ApiSettings(listen=(f"unix:{path}",)), cluster.context())
+        await server.start()
+        for _ in range(3):
+            path.unlink()
+            assert server.is_lost()
+            await server.listen_again()
+        assert 1 == (await asyncio.to_thread(unix_sockets.read_text)).count(str(path))
+        transport = httpx.AsyncHTTPTransport(uds=str(path))
+        async with httpx.AsyncClient(transport=transport, base_url="http://qdns") as client:
+            assert 200 == (await client.get("/v1/status")).status_code
+        await server.stop()
+
+    asyncio.run(go())
+    assert not path.exists()
+
+
 def test_unix_socket_in_use(cluster: FakeCluster, tmp_path: Path) -> None:
     """A Unix socket that somebody listens on is left alone."""
     path = tmp_path / "api.sock"

@@ -1,6 +1,7 @@
 """Small disks for real nodes: a tmpfs each, in a mount namespace."""
 
 import contextlib
+import shutil
 import subprocess
 from pathlib import Path
 from types import TracebackType
@@ -11,6 +12,15 @@ SCRIPT = 'for each in "$@"; do mount -t tmpfs -o size=%d none "$each" || exit 1;
 
 PAGE_BYTES = 4096
 """A page: a tmpfs gives room by the page."""
+
+
+def delete_contents(folder: Path) -> None:
+    """Delete all files on a disk. Removing the folder itself would unmount the disk under its node."""
+    for path in list(folder.iterdir()):
+        if path.is_dir():
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            path.unlink(missing_ok=True)
 
 
 class SmallDisks:
@@ -46,8 +56,7 @@ class SmallDisks:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        for held in self._held_files.values():
-            held.close()
+        self.release_files()
         assert self._keeper is not None
         self._keeper.communicate("", timeout=10)
 
@@ -60,6 +69,11 @@ class SmallDisks:
         """Return the path of a folder for this process."""
         assert self._keeper is not None
         return Path(f"/proc/{self._keeper.pid}/root{folder}")
+
+    def release_files(self) -> None:
+        """Close the files that ``fill`` holds. A disk with a deleted open file cannot become read-only."""
+        for held in self._held_files.values():
+            held.close()
 
     def fill(self, folder: Path) -> Path:
         """Fill a disk; return the file that uses the space. The disk stays full until that file is deleted.

@@ -1,8 +1,8 @@
 """Files that are damaged or deleted under running nodes, and a read-only disk."""
 
-import shutil
 import subprocess
 
+from tests.live.disks import delete_contents
 from tests.live.failures.incident import ADDRESS, Incident, wait_for
 from tests.live.failures.scenario import Steps, scenario
 
@@ -47,11 +47,7 @@ def directories_deleted(incident: Incident) -> None:
     nodes = incident.nodes
     incident.write("before-deletion")
     for node in nodes.numbers:
-        for path in list(incident.cluster.data(node).iterdir()):  # the directory itself is a mount point
-            if path.is_dir():
-                shutil.rmtree(path, ignore_errors=True)
-            else:
-                path.unlink(missing_ok=True)
+        delete_contents(incident.cluster.data(node))
     incident.write("after-deletion")
     incident.confirm("ns3", by=1)
     for node in nodes.numbers:

@@ -54,10 +54,10 @@ class DiskFault(RaftError):
 
 
 class JournalLost(DiskFault):
-    """The journal was deleted, replaced or damaged under the running node."""
+    """The path of the journal no longer leads to the file that the running node has written."""
 
-    def __init__(self, what: str) -> None:
-        RaftError.__init__(self, f"{what}. The node writes it again from memory.", exit_code=EXIT_DISK_FAULT)
+    def __init__(self, what: str, advice: str = "The node writes it again from memory") -> None:
+        RaftError.__init__(self, f"{what}. {advice}.", exit_code=EXIT_DISK_FAULT)
 
 
 def recovery_advice(node: str = "NODE") -> str:

@@ -112,20 +112,12 @@ def _report(path: Path, what: str, for_s: float, *, is_repaired: bool = True) ->
 
 
 def report_log_files(status: RaftStatus) -> None:
-    """Report the damage of journal and snapshot, another volume, and a node that does not catch up."""
+    """Report the damage of journal and snapshot, and a node that does not catch up."""
     for damage in status.files.damage:
         if damage.repaired_at_s is None:
             _report(damage.path, damage.what, REPORTED_S, is_repaired=False)
         elif (left_s := damage.repaired_at_s + REPORTED_S - time.monotonic()) > 0:
             _report(damage.path, damage.what, left_s)
-    if status.files.is_other_volume:
-        text = (
-            "its data directory is on another file system than at its start, and the former one has outdated data; "
-            "mount the right volume while the node runs, and restart it only after that"
-        )
-        faults.begin(Fault("volume_changed", "warning", text))
-    else:
-        faults.end("volume_changed")
     if status.stuck_s:
         text = (
             f"it has made no progress in catching up with the leader {status.leader} for {status.stuck_s:.0f} s; "

@@ -187,11 +187,21 @@ class Compaction:
             self._then(worker.result())
         elif worker is not None:
             worker.exception()  # mark its error as seen
-        if store.written.check():
+        if self.check_snapshot():
+            if self._engine.log.written.check():
+                self._engine.log.recover()  # the journal comes first: see ``disk_recovery``
             meta, pieces = self._describe_state(), self._throttled(self._machine.snapshot())
             self._start(lambda: store.write(meta, pieces), lambda _: self._note_written(meta.last_index))
             self._is_replacing = True
         return not self._is_replacing
+
+    def check_snapshot(self) -> str:
+        """Return what has happened to the file of the snapshot; empty for nothing. The worker must be idle."""
+        assert self._store is not None
+        # The next start would load a foreign snapshot. A node without data leaves it: it may be the real data.
+        if self._engine.applied_index > 1:
+            self._store.written.check_absence()
+        return self._store.written.check()
 
     def write_snapshot_at_stop(self) -> None:
         """Write a snapshot in this thread, without pauses. Raises ``DiskFault``."""
@@ -229,7 +239,7 @@ class Compaction:
     def _describe_state(self) -> SnapshotMeta:
         engine = self._engine
         last = engine.applied_index
-        previous_term, last_term = engine.term_at(last - 1), engine.term_at(last)
+        previous_term, last_term = engine.term_at(last - 1) if last > 1 else 0, engine.term_at(last)
         assert previous_term is not None
         assert last_term is not None
         # Not the current membership: that may come from a later entry, which a new leader can still truncate.

@@ -3,7 +3,9 @@
 After a failed write, the contents of the journal's file are unknown. But memory has all entries, the term and the
 vote, and the node has promised nothing that was not on disk. So it writes a new journal from memory.
 
-The same helps if the files are gone. The snapshot comes first then: a journal without it would be useless.
+The same helps if the files are gone. The journal comes first then, and the node goes on only when the snapshot is
+back, too. After a crash between the two, a journal alone stops the start with advice. A snapshot alone would start a
+node that has lost its identity, term and vote, and that can never be elected.
 """
 
 from typing import Final
@@ -45,15 +47,19 @@ class DiskRecovery:
 
     def run(self) -> None:
         """Try the disk if that is due."""
-        core, begin_s = self._core, now_s()
+        core, journal, begin_s = self._core, self._core.engine.log, now_s()
         if not core.halts.disk_fault or begin_s < self._due_s:
             return
         try:
-            core.engine.log.claim_directory()
+            journal.claim_directory()
             if not self._compaction.tidy_up():
                 return
-            core.engine.log.recover()
+            if journal.written.damage or not journal.is_on_other_volume:
+                journal.recover()
+            journal.check()
         except DiskFault as fault:
+            if isinstance(fault, JournalLost) and str(fault) != core.halts.disk_fault:
+                logger.error("disk.failed", detail=str(fault))
             core.halts.disk_fault = str(fault)
             self._due_s = now_s() + max(self._retry_s, 10 * (now_s() - begin_s))  # a large journal takes long
             return

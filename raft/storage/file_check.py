@@ -32,8 +32,6 @@ class FileStatus:
 
     damage: tuple[FileDamage, ...] = ()
     """The latest damage of each file."""
-    is_other_volume: bool = False
-    """The journal is now on another file system than at the start, as after an unmount."""
 
 
 class FileCheck:
@@ -46,7 +44,6 @@ class FileCheck:
         self._snapshot = snapshot
         self._commit_file = commit_file
         self._compaction = compaction
-        self._first_device = journal.written.device
         self._due_s = now_s() + CHECK_S
         self._read_at_s = dict.fromkeys((journal.written, snapshot), now_s())
         self._reading: asyncio.Future[Callable[[], None]] | None = None
@@ -56,7 +53,7 @@ class FileCheck:
     def status(self) -> FileStatus:
         journal = self._journal.written
         damage = filter(None, (journal.last_damage, self._snapshot.last_damage, *self._small_files.values()))
-        return FileStatus(tuple(damage), journal.device != self._first_device)
+        return FileStatus(tuple(damage))
 
     def run(self, *, is_halted: bool) -> None:
         """Check the files if that is due. Raises ``DiskFault`` if the journal or its lock is lost.
@@ -72,7 +69,7 @@ class FileCheck:
             return
         if self._compaction.is_busy:  # its worker may replace the snapshot at this moment
             return
-        self._snapshot.check()
+        self._compaction.check_snapshot()
         if self._reading is None:
             self._start_reading()
         elif self._reading.done():
@@ -102,12 +99,14 @@ class FileCheck:
 
         The worker of the compaction must have ended.
         """
+        self._compaction.check_snapshot()
         for file in self._read_at_s:
             if file.version and not file.check():
                 file.prepare_reading()()()
         if not self._snapshot.damage and not self._journal.written.damage:
             return
         self._journal.claim_directory()
+        if self._journal.written.damage:
+            self._journal.recover()
         if self._snapshot.damage:
             self._compaction.write_snapshot_at_stop()
-        self._journal.recover()

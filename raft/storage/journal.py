@@ -114,6 +114,9 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self.written = WrittenFile(self._disk, path)
         self.lock_path = path.with_suffix(".lock")
         self._lock_stat: FileStat | None = None
+        self._first_device: int | None = None
+        self.is_on_other_volume = False
+        """Whether the file is on another file system than at the start. It then has all data, but takes no writes."""
         self._unlock: Callable[[], None] = lambda: None
         self._checked_s = float("-inf")
         self._broken: RaftError | None = None
@@ -129,6 +132,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._vote: str | None = None
         with self._faults("opened"):
             self._disk.make_directory(path.parent)
+            self._first_device = self._device()
             try:
                 self._lock()
             except BlockingIOError:
@@ -170,7 +174,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         if entryTo > 0:
             kept = self._entries[entryTo:]
             if self._copy is None or self._copy.entries[:1] != kept[:1]:
-                self._start_copy(kept)
+                self._start_copy(self._head(), kept)
             self._switch(kept, self._commit)
 
     def prepare_cut(self, position: int) -> Callable[[], None]:
@@ -178,10 +182,10 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
         Call it once, in any thread. The journal may be used meanwhile, except ``reset``.
         """
-        kept = self._entries[position:]
+        head, kept = self._head(), self._entries[position:]
 
         def copy() -> None:
-            new = self._start_copy(kept)
+            new = self._start_copy(head, kept)
             with self._faults("rewritten"):
                 new.sync()
 
@@ -294,15 +298,19 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             self.check()
 
     def check(self) -> None:
-        """Raise ``JournalLost`` if the file is gone, is another one, or is known to be damaged."""
+        """Raise ``DiskFault`` if the file is gone, is another one, is known to be damaged, or is on another volume."""
         self._checked_s = now_s()
-        if self.written.check():
+        if self.written.check() or self.is_on_other_volume:
             self._broken = self._broken or JournalLost(f"The journal {self._path} {self.written.damage}")
             raise self._broken
 
     def claim_directory(self) -> bool:
-        """Create the directory and its lock again if the lock is gone; return whether it was. Raises ``DiskFault``."""
+        """Create the directory and its lock again if the lock is gone; return whether it was.
+
+        Raises ``DiskFault``, also if the directory now has data that this node must not replace.
+        """
         try:
+            self._require_no_other_data()
             stat = self._disk.stat(self.lock_path)
             if stat is not None and self._lock_stat is not None and stat.is_same_file(self._lock_stat):
                 return False
@@ -314,6 +322,29 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         except OSError as error:
             raise DiskFault(f"The directory {self._path.parent} could not be locked", error) from error
         return True
+
+    def _require_no_other_data(self) -> None:
+        # A node starts before its volume is mounted. Its empty journal must not displace the real one.
+        if not self.written.check() or self._disk.size(self._path) is None:
+            return
+        if self._device() != self._first_device:
+            raise self._other_volume()
+        if not self._entries or self._entries[-1][1] <= 1:  # every log begins with an empty entry 1
+            raise JournalLost(
+                f"The journal {self._path} {self.written.damage}",
+                "Restart the node, so that it reads that file",
+            )
+
+    def _device(self) -> int | None:
+        """Return the file system of the directory. That of a file may differ from it, as in an overlay."""
+        stat = self._disk.stat(self._path.parent)
+        return None if stat is None else stat.device
+
+    def _other_volume(self) -> JournalLost:
+        return JournalLost(
+            f"The directory {self._path.parent} is on another volume than at the start",
+            "Mount the former volume again, or restart the node if this one is right",
+        )
 
     def seal(self) -> None:
         """Write an empty batch, unless there is one already or the buffer will be written anyway."""
@@ -340,12 +371,12 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def recover(self) -> None:
         """Write a new file from memory after a disk error or damage. Raises ``DiskFault`` if the disk still fails."""
-        self._broken = None
+        self._broken, self.is_on_other_volume = None, False
         self._replace_entries(self._entries, self._commit)
 
     def _replace_entries(self, entries: Sequence[Entry], commit: int) -> None:
         """Write a new file with these entries. Memory changes only if that succeeds."""
-        self._start_copy(entries)
+        self._start_copy(self._head(), entries)
         self._switch(entries, commit)
 
     def _buffer(self, record: bytes) -> int:
@@ -399,12 +430,17 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._term, self._vote = replayed.term, replayed.vote
         self._commit = self._commit_written = replayed.commit
 
-    def _start_copy(self, entries: Sequence[Entry]) -> _Copy:
+    def _head(self) -> bytes:
+        """Return the first records of a new file. Term and vote come first, so a file that loses its end has them."""
+        head = encode_header(self._header) + encode_mark(self._header.salt)
+        return head + encode_meta(self._term, self._vote) + encode_number(RecordType.COMMIT, self._commit)
+
+    def _start_copy(self, head: bytes, entries: Sequence[Entry]) -> _Copy:
         """Begin a new file with these entries."""
         self._drop_copy()
         with self._faults("rewritten"), self._removing_copy_on_error():
             self._copy = copy = _Copy(self._disk.create(self._new_path))
-            copy.add_record(encode_header(self._header) + encode_mark(self._header.salt))
+            copy.add_record(head)
             copy.add_entries(entries)
         return copy
 
@@ -420,6 +456,10 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             # The contents are on disk before the name is. So a crash leaves the old file or the complete new one.
             self.written.replace_by(self._new_path, copy.size, copy.checksum)
             self._disk.sync_directory(self._path.parent)
+            self.is_on_other_volume = self._device() != self._first_device
+        if self.is_on_other_volume:
+            # The next start may find either volume, so the node promises nothing that only one of them has.
+            self._broken = self._other_volume()
         former, self._file, self._copy = self._file, copy.file, None
         if former is not None:
             with suppress(OSError):  # its contents no longer matter

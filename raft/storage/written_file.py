@@ -3,6 +3,7 @@
 import errno
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -14,7 +15,6 @@ from raft.storage.disk import Disk, FileStat
 
 logger = structlog.get_logger()
 
-SET_ASIDE_REASON: Final = "damaged"
 _UNKNOWN_SIZE: Final = -1
 _PROCESS_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 """These errors say nothing about the file."""
@@ -53,11 +53,6 @@ class WrittenFile:
         last = self.last_damage
         return "" if last is None or last.repaired_at_s is not None else last.what
 
-    @property
-    def device(self) -> int | None:
-        """The file system that the file was written to."""
-        return None if self._stat is None else self._stat.device
-
     def note_read(self, size: int, checksum: int) -> None:
         """The file at the path has these contents. Raises ``OSError``."""
         self._note_version(self._disk.stat(self.path), size, checksum)
@@ -69,7 +64,8 @@ class WrittenFile:
     def replace_by(self, source: Path, size: int, checksum: int) -> None:
         """Rename a new file to the path; a damaged or foreign one there is set aside. Raises ``OSError``."""
         if self.check():
-            self._disk.set_aside(self.path.parent, SET_ASIDE_REASON, (self.path.name,))
+            # Each file has its own reason. Otherwise the copy of a journal could push out that of its snapshot.
+            self._disk.set_aside(self.path.parent, f"{self.path.name}-damaged", (self.path.name,))
         stat = self._disk.stat(source)
         self._disk.replace(source, self.path)
         self._note_version(stat, size, checksum)
@@ -97,6 +93,12 @@ class WrittenFile:
             self.note_damage("was deleted")
         elif error.errno not in _PROCESS_ERRORS:
             self.note_damage(f"could not be read ({error.strerror})")
+
+    def check_absence(self) -> None:
+        """Count a file as damage if this node has never had one at the path."""
+        with suppress(OSError):  # the journal reports the disk
+            if not self.version and self._disk.size(self.path) is not None:
+                self.note_damage("was created by another process")
 
     def check(self) -> str:
         """Compare the file's name and size with the known ones, in one system call; return ``damage``."""

@@ -12,6 +12,7 @@ from raft.storage.disk import FileStat
 from raft.storage.set_aside import LOG_FILES
 
 SECTOR_BYTES = 512
+DIRECTORY = Path("/sim")
 _INODES = itertools.count()
 
 
@@ -31,6 +32,7 @@ class SimDisk:
         self._rng = rng
         self._names: dict[Path, Blob] = {}
         self._durable_names: dict[Path, Blob] = {}
+        self._device = 0
         self.copies: list[tuple[str, dict[str, bytes]]] = []
         """What was set aside: the reason, and the files by name."""
         self.is_full = False
@@ -56,7 +58,9 @@ class SimDisk:
 
     def stat(self, path: Path) -> FileStat | None:
         blob = self._names.get(path)
-        return None if blob is None else FileStat(0, blob.inode, len(blob.data), 0)
+        if path == DIRECTORY:
+            return FileStat(self._device, 0, 0, 0)
+        return None if blob is None else FileStat(self._device, blob.inode, len(blob.data), 0)
 
     def checksum(self, path: Path, size: int) -> int:
         return zlib.crc32(self._named(path).data[:size])
@@ -116,6 +120,12 @@ class SimDisk:
         for blob in self._names.values():
             self._tear(blob)
         self._durable_names = dict(self._names)
+
+    def swap_volume(self, other: "SimDisk") -> None:
+        """Mount the files of another disk in place of these, and give it these. Open files still take writes."""
+        self._names, other._names = other._names, self._names
+        self._durable_names, other._durable_names = other._durable_names, self._durable_names
+        self._device ^= 1
 
     def delete_all(self) -> None:
         """Delete the data directory. Open files still take writes."""

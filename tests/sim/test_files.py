@@ -1,6 +1,9 @@
 """Files that are deleted or damaged under running nodes, and snapshot transfers that must end."""
 
+import copy
 import errno
+import itertools
+import random
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -66,7 +69,9 @@ def test_idle_node_writes_a_file_again_and_keeps_the_bad_one(what: str, path: Pa
         write_snapshot_and_more(cluster)
         disk = cluster.machines["n1"].disk
         DAMAGE[what](disk, path)
-        bad = [] if what == "was deleted" else [("damaged", {path.name: disk.read(path, 0, 10**6)})]
+        bad = (
+            [] if what == "was deleted" else [(f"{path.name}-damaged", {path.name: disk.read(path, 0, 10**6)})]
+        )
         cluster.wait(lambda: bool(reported(cluster, "n1")), READ_S_MIN + 10 if what == "was damaged" else 5)
         assert ({path: what}, bad) == (reported(cluster, "n1"), disk.copies)
         restart_all(cluster)
@@ -124,6 +129,131 @@ def test_sound_files_raise_no_alarm() -> None:
         restart_all(cluster)
         cluster.run_until(cluster.now_s + READ_S_MIN + 5)
         assert ((), []) == (cluster.driver("n1").status.files.damage, cluster.machines["n1"].disk.copies)
+
+
+def contents(disk: SimDisk) -> tuple[bytes, bytes]:
+    return disk.synced_bytes(JOURNAL), disk.synced_bytes(SNAPSHOT)
+
+
+def halt_reason(cluster: FaultFreeCluster, name: str) -> str:
+    halt = cluster.driver(name).status.halt
+    return "" if halt is None else halt.reason
+
+
+def cut_power_at(cluster: FaultFreeCluster, name: str, step: int) -> bool:
+    """Cut the power before a node's ``step``-th change of its directory; False if its repair ends earlier."""
+    machine = cluster.machines[name]
+    disk, steps, images = machine.disk, itertools.count(), list[SimDisk]()
+
+    def watch(method: Callable[..., Any]) -> Callable[..., Any]:
+        def call(self: SimDisk, *arguments: Any) -> Any:
+            if self is disk and next(steps) == step:
+                images.append(copy.deepcopy(disk, {id(disk.wait): lambda _seconds: None}))
+            return method(self, *arguments)
+
+        return call
+
+    methods = ("create", "set_aside", "replace", "sync_directory")
+    with patch.multiple(SimDisk, **{method: watch(getattr(SimDisk, method)) for method in methods}):
+        halts = cluster.driver(name).core.halts
+        cluster.wait(lambda: bool(images) or not (disk.damaged or halts.disk_fault))
+    cluster.crash(name, power=False)
+    machine.disk = images[0] if images else disk
+    machine.disk.lose_power()
+    return bool(images)
+
+
+@pytest.mark.parametrize("mishap", ["deleted", "older"])
+def test_power_failure_during_a_repair_loses_nothing_once_the_snapshot_is_back(mishap: str) -> None:
+    starts = 0
+    for step in itertools.count():
+        with fault_free_cluster(20, nodes=1) as cluster:
+            disk = cluster.machines["n1"].disk
+            write_snapshot_and_more(cluster)
+            older = contents(disk)
+            restart_all(cluster)  # for a later term
+            cluster.write("n1", 3)
+            if mishap == "deleted":
+                disk.delete_all()
+            else:
+                disk.put(JOURNAL, older[0])
+                disk.put(SNAPSHOT, older[1])
+            is_interrupted = cut_power_at(cluster, "n1", step)
+            if contents(cluster.machines["n1"].disk)[1] not in (b"", older[1]):
+                starts += 1
+                cluster.start("n1")
+                cluster.wait(lambda: has_all(cluster, "n1"))
+                cluster.write(cluster.find_leader())
+                terms = [term for _, _, term in cluster.driver("n1").core.engine.log[:]]
+                assert sorted(terms) == terms
+        if not is_interrupted:
+            break
+    assert starts > 3
+
+
+def test_rewritten_journal_that_loses_its_end_keeps_term_and_vote() -> None:
+    with fault_free_cluster(20, nodes=1) as cluster:
+        write_snapshot_and_more(cluster)
+        term = cluster.driver("n1").core.engine.term
+        cluster.driver("n1").core.engine.log.recover()
+        cluster.crash("n1", power=False)
+        cluster.machines["n1"].disk.cut_in_half(JOURNAL)
+        cluster.start("n1")
+        journal = cluster.driver("n1").core.engine.log
+        assert (term, "n1") == (journal.getCurrentTerm(), journal.getVotedForNodeId())
+
+
+@pytest.mark.parametrize("then", ["mount", "restart", "restart on the former volume"])
+def test_node_on_another_volume_confirms_nothing_that_a_restart_could_lose(then: str) -> None:
+    with fault_free_cluster(20, nodes=1) as cluster:
+        write_snapshot_and_more(cluster)
+        disk, other = cluster.machines["n1"].disk, SimDisk(random.Random(1))
+        disk.swap_volume(other)
+        cluster.wait(lambda: "another volume" in halt_reason(cluster, "n1"))
+        syncs = disk.syncs
+        assert not isinstance(cluster.outcome(cluster.propose("n1")), Committed)
+        cluster.run_until(cluster.now_s + 5.0)
+        assert syncs == disk.syncs
+        if then != "restart":
+            disk.swap_volume(other)
+        if then == "mount":
+            cluster.write(cluster.find_leader())
+        restart_all(cluster)
+        cluster.write(cluster.find_leader())
+
+
+@pytest.mark.parametrize("way", ["mount", "copy"])
+def test_node_without_data_leaves_the_data_that_appears_under_it(way: str) -> None:
+    with fault_free_cluster(20) as cluster:
+        write_snapshot_and_more(cluster)
+        for name in cluster.names:
+            cluster.crash(name, power=True)
+        machine = cluster.machines["n1"]
+        volume, machine.disk = machine.disk, SimDisk(random.Random(1))
+        data = contents(volume)
+        cluster.start("n1")
+        cluster.run_until(cluster.now_s + 2.0)
+        if way == "mount":
+            machine.disk.swap_volume(volume)
+        else:
+            machine.disk.put(JOURNAL, data[0])
+            machine.disk.put(SNAPSHOT, data[1])
+        cluster.wait(lambda: "restart the node" in halt_reason(cluster, "n1").lower())
+        cluster.stop("n1")
+        cluster.wait(lambda: machine.process is None)
+        assert (data, []) == (contents(machine.disk), machine.disk.copies)
+        for name in cluster.names:
+            cluster.start(name)
+        cluster.wait(lambda: has_all(cluster, "n1"))
+
+
+def test_foreign_snapshot_is_set_aside_by_a_node_that_has_none() -> None:
+    with fault_free_cluster(nodes=1) as cluster:
+        disk = cluster.machines["n1"].disk
+        disk.put(SNAPSHOT, b"other")
+        cluster.wait(lambda: SNAPSHOT in reported(cluster, "n1"))
+        assert [("snapshot-damaged", {"snapshot": b"other"})] == disk.copies
+        restart_all(cluster)
 
 
 def leave_behind(cluster: FaultFreeCluster) -> tuple[str, str]:

@@ -138,6 +138,8 @@ class StateRepair:
     def run(self) -> None:
         """Do what is due. Raises ``RaftError`` if the snapshot file cannot be replaced."""
         self._serve_requests()
+        if self._chosen_source is not None and self._attempt is None:
+            self._check_chosen_source()
         if self._comparison.is_disputed:
             for node in self._core.members.connected:
                 self._leader_snapshots.stop(node)
@@ -149,6 +151,20 @@ class StateRepair:
             self._continue(self._attempt)
         elif self._needs_repair and now_s() >= self._next_attempt_s:
             self._start()
+
+    def _check_chosen_source(self) -> None:
+        """Drop a request that can never be met, as after the removal of its source: it blocks automatic repairs."""
+        if all(node.id != self._chosen_source for node in self._core.members.voters):
+            detail = f"{self._chosen_source} is not another voter, so this node keeps its data"
+            logger.error("repair.request_dropped", detail=detail)
+            self._forget_chosen_source()
+
+    def _forget_chosen_source(self) -> None:
+        self._chosen_source = None
+        try:
+            remove_repair_request(self._data_dir)
+        except OSError as error:
+            logger.warning("repair.request_kept", detail=f"the next start finds the request again: {error}")
 
     # --- leadership ----------------------------------------------------------------------------------
 
@@ -253,11 +269,7 @@ class StateRepair:
         logger.warning("repair.finished", source=source.id, index=meta.last_index)
         self._end_attempt()
         if self._chosen_source is not None:
-            self._chosen_source = None
-            try:
-                remove_repair_request(self._data_dir)
-            except OSError as error:
-                logger.warning("repair.request_kept", detail=f"the next start repeats the repair: {error}")
+            self._forget_chosen_source()
 
     def _fail(self, reason: str) -> None:
         self._store.abort()

@@ -150,13 +150,23 @@ def guard_start(settings: RaftSettings, keyring: Keyring) -> None:
     """Compare the replay with the checkpoint, if another program wrote that. Raises ``RaftError`` and ``OSError``."""
     if settings.data_dir is None or not has_data(settings):
         return
-    if read_repair_request(settings.data_dir):
+    if find_repair_source(settings):
         return  # the operator has given this data up
     checkpoint = read_checkpoint(settings.data_dir)
     if checkpoint is not None and not checkpoint.is_own:
         # Later entries are left to the log: a replica that cannot apply one must halt and answer, not end.
         check = _replay(settings, keyring, checkpoint, until_index=checkpoint.index)
         logger.info("data.checked", written_by=checkpoint.program, changes=check.compared_changes)
+
+
+def find_repair_source(settings: RaftSettings) -> str | None:
+    """Return the voter whose data the node takes at its next start. Raises ``RaftError`` and ``OSError``."""
+    assert settings.data_dir is not None
+    source = read_repair_request(settings.data_dir)
+    if source is None or source == settings.node:
+        return None
+    with open_stored_log(settings) as stored:
+        return source if source in stored.voters else None
 
 
 def has_data(settings: RaftSettings) -> bool:

@@ -347,6 +347,8 @@ class Compaction:
                 store.set_aside("repair")
             elif not is_same_program and self._engine.applied_index > 1:
                 store.set_aside("other-version")
+                detail = "another version has computed the leader's snapshot or this node's data"
+                logger.warning("data.set_aside", reason="other-version", detail=detail)
             return meta, prepared
         except SnapshotDamaged as damage:
             return damage

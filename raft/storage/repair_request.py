@@ -3,24 +3,22 @@
 from pathlib import Path
 from typing import Final
 
-_FILE_NAME: Final = "repair-from"
+FILE_NAME: Final = "repair-from"
 
 
 def read_repair_request(data_dir: Path) -> str | None:
     """Return the name of the node whose state is wanted; None without a readable request."""
     try:
-        return (data_dir / _FILE_NAME).read_text(errors="replace").strip() or None
+        return (data_dir / FILE_NAME).read_text(errors="replace").strip() or None
     except OSError:
         return None
 
 
 def write_repair_request(data_dir: Path, source: str) -> None:
     """Replace any earlier request. Raises ``OSError``."""
-    path = data_dir / _FILE_NAME
-    path.write_text(f"{source}\n")
-    path.chmod(0o644)  # root writes it, and the user of the node reads it
+    (data_dir / FILE_NAME).write_text(f"{source}\n")
 
 
 def remove_repair_request(data_dir: Path) -> None:
     """Raises ``OSError``."""
-    (data_dir / _FILE_NAME).unlink(missing_ok=True)
+    (data_dir / FILE_NAME).unlink(missing_ok=True)

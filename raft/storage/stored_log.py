@@ -3,7 +3,7 @@
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from raft.consensus.pysyncobj_adapter import REGULAR
@@ -27,6 +27,14 @@ class StoredLog:
     """0 without a snapshot."""
     pieces: Iterator[bytes] | None
     entries: list[Entry]
+    snapshot_membership: bytes = b""
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        """The voters after the last entry; none before the cluster exists."""
+        later = (command for command, _, _ in reversed(self.entries) if command[:1] == MEMBERSHIP)
+        encoded = next(later, self.snapshot_membership)
+        return decode_membership(encoded).voters if encoded else ()
 
     @property
     def last_index(self) -> int:
@@ -81,7 +89,7 @@ def open_stored_log(settings: RaftSettings) -> Iterator[StoredLog]:
         snapshot = SnapshotStore(path, settings.cluster, OpenSnapshot(file.fileno())).read()
         assert snapshot is not None
         meta, pieces = snapshot
-        yield _join(settings, committed, meta.last_index, pieces)
+        yield replace(_join(settings, committed, meta.last_index, pieces), snapshot_membership=meta.membership)
 
 
 def _read_committed(settings: RaftSettings, data_dir: Path) -> list[Entry]:

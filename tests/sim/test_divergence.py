@@ -325,6 +325,32 @@ def test_operator_chooses_the_state_of_the_minority(monkeypatch: pytest.MonkeyPa
         assert not is_damaged(cluster, "n1")
 
 
+@pytest.mark.parametrize("source", ["n9", "n1"])
+def test_request_without_a_possible_source_blocks_no_repair(
+    monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    with cluster_to_damage() as cluster:
+        monkeypatch.setattr("raft.state_repair.read_repair_request", lambda _: source)
+        restart_as(cluster, "n1", "")
+        cluster.run_until(cluster.now_s + FOUND_S)
+        damage(cluster, "n1")
+        cluster.wait(lambda: not is_damaged(cluster, "n1"), 2 * REPAIRED_S)
+
+
+def test_snapshot_that_is_written_again_names_no_wrong_program() -> None:
+    """Otherwise the nodes that went back would count as a majority of n1's version, and repair it."""
+    with cluster_to_damage(snapshot_entries=20) as cluster:
+        disagree_after_upgrade(cluster)
+        for name in ("n2", "n3"):
+            restart_as(cluster, name, "")
+            cluster.run_until(cluster.now_s + 2)
+            with cluster.in_turn(name):
+                cluster.driver(name).compaction.write_snapshot_at_stop()
+            restart_as(cluster, name, "")
+        cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
+        assert [False, True, True] == [is_damaged(cluster, name) for name in cluster.names]
+
+
 def test_repairs_are_automatic_again_after_all_voters_agreed() -> None:
     with cluster_to_damage(snapshot_entries=20) as cluster:
         cluster.write(cluster.find_leader(), 30)

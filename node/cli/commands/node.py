@@ -255,7 +255,12 @@ def repair_node(session: Session, source: str, name: str | None) -> None:
     Run it on the machine of the node with the wrong data, and restart that node. It sets its own data aside.
     """
     from node.cli.errors import os_reason
-    from raft.storage.repair_request import write_repair_request
+    from node.cli.machine.stored_data import as_data_owner
+    from node.cluster.replay_guard import has_data
+    from raft.errors import RaftError
+    from raft.settings import RaftSettings
+    from raft.storage.repair_request import FILE_NAME, write_repair_request
+    from raft.storage.stored_log import open_stored_log
 
     config = load_config(session.settings.config, os.environ, name)
     own, data_dir = config.node.name, config.data_dir
@@ -263,16 +268,30 @@ def repair_node(session: Session, source: str, name: str | None) -> None:
         raise usage(
             f"{own} cannot take its own data", "run this on the machine of the node with the wrong data"
         )
-    if not (data_dir / "journal").exists():
-        raise Failure(f"{own} has no data in {data_dir}", ExitCode.NOT_FOUND, hint="run this on its machine")
-    session.out.line(f"At its next start, {own} sets its data aside and takes that of {source}.")
-    if session.settings.dry_run:
-        raise click.exceptions.Exit(ExitCode.DIFFERENT)
-    session.confirm("repair", own)
+    # Enough to read the log. The node's secrets may be known only to its service.
+    settings = RaftSettings(own, {own: "127.0.0.1:0"}, "127.0.0.1:0", config.cluster.name, data_dir, None)
     try:
-        write_repair_request(data_dir, source)
+        if not has_data(settings):
+            raise Failure(
+                f"{own} has no data in {data_dir}", ExitCode.NOT_FOUND, hint="run this on its machine"
+            )
+        with open_stored_log(settings) as stored:
+            others = [voter for voter in stored.voters if voter != own]
+        if source not in others:
+            hint = f"the other voters are: {', '.join(others) or 'none'}"
+            raise Failure(f"{source} is not a voter of this cluster", ExitCode.NOT_FOUND, hint=hint)
+        session.out.line(f"At its next start, {own} sets its data aside and takes that of {source}.")
+        if session.settings.dry_run:
+            raise click.exceptions.Exit(ExitCode.DIFFERENT)
+        session.confirm("repair", own)
+        with as_data_owner(data_dir):
+            write_repair_request(data_dir, source)
+    except RaftError as error:
+        raise Failure(str(error), ExitCode.CONFIG) from None
     except OSError as error:
-        raise Failure(f"cannot write to {data_dir}: {os_reason(error)}", ExitCode.CONFIG) from None
+        hint = "run this as root or as the user of the node, on a disk that can be written"
+        raise Failure(f"cannot use {data_dir}: {os_reason(error)}", ExitCode.CONFIG, hint=hint) from None
+    session.out.line(f"The request is the file {data_dir / FILE_NAME}. Without it, nothing happens.")
     session.out.line(f'Restart {own}. Its log shows "repair.finished" when it has the data.')
 
 

@@ -67,10 +67,9 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
     If the node gets its name or its secrets from systemd or from environment variables, give its process with --pid.
     Then root also checks that the user of that process can read the configuration, secrets and certificates.
     """
-    from node.cluster.replay_guard import check_data, has_data
+    from node.cluster.replay_guard import check_data, find_repair_source, has_data
     from node.daemon.settings import StartError, check_certificates, node_settings
     from raft.errors import RaftError
-    from raft.storage.repair_request import read_repair_request
 
     try:
         environ = os.environ if pid is None else _environment_of(pid)
@@ -84,7 +83,7 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
         if not has_data(settings.raft):
             hint = "run this on the machine of a node, with its configuration"
             raise Failure(f"{data_dir} has no data to check", ExitCode.NOT_FOUND, hint=hint)
-        if data_dir is not None and (source := read_repair_request(data_dir)):
+        if source := find_repair_source(settings.raft):
             text = f"the data in {data_dir} is not compared: the node takes that of {source} at its next start"
             session.out.result({"repair_from": source}, text)
             return
@@ -97,7 +96,7 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
     text = f"version {program_id()} reads the data in {data_dir} (format {result.format}, log index {result.index})"
     if result.doubt:
         message = f"cannot tell whether this version has the same rules: {result.doubt}"
-        hint = "make a backup, restart the node, and watch qdns status for versions_disagree"
+        hint = "you can still restart the node: make a backup first, and then watch qdns status for versions_disagree"
         raise Failure(message, ExitCode.UNCONFIRMED, facts=[text], hint=hint)
     text += f"; it agrees with version {result.written_by} on {pluralize(result.compared_changes, 'change')}"
     if result.snapshot_index:

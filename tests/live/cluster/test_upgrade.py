@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -27,9 +27,14 @@ from raft.formats import FORMAT
 from scripts.build_native import is_supported
 from tests.live.cluster import versions
 from tests.live.cluster.versions import NEXT_FORMAT, NEXT_VERSION, RULE_TEXT
+from tests.live.disks import SmallDisks
 from tests.live.dnssec import validators
+from tests.live.failures.incident import Incident
+from tests.live.failures.scenario import VERSIONS_DISAGREE, common_tables
+from tests.live.failures.table import read_failures
+from tests.live.loaded_cluster import LoadedCluster
 from tests.support.netns import why_not
-from tests.support.nodes import API_PORT, API_TOKEN, Nodes, encryption_table, three_nodes
+from tests.support.nodes import API_PORT, API_TOKEN, Nodes, three_nodes
 from tests.support.repository import ROOT
 from tests.support.wait import wait_until
 from tests.support.write_log import ZONE, WriteLog, check
@@ -37,7 +42,7 @@ from tests.support.writers import Writers, threads
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.timeout(900),
+    pytest.mark.timeout(1500),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
     pytest.mark.skipif(bool(validators.missing()), reason=f"not installed: {validators.missing()}"),
 ]
@@ -51,6 +56,8 @@ REPLAY_S = 240.0
 """Limit for a start, which replays the journal up to three times."""
 EXIT_REFUSED = 3
 SNAPSHOT_EVERY = 100
+EXIT_UNCONFIRMED = 13
+PATIENCE_S = 300.0
 
 
 class SignedQueries:
@@ -88,8 +95,13 @@ class Cluster:
 
     def qdns(self, code: Path, *words: str, exit_code: int = 0, number: int = 1) -> str:
         """Run the command of a version on the machine of a node; return its output."""
+        done = self.run(code, *words, number=number)
+        assert exit_code == done.returncode, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def run(self, code: Path, *words: str, number: int) -> subprocess.CompletedProcess[str]:
         api = f"http://{self.nodes.lab.address(number)}:{API_PORT}"
-        done = subprocess.run(
+        return subprocess.run(
             self.nodes.lab.command(number, sys.executable, "-m", "node", *words),
             check=False,
             capture_output=True,
@@ -99,8 +111,19 @@ class Cluster:
             | {"PYTHONPATH": str(code), "QDNS_API": api, "QDNS_TOKEN": API_TOKEN, "LOCAL_NODE": f"ns{number}"},
             timeout=REPLAY_S,
         )
-        assert exit_code == done.returncode, done.stdout + done.stderr
-        return done.stdout + done.stderr
+
+    def pass_check(self, number: int, code: Path) -> None:
+        """Run the upgrade check; again if a slow node has not noted its latest changes in time."""
+        words = ("upgrade", "check", "-c", str(self.nodes.folder / "cluster.toml"))
+
+        def has_passed() -> bool:
+            done = self.run(code, *words, number=number)
+            if done.returncode == EXIT_UNCONFIRMED and "has left no result" in done.stderr:
+                return False
+            assert (0, True) == (done.returncode, "it agrees with version" in done.stdout), done.stderr
+            return True
+
+        wait_until(has_passed, f"ns{number} passes the check", PATIENCE_S)
 
     def next_node(self, step: str) -> int:
         """Wait until the cluster says that a node may be restarted; return its number."""
@@ -203,7 +226,7 @@ class Cluster:
 def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
     """Start a cluster of one version. After the block, no query may be lost, and all nodes must have all writes."""
     transfers = 'allow_transfer = ["10.99.0.0/16"]'
-    with three_nodes(folder, dns=transfers, more=encryption_table(folder), code=code) as nodes:
+    with three_nodes(folder, dns=transfers, more=common_tables(folder), code=code) as nodes:
         cluster = Cluster(nodes)
         cluster.qdns(code, "dnssec", "sign", ZONE, "--yes")
         for number in nodes.numbers:
@@ -235,8 +258,7 @@ def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
         leader = cluster.nodes.leader()
         first, second = (number for number in cluster.nodes.numbers if number != leader)
         cluster.qdns(old, "backup", "create", "before-upgrade.qdns")
-        config = str(cluster.nodes.folder / "cluster.toml")
-        assert "reads the data in" in cluster.qdns(new, "upgrade", "check", "-c", config, number=first)
+        cluster.pass_check(first, new)
         cluster.replace(first, new)
         cluster.replace(second, new)
         cluster.replace(leader, new)
@@ -294,7 +316,10 @@ def test_careless_and_skipped_versions_lose_no_write(tmp_path: Path) -> None:
     with cluster_under_load(tmp_path, ROOT) as cluster:
         cluster.write_short_ttl(1, "confirmed")
         cluster.wait_for_record("confirmed")
-        cluster.refuse_both_ways(1, careless, "so confirmed changes could be lost", running=ROOT)
+        # ns2 and ns3 get this setting with their next start.
+        path = cluster.nodes.folder / "cluster.toml"
+        path.write_text(path.read_text().replace("[raft]\n", f"[raft]\nsnapshot_every = {SNAPSHOT_EVERY}\n"))
+        cluster.refuse_both_ways(3, careless, "so confirmed changes could be lost", running=ROOT)
         skipped = f"first run a version with formats {FORMAT} and {NEXT_FORMAT}, and `qdns upgrade finish`"
         cluster.refuse_both_ways(2, after_next, skipped, running=ROOT)
         cluster.wait_for_record("confirmed")
@@ -307,41 +332,45 @@ def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
     section = (ROOT / "docs/upgrade.md").read_text().split("## Versions that disagree")[1]
     *backups, repair, diff_old, diff_new = map(shlex.split, re.findall(r"^ +qdns (.*)", section, re.MULTILINE))
     config = ("-c", str(nodes.folder / "cluster.toml"))
+    incident = Incident(LoadedCluster(nodes, SmallDisks([], 0), None), read_failures()[VERSIONS_DISAGREE])
 
-    def wait_for_snapshots(*numbers: int) -> None:
-        for number in numbers:
-            # One snapshot may have begun before the latest write.
-            count = nodes.log(number).count("snapshot.written") + 2
-            wait_until(
-                lambda n=number, c=count: nodes.log(n).count("snapshot.written") >= c, "a snapshot", 120, 1
-            )
+    def wait_for(condition: Callable[[], object], what: str) -> None:
+        wait_until(condition, what, PATIENCE_S, every_s=0.5)
+
+    def snapshot_index(number: int) -> int:
+        indexes = re.findall(r"snapshot\.written.*?\bindex\W+(\d+)", nodes.log(number))
+        return max(map(int, indexes), default=0)
+
+    def write_until_snapshots() -> None:
+        """Return when the snapshots of ns2 and ns3 have all that ns1 has now."""
+        index = nodes.api("GET", 1, "/v1/status?scope=local", timeout_s=60).json()["applied_index"]
+        with Writers(nodes, cluster.writes, 1, 0.02):
+            wait_for(lambda: min(snapshot_index(2), snapshot_index(3)) >= index, "new snapshots")
 
     def problems() -> str:
         return nodes.api("GET", 1, "/v1/status", timeout_s=60).text
 
-    path = nodes.folder / "cluster.toml"
-    path.write_text(path.read_text().replace("[raft]\n", f"[raft]\nsnapshot_every = {SNAPSHOT_EVERY}\n"))
-    with Writers(nodes, cluster.writes, 1, 0.02):
-        for number in (2, 3):
-            cluster.replace(number, ROOT)
-        wait_for_snapshots(2, 3)
-        assert "cannot tell" in cluster.qdns(careless, "upgrade", "check", *config, number=2, exit_code=13)
-        for number in (2, 3):
-            cluster.replace(number, careless)
-        cluster.write_short_ttl(1, "disputed")
-        wait_for_snapshots(2, 3)
-    wait_until(lambda: "versions_disagree" in problems(), "the versions disagree", 120, 1)
-    assert set() == nodes.answer(2, f"disputed.{ZONE}")
+    write_until_snapshots()
+    checked = cluster.qdns(careless, "upgrade", "check", *config, number=2, exit_code=EXIT_UNCONFIRMED)
+    assert "cannot tell" in checked
+    for number in (2, 3):
+        cluster.replace(number, careless)
+    cluster.write_short_ttl(1, "disputed")
+    write_until_snapshots()
+    wait_for(lambda: "versions_disagree" in problems(), "the versions disagree")
+    assert [{"192.0.2.5"}, set()] == [nodes.answer(number, f"disputed.{ZONE}") for number in (1, 2)]
 
     for words in backups:
         cluster.qdns(ROOT, *words)
+    incident.confirm("ns1", by=1)
+    assert [] == incident.unconfirmed
     for number in (2, 3):
         cluster.qdns(careless, *repair, *config, number=number)
         cluster.qdns(ROOT, "upgrade", "check", *config, number=number)
         cluster.replace(number, ROOT)
-        wait_until(lambda n=number: "repair.finished" in nodes.log(n), f"ns{number} is repaired", 120, 1)
+        wait_for(lambda n=number: "repair.finished" in nodes.log(n), f"ns{number} is repaired")
         assert list((nodes.folder / "data" / f"ns{number}").glob("set-aside/*-repair/snapshot"))
-    wait_until(lambda: "versions_disagree" not in problems(), "the versions agree", 120, 1)
+    wait_for(lambda: "versions_disagree" not in problems(), "the versions agree")
     cluster.wait_for_record("disputed")
     # The other clients have written since the backups.
     assert "disputed" not in cluster.qdns(ROOT, *diff_old, "--lines", "9999", exit_code=12)

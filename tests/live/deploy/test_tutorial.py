@@ -160,7 +160,8 @@ def upgrade(nodes: dict[str, Machine], *, has_systemd: bool) -> None:
         assert "0 zones" not in node(install)
         if not has_systemd:
             (restart,) = re.findall("without systemd.*`(.+)`", PAGE.read_text())
-            node(restart.replace("ns1", name))
+            check, restart = restart.replace("ns1", name).split(" && ")
+            node(f"{{ {check} || [ $? = 13 ]; }} && {restart}")  # the page says to go on after that code
         wait_until(lambda name=name: is_upgraded(name), f"{name} runs the new version", 120, 0.5)
     wait_until(lambda: advice().get("step") == "none", "all nodes are ready", 120, 0.5)
     assert "nothing to finish" in first(finish)

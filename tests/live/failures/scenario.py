@@ -12,6 +12,8 @@ Steps = list[list[Scenario]]
 """The steps run one after the other, and the scenarios of one step together."""
 SCENARIOS: dict[str, Scenario] = {}
 """By the text of the first column."""
+VERSIONS_DISAGREE = "two versions apply a change differently"
+"""This row has no scenario: tests/live/cluster/test_upgrade.py has the cluster with two versions, and checks it there."""
 
 
 def scenario(failure: str) -> Callable[[Scenario], Scenario]:

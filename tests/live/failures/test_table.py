@@ -15,12 +15,13 @@ import pytest
 
 from tests.live.failures import clusters
 from tests.live.failures.incident import Incident
-from tests.live.failures.scenario import SCENARIOS, Scenario, Steps, common_tables
+from tests.live.failures.scenario import SCENARIOS, VERSIONS_DISAGREE, Scenario, Steps, common_tables
 from tests.live.failures.table import read_failures
 from tests.live.loaded_cluster import LoadedCluster, loaded_cluster
 from tests.support.netns import why_not
 
 FAILURES = read_failures()
+del FAILURES[VERSIONS_DISAGREE]
 CLUSTERS = {
     name: importlib.import_module(f"{clusters.__name__}.{name}")
     for _, name, _ in pkgutil.iter_modules(clusters.__path__)

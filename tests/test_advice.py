@@ -44,6 +44,7 @@ ADVICE = {
         ],
         [
             *_DAMAGE,
+            f"{_OPERATIONS}:Disks",
             f"{_OPERATIONS}:Failures",
             f"{_OPERATIONS}:Lost data directory",
             f"{_NODE}:create_node",
@@ -124,6 +125,7 @@ ADVICE = {
             f"{_OPERATIONS}:Failures",
             f"{_OPERATIONS}:Lost majority",
             f"{_NODE}:force_new_cluster",
+            "node/monitoring/replication_problems.py:find_consistency_problems",
             "raft/storage/force_new_cluster.py:force_new_cluster",
         ],
     ),
@@ -171,6 +173,7 @@ NO_ADVICE = {
     "docs/health.md:Settings without effect": "when you remove a node",
     f"{_OPERATIONS}:First start": "`qdns restore` also needs",
     f"{_OPERATIONS}:Two clusters with one name": "or `qdns restore`. The two clusters",
+    f"{_OPERATIONS}:When a node waits, restarts or ends": "or `qdns restore`, it exits",
     f"{_OPERATIONS}:When the wait is longer": "After a [restore](#restore)",
     "docs/secondaries.md:Migration": "To move away",
     "docs/tutorial.md:Tutorial": "and replace a machine",
@@ -181,7 +184,15 @@ NO_ADVICE = {
 }
 """Words that only look like such advice. The rest of their place still counts."""
 
-_COMMANDS = ("node replace", "node delete", "node set-aside", "force-new-cluster", "--replace", "restore")
+_COMMANDS = (
+    "node repair",
+    "node replace",
+    "node delete",
+    "node set-aside",
+    "force-new-cluster",
+    "--replace",
+    "restore",
+)
 
 
 @cache

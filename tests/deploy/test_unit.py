@@ -67,7 +67,7 @@ def test_security_exposure_is_at_most_2(unit: Path) -> None:
 
 
 def test_unit_runs_existing_commands() -> None:
-    lines = re.findall(r"^ExecStart(?:Pre)?=/usr/bin/qdns (.*)$", UNIT.read_text(), re.MULTILINE)
+    lines = re.findall(r"^ExecStart(?:Pre)?=-?/usr/bin/qdns (.*)$", UNIT.read_text(), re.MULTILINE)
     assert 2 == len(lines)
     for line in lines:
         assert 0 == main([*shlex.split(line), "--help"]), line
@@ -229,6 +229,12 @@ def test_only_a_restart_keeps_the_udp_workers() -> None:
     lines = UNIT.read_text().splitlines()
     assert {"KillMode=process", "RestartKillSignal=SIGUSR1"} <= set(lines)
     assert "KillSignal=SIGTERM" in lines or not any(line.startswith("KillSignal=") for line in lines)
+
+
+def test_only_lasting_errors_end_the_restarts() -> None:
+    lines = UNIT.read_text().splitlines()
+    assert {"RestartPreventExitStatus=3 70", "StartLimitIntervalSec=0"} <= set(lines)
+    assert all(line.startswith("ExecStartPre=-") for line in lines if line.startswith("ExecStartPre="))
 
 
 def test_missing_notify_socket_is_ignored(tmp_path: Path) -> None:

@@ -143,6 +143,14 @@ ADVICE = {
             "raft/storage/bootstrap_mark.py:require_empty_voter",
         ],
     ),
+    "take the data of another node": Advice(
+        ["cluster/test_upgrade.py:test_careless_and_skipped_versions_lose_no_write"],
+        [
+            "docs/upgrade.md:Versions that disagree",
+            f"{_NODE}:repair_node",
+            "node/cluster/replay_guard.py:_differs",
+        ],
+    ),
     "restore a backup": Advice(
         [
             "cluster/test_backup_restore.py:test_restore_into_a_seeded_cluster_is_refused",

@@ -331,6 +331,7 @@ def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
     nodes = cluster.nodes
     section = (ROOT / "docs/upgrade.md").read_text().split("## Versions that disagree")[1]
     *backups, repair, diff_old, diff_new = map(shlex.split, re.findall(r"^ +qdns (.*)", section, re.MULTILINE))
+    assert ["node", "repair"] == repair[:2]
     config = ("-c", str(nodes.folder / "cluster.toml"))
     incident = Incident(LoadedCluster(nodes, SmallDisks([], 0), None), read_failures()[VERSIONS_DISAGREE])
 

@@ -1,4 +1,4 @@
-"""Files that are damaged or deleted under running nodes, and a read-only disk."""
+"""Files that are damaged or deleted under running nodes, a read-only disk, and another volume."""
 
 import subprocess
 
@@ -84,4 +84,26 @@ def disk_read_only(incident: Incident) -> None:
     wait_for((incident.cluster.data(2) / "udp_workers" / "workers.sock").exists, "the socket is back")
 
 
-STEPS: Steps = [[snapshot_damaged], [directories_deleted], [disk_read_only]]
+@scenario("a volume is mounted or unmounted under a running node")
+def volume_changed(incident: Incident) -> None:
+    nodes = incident.nodes
+    data_dir, volume = nodes.folder / "data" / "ns3", incident.folder / "volume"
+    in_node = ["nsenter", "-t", str(nodes.pid(3)), "-m"]  # it has its own copy of the mounts
+    incident.write("before-mount")
+    subprocess.run([*in_node, "mount", "-t", "tmpfs", "none", data_dir], check=True)
+    incident.confirm("ns3", by=1)
+    incident.write("while-mounted", 1, 2)
+    incident.expect_answer("while-mounted", "NXDOMAIN", 3)
+    subprocess.run([*in_node, "umount", "--lazy", data_dir], check=True)
+    incident.expect_answer("while-mounted", ADDRESS, 3)
+
+    volume.mkdir()
+    for prefix in (incident.cluster.disks.command_prefix(), in_node):
+        subprocess.run([*prefix, "mount", "--bind", volume, data_dir], check=True)
+    wait_for((volume / "journal").exists, "ns3 has a journal on the new volume")
+    incident.terminate(3)
+    nodes.start(3)
+    incident.write("on-new-volume")
+
+
+STEPS: Steps = [[snapshot_damaged], [directories_deleted], [disk_read_only], [volume_changed]]

@@ -13,7 +13,7 @@ from raft.storage.journal import WalJournal
 from raft.storage.repair_request import read_repair_request, write_repair_request
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
 from tests.node.cli.conftest import Qdns
-from tests.node.cli.test_upgrade_check import CONFIG
+from tests.node.cluster.stored_node import CONFIG
 
 DATA = Path("data")
 REPAIR = ("node", "repair", "-c", "cluster.toml", "--from-node")

@@ -15,13 +15,8 @@ from raft.storage.journal import WalJournal
 from raft.storage.journal_records import decode_header, replay
 from raft.storage.set_aside import data_names, list_copies
 from tests.node.cli.conftest import Qdns
-from tests.node.cluster.stored_node import PUT_ZONE, SEED, run_node, wait_for_compaction
+from tests.node.cluster.stored_node import CONFIG, PUT_ZONE, SEED, run_node, wait_for_compaction
 
-CONFIG = """
-cluster = { name = "test" }
-nodes = [{ name = "ns1", raft = "127.0.0.1:7300" }]
-raft = { data_dir = "data" }
-"""
 DATA = Path("data")
 BACKUP = ("backup", "create", "old.qdns", "-c", "cluster.toml", "--data")
 SET_ASIDE = ("node", "set-aside", "-c", "cluster.toml")

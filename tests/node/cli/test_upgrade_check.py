@@ -7,16 +7,12 @@ import tempfile
 from pathlib import Path
 
 from raft.storage.journal import WalJournal
+from tests.node.cluster.stored_node import CONFIG
 from tests.node.config.helpers import write_certificate
 
 _NOBODY = 65534
 _NOTHING_COMPARED = 13
 """The exit code for an empty journal, if all other checks pass."""
-CONFIG = """
-cluster = { name = "test" }
-nodes = [{ name = "ns1", raft = "127.0.0.1:7300" }]
-raft = { data_dir = "data" }
-"""
 
 
 def write_node(folder: Path, tables: str) -> Path:

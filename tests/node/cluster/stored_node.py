@@ -12,6 +12,11 @@ from raft.settings import RaftSettings
 from tests.node.state.conftest import SETTINGS, ZONE
 from tests.support.wait import wait_until
 
+CONFIG = """
+cluster = { name = "test" }
+nodes = [{ name = "ns1", raft = "127.0.0.1:7300" }]
+raft = { data_dir = "data" }
+"""
 SEED = Seed((Member("ns1"),))
 PUT_ZONE = PutZone(ZONE, SETTINGS)
 

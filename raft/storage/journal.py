@@ -44,6 +44,7 @@ from raft.storage.journal_records import (
     read_header,
     replay,
 )
+from raft.storage.set_aside import JOURNAL_REPLACED
 from raft.storage.written_file import WrittenFile
 
 logger = structlog.get_logger()
@@ -331,7 +332,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
     def reset_at_start(self, entries: Sequence[Entry]) -> None:
         """Like ``reset``, but if the disk fails, only memory changes. The next write raises the error."""
         if self._entries:
-            self._set_aside("journal-replaced")
+            self._set_aside(JOURNAL_REPLACED)
         try:
             self.reset(entries)
         except DiskFault:

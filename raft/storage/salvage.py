@@ -8,9 +8,10 @@ from pathlib import Path
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.errors import EXIT_DISK_FAULT, RaftError
 from raft.membership import MEMBERSHIP
+from raft.storage.commit_file import CommitFile
 from raft.storage.journal_records import BadHeader, Damaged, Entry, Torn, decode_header, replay, scan
 from raft.storage.snapshot_file import SnapshotStore
-from raft.storage.stored_log import OpenFileDisk, StoredLog
+from raft.storage.stored_log import HEADER_BYTES, OpenFileDisk, StoredLog
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +23,8 @@ class SalvagedLog:
     """Empty if the journal does not say."""
     log: StoredLog
     """It also has the entries that the node did not know to be committed: a client may have their confirmation."""
+    commit_index: int
+    """The last entry that the node knew to be committed."""
     losses: list[str]
     """Why later changes may be missing."""
 
@@ -30,12 +33,20 @@ class SalvagedLog:
 def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
     """Read a folder without changing it; ``cluster`` counts if the journal has no name. Raises ``RaftError`` and ``OSError``."""
     losses: list[str] = []
-    node, entries = "", list[Entry]()
+    node, entries, commit_index = "", list[Entry](), 0
     try:
-        data = (folder / "journal").read_bytes()
-        header, begin = decode_header(data)
+        with (folder / "journal").open("rb") as file:
+            data = file.read(HEADER_BYTES)
+            header, begin = decode_header(data)
+            # Before the entries, as the node may be running.
+            commit_index, _ = CommitFile(folder / "commit", header.salt.hex()).read() or (0, 0)
+            data += file.read()
     except FileNotFoundError:
         losses.append("the journal is missing")
+    except PermissionError:
+        raise
+    except OSError as error:
+        losses.append(f"the journal cannot be read: {error.strerror}")
     except BadHeader as error:
         losses.append(f"the journal cannot be used: {error}")
     else:
@@ -48,7 +59,8 @@ def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
         except Damaged as damage:
             losses.append(f"the journal is damaged {damage}")
             data = data[: damage.offset]
-        entries = replay(folder / "journal", data, begin, header.salt).entries
+        journal = replay(folder / "journal", data, begin, header.salt)
+        entries, commit_index = journal.entries, max(commit_index, journal.commit)
 
     with ExitStack() as files:
         index, term, pieces = 0, 0, None
@@ -70,4 +82,7 @@ def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
             losses.append("the journal does not continue the snapshot")
             later = []
         changes = [entry for entry in later if entry[0][:1] in (REGULAR, MEMBERSHIP)]
-        yield SalvagedLog(cluster, node, StoredLog(index, pieces, changes), losses)
+        # A journal that has lost its end looks like one whose last write was torn.
+        if commit_index > (later[-1][1] if later else index):
+            losses.append(f"the node had changes up to log index {commit_index}")
+        yield SalvagedLog(cluster, node, StoredLog(index, pieces, changes), max(commit_index, index), losses)

@@ -22,7 +22,11 @@ BYTES_MAX: Final = 1024**3
 DISK_SHARE_MAX: Final = 0.1
 COPIES_MAX: Final = 20
 LOCK_NAME: Final = "journal.lock"
+JOURNAL_REPLACED: Final = "journal-replaced"
+"""The reason of a caller that replaces the journal by another file, so that the copy of it takes no space."""
 _STAYING: Final = (FOLDER, LOCK_NAME, "lost+found")
+_ROUTINE_REASONS: Final = ("torn-write", JOURNAL_REPLACED, "join-undone")
+"""These copies hardly ever have a write that exists nowhere else."""
 _INCOMPLETE: Final = "incomplete"
 _NAME: Final = re.compile(r"(\d+)-\d{8}T\d{6}Z-(.+)")
 _DIRECTORY_MODE: Final = 0o700
@@ -40,6 +44,10 @@ class SetAsideCopy:
     def size(self) -> int:
         """Return the size of its files in bytes."""
         return sum(path.lstat().st_size for path in self.path.rglob("*") if not path.is_dir())
+
+    def log_size(self) -> int:
+        """Return the size of its replicated data in bytes, without files such as the query statistics."""
+        return sum(path.lstat().st_size for path in self.path.iterdir() if path.name in LOG_FILES)
 
 
 def data_names(data_dir: Path) -> list[str]:
@@ -67,7 +75,7 @@ def set_aside(
     files stay in use, and only the snapshot takes no space.
 
     The copy is on disk when this returns. After a crash, the data directory or the copy has all of ``names``.
-    Older copies are deleted beyond the limits, but never the newest one of each reason.
+    Older copies are deleted beyond the limits, but never the newest or the largest one of each reason.
 
     Raises ``OSError``, as on a full disk. Then nothing is lost, and no incomplete copy takes space.
     """
@@ -81,7 +89,9 @@ def set_aside(
     else:
         number = copies[-1].number + 1 if copies else 1
         target = data_dir / FOLDER / f"{number}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}-{reason}"
-        _write_copy(data_dir, kept, target, stay_in_use=not empty)
+        # A node replaces its snapshot by another file, but changes the other files in place.
+        linked = kept if empty else ("snapshot", "journal") if reason == JOURNAL_REPLACED else ("snapshot",)
+        _write_copy(data_dir, kept, target, linked)
     if empty:
         for name in present:
             if name not in kept:
@@ -98,21 +108,20 @@ def set_aside(
 
 def _was_interrupted(data_dir: Path, newest: SetAsideCopy, names: Collection[str]) -> bool:
     """Return whether an earlier call has made this copy, but has not emptied the directory."""
-    # Only ``empty`` links the journal. A second copy would lack the files that have left already.
+    # Only ``empty`` links all files. A second copy would lack the files that have left already.
     return "journal" in names and all(
         (newest.path / name).exists() and (newest.path / name).samefile(data_dir / name) for name in names
     )
 
 
-def _write_copy(data_dir: Path, names: Collection[str], target: Path, *, stay_in_use: bool) -> None:
+def _write_copy(data_dir: Path, names: Collection[str], target: Path, linked: Collection[str]) -> None:
     incomplete = target.with_name(_INCOMPLETE)
     target.parent.mkdir(_DIRECTORY_MODE, exist_ok=True)
     shutil.rmtree(incomplete, ignore_errors=True)
     try:
         incomplete.mkdir(_DIRECTORY_MODE)
         for name in names:
-            # A node replaces its snapshot by another file, but changes the other files in place.
-            _copy_file(data_dir / name, incomplete / name, may_link=name == "snapshot" or not stay_in_use)
+            _copy_file(data_dir / name, incomplete / name, may_link=name in linked)
         _sync(incomplete)
         incomplete.rename(target)
     except OSError:
@@ -149,8 +158,11 @@ def _delete_old_copies(data_dir: Path) -> None:
     bytes_max = min(BYTES_MAX, DISK_SHARE_MAX * shutil.disk_usage(data_dir).total)
     # By reason, so that the torn end of a journal does not push out the data of a whole cluster.
     newest = {copy.reason: copy for copy in copies}
-    for copy in copies:
-        if copy != newest[copy.reason] and (len(sizes) > COPIES_MAX or sum(sizes.values()) > bytes_max):
+    # An operator who repeats a failed recovery sets an almost empty directory aside. The real data is the copy before.
+    largest = {copy.reason: copy for copy in sorted(copies, key=SetAsideCopy.log_size)}
+    staying = {*newest.values(), *largest.values()}
+    for copy in sorted(copies, key=lambda copy: copy.reason not in _ROUTINE_REASONS):
+        if copy not in staying and (len(sizes) > COPIES_MAX or sum(sizes.values()) > bytes_max):
             # A crash must not leave half a copy under the name of a complete one.
             shutil.rmtree(copy.path.rename(copy.path.with_name(_INCOMPLETE)))
             del sizes[copy]

@@ -16,7 +16,7 @@ from raft.storage.disk import RealDisk
 from raft.storage.journal_records import Entry, read_header, replay
 from raft.storage.snapshot_file import SnapshotStore
 
-_HEADER_BYTES = 8192
+HEADER_BYTES = 8192
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ def open_stored_log(settings: RaftSettings) -> Iterator[StoredLog]:
 def _read_committed(settings: RaftSettings, data_dir: Path) -> list[Entry]:
     path = data_dir / "journal"
     with path.open("rb") as file:
-        data = file.read(_HEADER_BYTES)
+        data = file.read(HEADER_BYTES)
         header, begin = read_header(path, data, settings.cluster, settings.node)
         # Read before the entries: afterwards, a busy node would have noted an entry that is not among them.
         position = CommitFile(data_dir / "commit", header.salt.hex()).read()

@@ -150,7 +150,7 @@ def create_backup(session: Session, file: Path, node: str | None, stale: bool, d
     the scope admin.
 
     With --data, no node has to run. DIR is a data directory, or a copy in its folder set-aside. Of damaged files, the
-    backup has the changes before the damage, and the exit code is 10.
+    backup has the changes before the damage, and the exit code is 10. The last changes may never have been confirmed.
     """
     to_pipe = is_standard_output(file)
     losses: list[str] = []

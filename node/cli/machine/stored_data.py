@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.machine.atomic_files import as_folder_owner
+from node.cli.output import write_stderr
 from node.dns.worker.process import stop_orphans
 from raft.errors import RaftError
 from raft.storage.disk import RealDisk
@@ -20,7 +21,8 @@ if TYPE_CHECKING:
 def as_data_owner(data_dir: Path) -> AbstractContextManager[None]:
     """Let root work as the node's user, who must be able to use new files, and must gain nothing from a symbolic link."""
     journal = data_dir / "journal"
-    has_run_as_root = not data_dir.is_symlink() and os.path.lexists(journal) and journal.lstat().st_uid == 0
+    has_link = any(os.path.islink(path) for path in (data_dir, data_dir / FOLDER))  # noqa: PTH114 - never raises
+    has_run_as_root = not has_link and os.path.lexists(journal) and journal.lstat().st_uid == 0
     return nullcontext() if has_run_as_root else as_folder_owner(data_dir / FOLDER, Path("/"))
 
 
@@ -39,7 +41,7 @@ def empty_data_dir(data_dir: Path, reason: str) -> Path | None:
         raise Failure(
             f"cannot set the data in {data_dir} aside: {os_reason(error)}",
             ExitCode.CONFLICT,
-            hint="run this as root or as the user of the node, on a disk that can be written",
+            hint="run this as root or as the user of the node; that user must own the files, and the disk must take writes",
         ) from None
 
 
@@ -79,4 +81,9 @@ def write_backup(
     )
     for piece in backup.encode(header, snapshot.dump(state)):
         write(piece)
+    if salvaged.log.last_index > salvaged.commit_index:
+        write_stderr(
+            f"note: the backup includes the changes after log index {salvaged.commit_index}, "
+            "which the cluster may never have confirmed"
+        )
     return losses

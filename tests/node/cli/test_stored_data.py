@@ -72,6 +72,32 @@ def test_damaged_journal_gives_the_changes_before_the_damage(qdns: Qdns, setting
     assert "may be missing: the journal is damaged at offset" in backup.err
 
 
+def test_lost_end_of_a_journal_and_unconfirmed_changes_are_reported(qdns: Qdns, settings: RaftSettings) -> None:
+    run_node(settings, SEED, PUT_ZONE)
+    assert "never have confirmed" not in qdns(*BACKUP, "data").err
+    journal = WalJournal(DATA / "journal", settings.cluster, settings.node)
+    command, index, term = journal[-1]
+    journal.add(command, index + 1, term)
+    journal.sync()
+    journal.close()
+    backup = qdns(*BACKUP, "data")
+    assert (0, True) == (backup.code, f"after log index {index}, which the cluster may never" in backup.err)
+
+    data = (DATA / "journal").read_bytes()
+    header, begin = decode_header(data)
+    os.truncate(DATA / "journal", replay(DATA, data, begin, header.salt).offsets[-2] + 20)
+    backup = qdns(*BACKUP, "data")
+    assert (10, True) == (backup.code, f"the node had changes up to log index {index}" in backup.err)
+
+
+def test_unreadable_journal_leaves_the_snapshot(qdns: Qdns, settings: RaftSettings) -> None:
+    run_node(dataclasses.replace(settings, snapshot_entries=1), SEED, PUT_ZONE, then=wait_for_compaction)
+    (DATA / "journal").unlink()
+    (DATA / "journal").symlink_to("/proc/self/mem")  # its first page gives EIO
+    backup = qdns(*BACKUP, "data")
+    assert (10, True) == (backup.code, "1 zone," in backup.out), backup.err
+
+
 def test_snapshot_alone_and_uncut_journal_alone_are_enough(qdns: Qdns, settings: RaftSettings) -> None:
     run_node(dataclasses.replace(settings, snapshot_entries=1), SEED, PUT_ZONE, then=wait_for_compaction)
     (DATA / "journal").rename("journal")
@@ -108,3 +134,9 @@ def test_root_works_with_the_rights_of_the_node() -> None:
         (home / "link").symlink_to("roots")
         with pytest.raises(Failure, match="ermission denied"):
             empty_data_dir(home / "link", "manual")
+        # A file of root, which the node may have renamed, does not make root follow the node's link.
+        (home / "ns1/journal").touch()
+        (home / "ns1/set-aside").rename(home / "earlier")
+        (home / "ns1/set-aside").symlink_to("../roots")
+        with pytest.raises(Failure, match="ermission denied"):
+            empty_data_dir(home / "ns1", "manual")

@@ -110,3 +110,35 @@ def test_oldest_copies_go_but_never_the_newest_of_a_reason(
     for reason in ("manual", "repair", "repair", "repair", "repair"):
         set_aside(tmp_path, reason)
     assert [copy.number for copy in list_copies(tmp_path)] == numbers
+
+
+def test_almost_empty_directory_does_not_push_out_the_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, "BYTES_MAX", 1)
+    fill(tmp_path)
+    set_aside(tmp_path, "manual", empty=True)
+    for _ in range(2):
+        (tmp_path / "journal").write_bytes(b"j")
+        (tmp_path / "statistics").write_bytes(bytes(1000))
+        set_aside(tmp_path, "manual", empty=True)
+    assert [contents(copy.path) for copy in list_copies(tmp_path)] == [FILES, {"journal": b"j"}]
+
+
+def test_torn_writes_go_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "COPIES_MAX", 3)
+    fill(tmp_path)
+    for reason in ("repair", "repair", "torn-write", "torn-write"):
+        set_aside(tmp_path, reason)
+    assert [copy.number for copy in list_copies(tmp_path)] == [1, 2, 4]
+
+
+def test_replaced_journal_is_kept_on_an_almost_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    usage = shutil.disk_usage(tmp_path)._replace(free=50)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _path: usage)
+    fill(tmp_path)
+    copy = set_aside(tmp_path, module.JOURNAL_REPLACED)
+    assert copy is not None
+    assert contents(copy) == FILES

@@ -147,6 +147,8 @@ ADVICE = {
         [
             "cluster/test_backup_restore.py:test_restore_into_a_seeded_cluster_is_refused",
             "cluster/test_backup_restore.py:test_restore_continues_after_the_leader_fails",
+            "cluster/test_backup_restore.py:test_node_starts_without_an_interrupted_restore",
+            "cluster/test_backup_restore.py:test_old_version_restores_its_backup_after_a_finished_upgrade",
             "cluster/test_join.py:test_machines_are_used_again_after_a_mishap",
             "cluster/test_restarts.py:test_advice_for_a_damaged_single_node_works",
         ],

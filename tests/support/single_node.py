@@ -16,7 +16,9 @@ from tests.support.wait import wait_until
 class Node:
     """A real node process."""
 
-    def __init__(self, folder: Path, name: str, words: list[str], api: int, dns: int) -> None:
+    def __init__(
+        self, folder: Path, name: str, words: list[str], api: int, dns: int, code: Path = ROOT
+    ) -> None:
         self.url = f"http://127.0.0.1:{api}"
         self.dns = dns
         self.name = name
@@ -27,7 +29,7 @@ class Node:
                 stdout=log,
                 stderr=log,
                 cwd=folder,
-                env={**os.environ, "PYTHONPATH": str(ROOT), "NO_COLOR": "1"},
+                env={**os.environ, "PYTHONPATH": str(code), "NO_COLOR": "1"},
             )
 
     def stop(self) -> int:

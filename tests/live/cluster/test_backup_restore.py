@@ -14,9 +14,11 @@ from node.state.model.command import ChangeZone, Member, PutZone, Seed
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
+from tests.live.cluster.versions import make_next_version
 from tests.node.state.conftest import SETTINGS, Cluster
 from tests.support.nodes import ask
 from tests.support.ports import free_ports
+from tests.support.repository import ROOT
 from tests.support.single_node import Node
 from tests.support.wait import wait_until
 
@@ -40,14 +42,15 @@ nameservers = ["ns1.seed.test"]
 """
 
 
-def qdns(node: Node, *words: str) -> "subprocess.CompletedProcess[str]":
+def qdns(node: Node, *words: str, code: Path = ROOT) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(
         [sys.executable, "-m", "node", *words],
         check=False,
         capture_output=True,
         text=True,
         timeout=60,
-        env={**os.environ, "QDNS_API": node.url, "NO_COLOR": "1", "PYTHONPATH": str(Path(__file__).parents[3])},
+        env={**os.environ, "QDNS_API": node.url, "NO_COLOR": "1", "PYTHONPATH": str(code)},
+        cwd=code,
     )
 
 
@@ -99,10 +102,10 @@ class NewCluster:
         text = CONFIG.format(cluster=cluster, nodes=nodes, folder=self.folder, dns=self.ports[own][2])
         (self.folder / f"{own}.toml").write_text(text)
 
-    def start(self, name: str, *command: str) -> Node:
+    def start(self, name: str, *command: str, code: Path = ROOT) -> Node:
         words = [*(command or ["run"]), "-c", str(self.folder / f"{name}.toml"), "--node", name]
         _, api, dns = self.ports[name]
-        self.nodes[name] = Node(self.folder, name, words, api, dns)
+        self.nodes[name] = Node(self.folder, name, words, api, dns, code)
         return self.nodes[name]
 
     def stop(self) -> None:
@@ -257,6 +260,70 @@ def test_restore_into_a_seeded_cluster_is_refused(backup: tuple[Path, Node], tmp
             node.wait_answer("a.old.test", "A", {"192.0.2.1"})
     finally:
         new.stop()
+
+
+@pytest.mark.live
+def test_node_starts_without_an_interrupted_restore(backup: tuple[Path, Node], tmp_path: Path) -> None:
+    path, _ = backup
+    tmp_path.chmod(0o755)
+    new = NewCluster(tmp_path, "dev", 2)
+    try:
+        node = new.start("ns1", "restore", str(path))
+        wait_until(lambda: "restore.waiting" in node.log(), "it waits for the other node")
+        node.stop()
+        assert 3 == new.start("ns1").wait()
+        mark = tmp_path / "data/ns1/restoring"
+        assert f"delete the file {mark}" in node.log()
+        mark.unlink()
+        new = NewCluster(tmp_path, "dev", 1)  # the other node never comes
+        new.start("ns1").wait_answer("seed.test", "NS", {"ns1.seed.test."})
+    finally:
+        new.stop()
+
+
+@pytest.mark.live
+def test_old_version_restores_its_backup_after_a_finished_upgrade(tmp_path: Path) -> None:
+    tmp_path.chmod(0o755)
+    next_version = make_next_version(tmp_path / "next")
+    cluster = NewCluster(tmp_path, "dev", 1)
+    before, after = str(tmp_path / "before.qdns"), str(tmp_path / "after.qdns")
+    config = ("-c", str(tmp_path / "ns1.toml"))
+
+    def run(*words: str, code: Path = ROOT, exit_code: int = 0) -> str:
+        done = qdns(node, *words, code=code)
+        assert (exit_code, False) == (done.returncode, "Traceback" in done.stderr), done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    try:
+        node = cluster.start("ns1")
+        node.wait_answer("seed.test", "NS", {"ns1.seed.test."})
+        run("record", "set", "before.seed.test", "A", "192.0.2.1")
+        run("backup", "create", before)
+        node.stop()
+        node = cluster.start("ns1", code=next_version)
+        node.wait_ready()
+        wait_until(
+            lambda: qdns(node, "upgrade", "finish", "--yes", code=next_version).returncode == 0,
+            "the upgrade is finished",
+            every_s=1,
+        )
+        run("record", "set", "after.seed.test", "A", "192.0.2.2")
+        node.stop()
+        assert 3 == cluster.start("ns1").wait()
+
+        run("node", "set-aside", *config)
+        node = cluster.start("ns1", "restore", before)
+        node.wait_ready()
+        node.wait_answer("before.seed.test", "A", {"192.0.2.1"})
+        node.wait_answer("after.seed.test", "A", set())
+        # Only the new version reads the later changes.
+        (copy,) = tmp_path.glob("data/ns1/set-aside/*-manual")
+        salvage = ("backup", "create", after, "--data", str(copy), *config)
+        assert "reads formats up to" in run(*salvage, exit_code=3)
+        run(*salvage, code=next_version)
+        assert "after.seed.test" in run("backup", "diff", after, code=next_version, exit_code=12)
+    finally:
+        cluster.stop()
 
 
 @pytest.mark.live

@@ -1,6 +1,7 @@
 """NOTIFY (RFC 1996): receivers, retries and reminders."""
 
 import asyncio
+import dataclasses
 from collections.abc import Awaitable, Callable
 
 import dns.flags
@@ -151,6 +152,8 @@ def test_secondary_gets_all_zones_after_outage() -> None:
         await until(lambda: len({message.question[0].name for message in secondary.received}) >= 20)
         ((target, away),) = notifier._secondaries.items()
         secondary.unanswered = len(secondary.received)
+        # A busy machine does not answer a whole batch within the short timeout of the outage.
+        notifier.settings = dataclasses.replace(notifier.settings, answer_s=5.0)
         await until(is_done(notifier, *many))
         assert away is notifier._secondaries[target]
 

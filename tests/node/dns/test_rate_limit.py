@@ -17,7 +17,7 @@ from node.dns.query_types import RespondSettings
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings, LineLimit, Verdict
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from tests.node.dns.zones import query, view, zones
-from tests.support.dns.server import serve
+from tests.support.dns.server import serve, until
 
 SERVED = zones({"example.": "www A 192.0.2.1\n*.wild A 192.0.2.2\n"})
 LIMITED = DnsSettings(("127.0.0.1:0",), limiter=LimiterSettings(responses_per_s=5, burst_s=1))
@@ -34,12 +34,12 @@ def test_only_udp_is_limited() -> None:
             for suffix in ("wild.example.", "example."):
                 for number in range(40):
                     await loop.sock_sendall(flood, query(f"x{number}.{suffix} A"))
-            answers = []
-            while (
-                server.counters.queries["udp", "A"] + server.counters.dropped["limited"] < 80
-                or len(answers) < server.counters.queries["udp", "A"]
-            ):
-                answers.append(dns.message.from_wire(await loop.sock_recv(flood, 4096)))
+            # Count first: the last queries may be dropped, and then no response ends a wait at the socket.
+            await until(lambda: server.counters.queries["udp", "A"] + server.counters.dropped["limited"] >= 80)
+            answers = [
+                dns.message.from_wire(await loop.sock_recv(flood, 4096))
+                for _ in range(server.counters.queries["udp", "A"])
+            ]
         truncated = [answer for answer in answers if answer.flags & dns.flags.TC]
         assert len(truncated) == server.counters.cut >= 30
         assert 10 <= len(answers) - len(truncated) <= 20

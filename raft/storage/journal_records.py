@@ -262,8 +262,8 @@ def replay(path: Path, data: bytes, begin: int, salt: bytes) -> Replayed:
             f"The journal {path} is damaged {damage}. {recovery_advice()}",
             exit_code=EXIT_DISK_FAULT,
         ) from None
-    if replayed.entries:
-        replayed.commit = min(replayed.commit, replayed.entries[-1][1])
+    # A rewritten file has the commit index before its entries, and may have lost all of those.
+    replayed.commit = min(replayed.commit, replayed.entries[-1][1] if replayed.entries else 0)
     return replayed
 
 

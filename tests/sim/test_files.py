@@ -203,6 +203,23 @@ def test_rewritten_journal_that_loses_its_end_keeps_term_and_vote() -> None:
         assert (term, "n1") == (journal.getCurrentTerm(), journal.getVotedForNodeId())
 
 
+@pytest.mark.parametrize("snapshot_entries", [20, 1000])
+def test_rewritten_journal_that_loses_all_entries_claims_none_as_committed(snapshot_entries: int) -> None:
+    with fault_free_cluster(snapshot_entries) as cluster:
+        cluster.write(cluster.find_leader(), 25)
+        cluster.run_until(cluster.now_s + 2.0)
+        name = cluster.followers()[0]
+        journal, disk = cluster.driver(name).core.engine.log, cluster.machines[name].disk
+        journal.recover()
+        head = disk.read(JOURNAL, 0, journal._offsets[0])
+        cluster.crash(name, power=False)
+        disk.put(JOURNAL, head)
+        cluster.start(name)
+        engine = cluster.driver(name).core.engine
+        assert engine.commit_index <= engine.last_index
+        cluster.wait(lambda: has_all(cluster, name))
+
+
 @pytest.mark.parametrize("then", ["mount", "restart", "restart on the former volume"])
 def test_node_on_another_volume_confirms_nothing_that_a_restart_could_lose(then: str) -> None:
     with fault_free_cluster(20, nodes=1) as cluster:

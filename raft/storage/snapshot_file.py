@@ -10,6 +10,7 @@ Format 1, all numbers little-endian:
 A follower receives the same file, so it does not name the node that wrote it.
 """
 
+import errno
 import hashlib
 import struct
 import threading
@@ -240,6 +241,10 @@ class SnapshotStore:
 
     def set_aside(self, reason: str) -> None:
         """Keep a copy of the snapshot and the journal, from which the same program gets the present state again."""
+        with self._lock:
+            damage = self.written.check()
+        if damage:  # only memory has the state, until the node has written the file again
+            raise self._fault("set aside", OSError(errno.EIO, f"it {damage}"))
         try:
             self._disk.set_aside(self._path.parent, reason)
         except OSError as error:

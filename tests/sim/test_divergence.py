@@ -19,6 +19,7 @@ from raft.state_repair import STALLED_S
 from raft.storage.snapshot_file import SnapshotStore
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
 from tests.sim.records import put, value_of
+from tests.sim.simulation import SNAPSHOT
 
 FOUND_S = INTERVAL_S + 2
 REPAIRED_S = FOUND_S + 5
@@ -100,6 +101,24 @@ def test_repair_during_writes_replaces_the_snapshot_on_disk(seed: int) -> None:
         assert not is_damaged(cluster, name)
         cluster.run_until(cluster.now_s + 8)
         cluster.wait(lambda: all_agree(cluster), REPAIRED_S)
+
+
+def test_repair_keeps_a_state_whose_snapshot_is_deleted_meanwhile() -> None:
+    with cluster_to_damage(snapshot_entries=20) as cluster:
+        name = cluster.followers()[0]
+        damage(cluster, name)
+        cluster.write(cluster.find_leader(), 25)
+        compaction, disk = cluster.driver(name).compaction, cluster.machines[name].disk
+        prepare = compaction.prepare_received
+
+        def delete_once(then: Any) -> None:
+            del compaction.prepare_received
+            disk.delete(SNAPSHOT)
+            prepare(then)
+
+        compaction.prepare_received = delete_once  # type: ignore[method-assign]
+        cluster.wait(lambda: not is_damaged(cluster, name), 120)
+        assert [("repair", True)] == [(reason, "snapshot" in files) for reason, files in disk.copies]
 
 
 def test_leader_gives_up_leadership_before_its_repair() -> None:

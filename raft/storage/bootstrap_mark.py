@@ -4,6 +4,8 @@ It is in the data directory only until the running node takes it. A file, option
 a second cluster on the day that the nodes boot without their volumes.
 """
 
+import fcntl
+import os
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -49,13 +51,15 @@ def request_bootstrap(settings: RaftSettings, timeout_s: float = TAKE_TIMEOUT_S)
     path = settings.data_dir / FILE_NAME
     deadline_s = time.monotonic() + timeout_s
     try:
-        with suppress(FileExistsError):
-            path.touch(exist_ok=False)  # root follows no link that the node's user has put there
-        try:
-            while path.exists() and time.monotonic() < deadline_s:
-                time.sleep(_POLL_S)
-        finally:
-            is_withdrawn = _remove(path)
+        _remove(path)  # of a command that was killed
+        with path.open("xb") as file:  # root follows no link that the node's user has put there
+            try:
+                os.fchmod(file.fileno(), 0o644)
+                fcntl.flock(file, fcntl.LOCK_EX)
+                while path.exists() and time.monotonic() < deadline_s:
+                    time.sleep(_POLL_S)
+            finally:
+                is_withdrawn = _remove(path)
     except OSError as error:
         raise _unusable(settings, error) from None
     if is_withdrawn:
@@ -75,6 +79,16 @@ def _remove(path: Path) -> bool:
     return True
 
 
+def _is_command_waiting(path: Path) -> bool:
+    """Return whether ``request_bootstrap`` has the lock of the file. If the file vanished, it would report success."""
+    try:
+        with path.open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
 def _unusable(settings: RaftSettings, error: OSError) -> RaftError:
     return RaftError(f"{settings.data_dir} cannot be used: {error.strerror}.", exit_code=exit_code_of(error))
 
@@ -86,7 +100,7 @@ class BootstrapMark:
         self._path = None if data_dir is None else data_dir / FILE_NAME
         """None once the file no longer matters."""
         self._members = members
-        if self._path is not None:
+        if self._path is not None and not _is_command_waiting(self._path):
             with suppress(OSError):
                 _remove(self._path)  # of a command that was killed
 

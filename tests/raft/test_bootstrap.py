@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,19 @@ def test_request_does_not_outlast_the_process(cluster: ThreeNodes, tmp_path: Pat
     (tmp_path / "ns1" / FILE_NAME).touch()  # the command was killed
     cluster.start("ns1", "ns2")
     wait_until(lambda: cluster.nodes["ns1"].status().survey.awaited == ("ns3",), "ns1 waits")
+
+
+def test_node_that_starts_while_the_command_waits_takes_the_request(
+    cluster: ThreeNodes, tmp_path: Path
+) -> None:
+    cluster.start("ns1")
+    cluster.stop("ns1")
+    with ThreadPoolExecutor() as pool:
+        request = pool.submit(request_bootstrap, cluster.settings["ns1"])
+        wait_until((tmp_path / "ns1" / FILE_NAME).exists, "the command waits")
+        cluster.start("ns1", "ns2")
+        request.result()
+    cluster.leader()
 
 
 def test_node_that_has_met_data_refuses_the_request(cluster: ThreeNodes, tmp_path: Path) -> None:

@@ -32,10 +32,12 @@ from raft.storage.disk import AppendFile, Disk, FileStat, RealDisk
 from raft.storage.journal_records import (
     MARK_BYTES,
     SALT_BYTES,
+    BadHeader,
     Entry,
     Header,
     RecordType,
     Replayed,
+    decode_header,
     encode_entry,
     encode_header,
     encode_mark,
@@ -51,6 +53,7 @@ logger = structlog.get_logger()
 
 _BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024
 _COPY_BYTES: Final = 4 * 1024 * 1024
+_HEADER_READ_BYTES: Final = 8192
 _CHECK_S: Final = 0.05
 """Minimum time between two syncs that check whether the file still has its name. Each check gives up the interpreter lock."""
 _MEASURED_SYNCS: Final = 5
@@ -330,11 +333,20 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             return
         if self._device() != self._first_device:
             raise self._other_volume()
-        if not self._entries or self._entries[-1][1] <= 1:  # every log begins with an empty entry 1
+        is_empty = not self._entries or self._entries[-1][1] <= 1  # every log begins with an empty entry 1
+        if is_empty and self._has_other_header():
             raise JournalLost(
                 f"The journal {self._path} {self.written.damage}",
                 "Restart the node, so that it reads that file",
             )
+
+    def _has_other_header(self) -> bool:
+        """Return whether the file is the journal of another data directory, and not just a damaged one."""
+        try:
+            header, _ = decode_header(self._disk.read(self._path, 0, _HEADER_READ_BYTES))
+        except BadHeader:
+            return False
+        return header != self._header
 
     def _device(self) -> int | None:
         """Return the file system of the directory. That of a file may differ from it, as in an overlay."""

@@ -247,6 +247,16 @@ def test_node_without_data_leaves_the_data_that_appears_under_it(way: str) -> No
         cluster.wait(lambda: has_all(cluster, "n1"))
 
 
+@pytest.mark.parametrize("what", ["was truncated", "was replaced by another file"])
+def test_node_without_data_writes_its_own_damaged_journal_again(what: str) -> None:
+    with fault_free_cluster() as cluster:
+        for name in cluster.names:
+            cluster.wipe(name)
+        cluster.start("n1")
+        DAMAGE[what](cluster.machines["n1"].disk, JOURNAL)
+        cluster.wait(lambda: JOURNAL in reported(cluster, "n1") and not halt_reason(cluster, "n1"))
+
+
 def test_foreign_snapshot_is_set_aside_by_a_node_that_has_none() -> None:
     with fault_free_cluster(nodes=1) as cluster:
         disk = cluster.machines["n1"].disk

@@ -23,6 +23,7 @@ logger = structlog.get_logger()
 CHECK_S = 3.0
 REPORTED_S = 600.0
 """Seconds for which a file that was written again is a problem."""
+SET_ASIDE_REPORTED_S = 86_400.0
 FILE_BYTES_MAX = 1024 * 1024
 """Larger files are not kept in memory."""
 
@@ -112,12 +113,20 @@ def _report(path: Path, what: str, for_s: float, *, is_repaired: bool = True) ->
 
 
 def report_log_files(status: RaftStatus) -> None:
-    """Report the damage of journal and snapshot, and a node that does not catch up."""
+    """Report the damage of journal and snapshot, data that was set aside, and a node that does not catch up."""
     for damage in status.files.damage:
         if damage.repaired_at_s is None:
             _report(damage.path, damage.what, REPORTED_S, is_repaired=False)
         elif (left_s := damage.repaired_at_s + REPORTED_S - time.monotonic()) > 0:
             _report(damage.path, damage.what, left_s)
+    set_aside_at_s = status.files.set_aside_at_s
+    if set_aside_at_s is not None and (left_s := set_aside_at_s + SET_ASIDE_REPORTED_S - time.monotonic()) > 0:
+        # Only a note: this also happens in an upgrade whose versions agree, and the node cannot tell.
+        text = (
+            "it needed the leader's snapshot, which may have the results of another version; "
+            "if the versions disagreed, its former data is in the copy other-version that qdns doctor lists there"
+        )
+        faults.begin(Fault("data_set_aside", "note", text), for_s=left_s)
     if status.stuck_s:
         text = (
             f"it has made no progress in catching up with the leader {status.leader} for {status.stuck_s:.0f} s; "

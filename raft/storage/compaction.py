@@ -92,6 +92,8 @@ class Compaction:
         """Last index in the newest snapshot."""
         self.is_paused = False
         """Set while a repair uses the store: no snapshot is written, and none is taken from the leader."""
+        self.set_aside_at_s: float | None = None
+        """When the state was last set aside for the leader's snapshot, by the monotonic clock."""
         core.receiver.snapshot_bytes = lambda: self.received_bytes[0]
 
     @property
@@ -357,6 +359,7 @@ class Compaction:
                 store.set_aside("repair")
             elif not is_same_program and self._engine.applied_index > 1:
                 store.set_aside("other-version")
+                self.set_aside_at_s = now_s()
                 detail = "another version has computed the leader's snapshot or this node's data"
                 logger.warning("data.set_aside", reason="other-version", detail=detail)
             return meta, prepared

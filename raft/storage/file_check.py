@@ -32,6 +32,8 @@ class FileStatus:
 
     damage: tuple[FileDamage, ...] = ()
     """The latest damage of each file."""
+    set_aside_at_s: float | None = None
+    """See ``Compaction.set_aside_at_s``."""
 
 
 class FileCheck:
@@ -53,7 +55,7 @@ class FileCheck:
     def status(self) -> FileStatus:
         journal = self._journal.written
         damage = filter(None, (journal.last_damage, self._snapshot.last_damage, *self._small_files.values()))
-        return FileStatus(tuple(damage))
+        return FileStatus(tuple(damage), self._compaction.set_aside_at_s)
 
     def run(self, *, is_halted: bool) -> None:
         """Check the files if that is due. Raises ``DiskFault`` if the journal or its lock is lost.

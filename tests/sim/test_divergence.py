@@ -406,3 +406,5 @@ def test_snapshot_of_another_program_sets_the_state_aside() -> None:
         cluster.start("n1")
         cluster.wait(lambda: is_damaged(cluster, "n1"), REPAIRED_S)
         assert ["other-version"] == [reason for reason, _ in cluster.machines["n1"].disk.copies]
+        cluster.wait(lambda: cluster.driver("n1").status.files.set_aside_at_s is not None, 1.0)
+        assert cluster.driver(leader).status.files.set_aside_at_s is None

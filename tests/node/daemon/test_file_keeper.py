@@ -2,10 +2,15 @@
 
 import os
 import shutil
+import time
 from pathlib import Path
 
-from node.daemon.file_keeper import FileKeeper
-from node.util.faults import faults
+import pytest
+
+from node.daemon.file_keeper import SET_ASIDE_REPORTED_S, FileKeeper, report_log_files
+from node.util.faults import Faults, faults
+from raft.status import RaftStatus
+from raft.storage.file_check import FileStatus
 
 
 def test_newest_contents_come_back_with_their_mode(tmp_path: Path) -> None:
@@ -37,3 +42,14 @@ def test_file_is_written_again_only_if_it_stays_empty(tmp_path: Path) -> None:
     keeper.check_files()
     assert "secret" == key.read_text()
     faults.end_all("file_damaged")
+
+
+@pytest.mark.parametrize(("age_s", "notes"), [(5.0, ["data_set_aside"]), (SET_ASIDE_REPORTED_S + 5, [])])
+def test_data_that_was_set_aside_is_a_note_for_a_day(
+    monkeypatch: pytest.MonkeyPatch, age_s: float, notes: list[str]
+) -> None:
+    reported = Faults()
+    monkeypatch.setattr("node.daemon.file_keeper.faults", reported)
+    files = FileStatus(set_aside_at_s=time.monotonic() - age_s)
+    report_log_files(RaftStatus("ns1", "follower", "ns2", 1, 9, 9, 9, 9, 0, True, True, (), (), files=files))
+    assert notes == [fault.code for fault in reported.present() if fault.severity == "note"]

@@ -97,7 +97,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
         sysctls: [{ name: net.ipv4.ip_unprivileged_port_start, value: "0" }] # port 53 without a capability
-      terminationGracePeriodSeconds: 20
+      terminationGracePeriodSeconds: 90
       containers:
         - name: quorumdns
           # Build deploy/Containerfile. Load the image on the machines, or name your registry here.

@@ -131,7 +131,7 @@ class TestDataDirectory:
         assert 0o700 == folder.stat().st_mode & 0o777
         (folder / "journal").write_bytes(b"x")
         claim_data_dir(folder, backup)
-        with pytest.raises(CannotRestore, match="contains journal"):
+        with pytest.raises(CannotRestore, match="the restore of another backup into"):
             claim_data_dir(folder, replace(backup, checksum="0ther"))
         release_data_dir(folder)
         with pytest.raises(

@@ -12,6 +12,7 @@ from node.probe.checks import ProbeResources, run
 from node.zone.name import from_text
 from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import descriptors, eventually
+from tests.support.wait import wait_until
 
 FQDN = from_text("db.example.test")
 CHECK = Check("exec", 0, command="it")
@@ -113,7 +114,7 @@ def test_process_group_is_killed(ending, tmp_path):
 
     before = descriptors()
     asyncio.run(main())
-    assert descriptors() <= before
+    wait_until(lambda: descriptors() <= before, "the descriptors are closed")  # also those of a late start
 
 
 def test_cancelled_start_leaves_no_process(tmp_path):
@@ -134,7 +135,7 @@ def test_cancelled_start_leaves_no_process(tmp_path):
 
     before = descriptors()
     asyncio.run(main())
-    assert descriptors() <= before
+    wait_until(lambda: descriptors() <= before, "the descriptors are closed")  # also those of a late start
 
 
 def test_child_processes_are_killed_after_exit(tmp_path):

@@ -37,6 +37,7 @@ from raft.storage.journal_records import (
     Header,
     RecordType,
     Replayed,
+    UnknownJournalVersion,
     decode_header,
     encode_entry,
     encode_header,
@@ -344,6 +345,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         """Return whether the file is the journal of another data directory, and not just a damaged one."""
         try:
             header, _ = decode_header(self._disk.read(self._path, 0, _HEADER_READ_BYTES))
+        except UnknownJournalVersion:
+            return True
         except BadHeader:
             return False
         return header != self._header

@@ -14,7 +14,7 @@ import pytest
 from raft.consensus import snapshot_sender
 from raft.proposal import Committed
 from raft.status import STUCK_S
-from raft.storage import compaction
+from raft.storage import compaction, journal_records
 from raft.storage.file_check import READ_S_MIN
 from tests.sim.disk import SimDisk, SimFile
 from tests.sim.distance import distant
@@ -272,6 +272,19 @@ def test_node_without_data_writes_its_own_damaged_journal_again(what: str) -> No
         cluster.start("n1")
         DAMAGE[what](cluster.machines["n1"].disk, JOURNAL)
         cluster.wait(lambda: JOURNAL in reported(cluster, "n1") and not halt_reason(cluster, "n1"))
+
+
+def test_node_without_data_leaves_a_journal_of_a_newer_format() -> None:
+    with fault_free_cluster() as cluster:
+        for name in cluster.names:
+            cluster.wipe(name)
+        cluster.start("n1")
+        disk = cluster.machines["n1"].disk
+        with patch.object(journal_records, "FILE_FORMAT", journal_records.FILE_FORMAT + 1):
+            newer = journal_records.encode_header(journal_records.Header("test", "n1", b"salt"))
+        disk.put(JOURNAL, newer)
+        cluster.wait(lambda: "Restart the node" in halt_reason(cluster, "n1"))
+        assert (newer, []) == (disk.synced_bytes(JOURNAL), disk.copies)
 
 
 def test_foreign_snapshot_is_set_aside_by_a_node_that_has_none() -> None:

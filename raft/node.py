@@ -14,7 +14,7 @@ from concurrent.futures import Future
 import structlog
 
 from raft.driver import Driver
-from raft.errors import EXIT_TRY_AGAIN, RaftError
+from raft.errors import EXIT_TRY_AGAIN, DiskFault, RaftError
 from raft.event_loop import EventLoop
 from raft.future import RaftFuture, RequestLimit
 from raft.membership import MembershipChange
@@ -167,7 +167,10 @@ class RaftNode:
         finally:
             with self._lock:
                 self._loop = None
-            await driver.close()
+            try:
+                await driver.close()
+            except DiskFault as fault:  # no failure of the node: what it has confirmed was synced before
+                logger.error("disk.failed", detail=str(fault))
 
     def _failed(self, error: Exception) -> None:
         if not self._started.done():

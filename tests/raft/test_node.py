@@ -1,5 +1,6 @@
 """Real nodes: proposals, reads, snapshots, restarts and lost nodes."""
 
+import errno
 import socket
 import threading
 from collections.abc import Iterator
@@ -9,6 +10,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from structlog.testing import capture_logs
 
 import raft.storage.disk
 from raft.consensus.outbox import Outbox
@@ -17,6 +19,7 @@ from raft.node import RaftNode
 from raft.proposal import Committed, NotCommitted, Unknown
 from raft.settings import RaftSettings
 from raft.storage import compaction
+from raft.storage.journal import WalJournal
 from tests.raft.nodes import (
     NAMES,
     SECRET,
@@ -363,3 +366,20 @@ def test_snapshot_is_written_outside_the_raft_thread(tmp_path: Path) -> None:
         node.stop()
     assert threads["walks"]
     assert not threads["walks"] & threads["applies"]
+
+
+def test_disk_error_in_the_last_sync_does_not_turn_a_stop_into_a_failure(tmp_path: Path) -> None:
+    close = WalJournal.close
+
+    def fail_to_close(journal: WalJournal) -> None:
+        journal.add(b"never confirmed", journal[-1][1] + 1, journal.getCurrentTerm())
+        with patch("os.fdatasync", side_effect=OSError(errno.EIO, "Input/output error")):
+            close(journal)
+
+    exit_codes: list[int] = []
+    node = RaftNode(single_node_settings(tmp_path), RecordingStateMachine(), on_fatal=exit_codes.append)
+    node.start()
+    with patch.object(WalJournal, "close", fail_to_close), capture_logs() as lines:
+        node.stop(60)
+    assert [] == exit_codes
+    assert "disk.failed" in [line["event"] for line in lines]

@@ -57,7 +57,7 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
     # The advice for a damaged node leads the first node, which knows no others, to a join token.
     machines.run(2, "qdns node replace ns1")
     machines.run(1, "qdns node set-aside")
-    assert "ns1 has lost its data" in machines.run(1, "qdns run", 3)
+    assert "ns1 has lost its data" in machines.run(1, "qdns run", 75)
     machines.run(4, replacing)
     machines.stop(3)
     machines.run(2, "qdns node replace ns3")

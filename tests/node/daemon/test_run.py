@@ -8,17 +8,21 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import IO
+from unittest.mock import Mock
 
 import httpx
 import pytest
 from immutables import Map
 
 from node.daemon import run
+from node.daemon.settings import StartError
 from node.state.state import Changed, State
 from node.zone.name import from_text
 from node.zone.rrset import A, RRset
 from node.zone.zone import new_zone
+from raft.errors import EXIT_TRY_AGAIN
 
 _NODE = """
 import sys
@@ -158,3 +162,13 @@ def test_few_new_objects_trigger_no_collection() -> None:
     before = gc.get_stats()[0]["collections"]
     kept = [[number] for number in range(5_000)]
     assert gc.get_stats()[0]["collections"] - before <= 1, len(kept)
+
+
+def test_first_node_without_its_volume_is_started_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config = Mock(data_dir=tmp_path / "data")
+    monkeypatch.setattr(run, "created_mark", lambda _config: tmp_path)
+    with pytest.raises(StartError, match="not mounted") as caught:
+        run._refuse_second_cluster(config)
+    assert EXIT_TRY_AGAIN == caught.value.exit_code

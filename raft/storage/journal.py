@@ -118,6 +118,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._disk = disk if disk is not None else RealDisk()
         self.written = WrittenFile(self._disk, path)
         self.lock_path = path.with_suffix(".lock")
+        self._volume_mark = path.with_name("other-volume")
+        """An empty file beside a journal that was written to another volume. It stops a start from that journal."""
         self._lock_stat: FileStat | None = None
         self._first_device: int | None = None
         self.is_on_other_volume = False
@@ -410,6 +412,13 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
     # The file
 
     def _open(self, cluster: str, node: str) -> None:
+        if self._disk.size(self._volume_mark) is not None:
+            raise RaftError(
+                f"{self._path.parent} has only a copy, which {node} wrote when the volume changed under it. Mount "
+                f"the former volume. Only if {node} has not run on that one since, you can use the copy instead: "
+                f"delete the file {self._volume_mark}.",
+                exit_code=EXIT_TRY_AGAIN,
+            )
         size = self._disk.size(self._path)
         if size is None:
             self._take(Header(cluster, node, os.urandom(SALT_BYTES)), Replayed())
@@ -469,6 +478,10 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             copy.add_record(encode_meta(self._term, self._vote) + encode_number(RecordType.COMMIT, commit))
             copy.add_record(encode_mark(self._header.salt))
             copy.sync()
+            if self._device() != self._first_device:
+                # A later mount hides this file. A boot without the volume would find it, with an old term and log.
+                self._disk.create(self._volume_mark).close()
+                self._disk.sync_directory(self._path.parent)
             # The contents are on disk before the name is. So a crash leaves the old file or the complete new one.
             self.written.replace_by(self._new_path, copy.size, copy.checksum)
             self._disk.sync_directory(self._path.parent)

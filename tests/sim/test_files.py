@@ -12,10 +12,12 @@ from unittest.mock import patch
 import pytest
 
 from raft.consensus import snapshot_sender
+from raft.errors import EXIT_TRY_AGAIN, RaftError
 from raft.proposal import Committed
 from raft.status import STUCK_S
 from raft.storage import compaction, journal_records
 from raft.storage.file_check import READ_S_MIN
+from raft.storage.journal import WalJournal
 from tests.sim.disk import SimDisk, SimFile
 from tests.sim.distance import distant
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
@@ -235,8 +237,28 @@ def test_node_on_another_volume_confirms_nothing_that_a_restart_could_lose(then:
             disk.swap_volume(other)
         if then == "mount":
             cluster.write(cluster.find_leader())
+        if then == "restart":
+            disk.remove(JOURNAL.with_name("other-volume"))
+            disk.sync_directory(JOURNAL.parent)
         restart_all(cluster)
         cluster.write(cluster.find_leader())
+
+
+def test_no_node_starts_from_the_copy_that_it_left_under_a_mount_point() -> None:
+    with fault_free_cluster(20, nodes=1) as cluster:
+        write_snapshot_and_more(cluster)
+        disk, hidden = cluster.machines["n1"].disk, SimDisk(random.Random(1))
+        disk.swap_volume(hidden)
+        cluster.wait(lambda: all(contents(disk)))
+        disk.swap_volume(hidden)
+        cluster.wait(lambda: not halt_reason(cluster, "n1"))
+        cluster.write(cluster.find_leader())
+        hidden.lose_power()
+        header, _ = journal_records.decode_header(hidden.synced_bytes(JOURNAL))
+        with pytest.raises(RaftError, match="Mount the former volume") as caught:
+            WalJournal(JOURNAL, header.cluster, header.node, hidden)
+        assert EXIT_TRY_AGAIN == caught.value.exit_code
+        restart_all(cluster)
 
 
 @pytest.mark.parametrize("way", ["mount", "copy"])

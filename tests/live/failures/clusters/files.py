@@ -102,6 +102,7 @@ def volume_changed(incident: Incident) -> None:
         subprocess.run([*prefix, "mount", "--bind", volume, data_dir], check=True)
     wait_for((volume / "journal").exists, "ns3 has a journal on the new volume")
     incident.terminate(3)
+    (volume / "other-volume").unlink()
     nodes.start(3)
     incident.write("on-new-volume")
 

@@ -1,7 +1,7 @@
 """Replaces a main process that lacks memory or has lost its Raft thread, while its UDP workers keep answering.
 
-Nothing is stopped in order: that needs memory, and could hang. To the journal and the workers it looks like a crash, so
-the next process applies every entry from its beginning.
+Nothing is stopped in order: that needs memory, and could hang. To the workers it looks like a crash, and the next process
+applies every entry from its beginning. Only the log gets a limited time to write lost files.
 """
 
 import asyncio
@@ -29,6 +29,8 @@ MARK_NAME = "restarted"
 """An empty file in the data directory, which tells the next process why it was started."""
 PAUSE_S = 10.0
 """A process that fails lives at least this long, so that restarts do not take a whole processor."""
+SAVING_S = 10.0
+"""Maximum wait for the log to write lost files: memory may have the only copy of the data."""
 _POLL_S = 0.1
 _REAP_INTERVAL_S = 5.0
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
@@ -52,6 +54,8 @@ class SelfRestart:
         self._has_stop_signal = False
         self.is_stopping = False
         """Set when the node has begun to stop: a failure then only ends it."""
+        self.save_files: Callable[[float], None] = lambda _timeout_s: None
+        """Set once the log runs."""
 
     def handle_stop_signals(self, stop: Callable[[], None]) -> None:
         """Call ``stop`` in the running event loop after SIGTERM or SIGINT, also for one sent during the restart."""
@@ -77,6 +81,8 @@ class SelfRestart:
                 logger.error("node.restarting", detail="out of memory, or an internal error in the Raft thread")
             while time.monotonic() < self._started_s + PAUSE_S and not self._must_end():
                 time.sleep(_POLL_S)
+            with contextlib.suppress(Exception):
+                self.save_files(SAVING_S)
             with contextlib.suppress(Exception):
                 log_queue.flush()
             if self._runs_again and not self._must_end():

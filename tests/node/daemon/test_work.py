@@ -22,6 +22,7 @@ import pytest
 from node.api.context import ApiContext
 from node.daemon import run
 from node.daemon.api_component import ApiComponent
+from node.daemon.self_restart import SelfRestart
 from node.daemon.settings import DevSettings, dev_settings
 from node.daemon.systemd import SystemdNotifier
 from node.health.check import Check
@@ -160,8 +161,9 @@ async def running_node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Counted
     settings = dev_settings(DevSettings(None, dns_port=0, api_port=0, with_demo=False))
     async with contextlib.AsyncExitStack() as stack:
         ended = asyncio.get_running_loop().create_future()
+        restarts = SelfRestart(None, runs_again=False)
         info = await run._start_all(
-            stack, settings, None, ended.set_result, SystemdNotifier(), lambda _code: None, ended
+            stack, settings, None, ended.set_result, SystemdNotifier(), restarts, lambda _code: None, ended
         )
         node = CountedNode(contexts[0], int(info.api.rpartition(":")[2]))
         async with asyncio.timeout(60):

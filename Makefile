@@ -50,8 +50,7 @@ PYTHON_TESTS = tests/releases $(addprefix tests/node/,zone health config daemon 
 check-python:  ## a part of the fast tests, for a further interpreter: make check-python PYTHON=python3.15
 	$(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal $(PYTEST_ARGS) $(PYTHON_TESTS)
 
-# The long tests first, so that all processes end at about the same time.
-LIVE = $(addprefix tests/live/,failures node docs deploy cluster dnssec push api interop) tests/node tests/raft tests
+LIVE = tests
 
 check-live:  ## nodes, name servers and a browser (clusters need root): make check-live PYTEST_ARGS='-k knot'
 	$(PYTHON) -m pytest -q -m 'live and not machines' -n $(WORKERS) --dist loadgroup --no-loadscope-reorder $(PYTEST_ARGS) $(LIVE)

@@ -185,6 +185,7 @@ def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:
         status=Status,
         blocked_s=lambda: 0.0,
         now_ms=lambda: 0,
+        latest_ms=lambda: 0,
         keyring=None,
         signer=None,
     )

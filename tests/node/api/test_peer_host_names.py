@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 PROGRAM = """
-import asyncio, socket, threading
+import asyncio, socket, sys, threading
 from node.cluster import peers
 
 socket.getaddrinfo = lambda *_: threading.Event().wait()
@@ -14,7 +14,7 @@ peers.THREADS_MAX = 2
 async def run():
     urls = {f"ns{number}": f"http://ns{number}.test:7380" for number in range(5)}
     answers = await peers.Peers(lambda _: urls, dict).ask()
-    print(*{answer.error for answer in answers.values()}, "with", threading.active_count() - 1, "threads")
+    print(*{answer.error for answer in answers.values()}, "with", len(sys._current_frames()) - 1, "threads")
 
 asyncio.run(run())
 """

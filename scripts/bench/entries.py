@@ -9,7 +9,7 @@ import gc
 import time
 from typing import NamedTuple
 
-from node.daemon.run import NEW_OBJECTS_MAX, YOUNG_COLLECTIONS_MAX
+from node.daemon.interpreter import NEW_OBJECTS_MAX, YOUNG_COLLECTIONS_MAX
 from node.state.machine import apply
 from node.state.model.command import ENTRY_BYTES_MAX, encode
 from node.state.state import Accepted

@@ -15,7 +15,7 @@ from typing import Any
 import structlog
 
 from node.cluster.cluster import Cluster
-from node.daemon.run import tune_interpreter
+from node.daemon.interpreter import tune_interpreter
 from node.state.model.command import ChangeZone, Command, Member, PutZone, Seed, ZoneSettings
 from node.state.model.command_types import PutRRset
 from node.zone.name import Name, from_text

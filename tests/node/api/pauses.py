@@ -25,7 +25,7 @@ from node.api.http.routes import ROUTES
 from node.api.http.sockets import ApiSettings
 from node.api.server import ApiServer
 from node.api.v1.zone_files import FILE_BYTES_MAX
-from node.daemon.run import tune_interpreter
+from node.daemon.interpreter import tune_interpreter
 from node.monitoring.context import Token
 from node.state.changes.plan import DesiredState, encode
 from node.state.model.command import BatchCommand, Command, PutService, PutZone

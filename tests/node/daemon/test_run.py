@@ -16,7 +16,7 @@ import httpx
 import pytest
 from immutables import Map
 
-from node.daemon import run, self_restart
+from node.daemon import interpreter, self_restart, start_guards
 from node.daemon.settings import StartError
 from node.state.state import Changed, State
 from node.zone.name import from_text
@@ -108,7 +108,7 @@ def _restore_settings() -> Iterator[None]:
 
 
 def test_objects_are_frozen_after_long_collection() -> None:
-    run.tune_interpreter()
+    interpreter.tune_interpreter()
     before = gc.get_freeze_count()
     gc.disable()
     many = [[number] for number in range(2_000_000)]
@@ -122,42 +122,42 @@ def test_objects_are_frozen_after_long_collection() -> None:
 
 
 def test_nothing_is_frozen_after_waiting_for_processor() -> None:
-    run.tune_interpreter()
+    interpreter.tune_interpreter()
     before = gc.get_freeze_count()
-    gc.callbacks.append(lambda *_: time.sleep(2 * run.LONG_COLLECTION_S))
+    gc.callbacks.append(lambda *_: time.sleep(2 * interpreter.LONG_COLLECTION_S))
     gc.collect()
     assert gc.get_freeze_count() <= before
 
 
-@pytest.mark.parametrize(("names", "is_collected"), [(run.LARGE_ZONE_NAMES, True), (100, False)])
+@pytest.mark.parametrize(("names", "is_collected"), [(interpreter.LARGE_ZONE_NAMES, True), (100, False)])
 def test_changes_of_large_zones_are_collected_in_small_parts(names: int, is_collected: bool) -> None:
     """Changes add no objects, so the collector would not start by itself."""
     apex = from_text("example.org")
     zone = new_zone(apex, [RRset(from_text(f"h{n}", apex), A, 60, (bytes(4),)) for n in range(names)], 1)
     state = State(zones=Map({apex: zone}))
-    changed = Changed(names=((apex, apex),) * (run.COLLECT_AFTER_NAMES // 2), zones=(apex,))
+    changed = Changed(names=((apex, apex),) * (interpreter.COLLECT_AFTER_NAMES // 2), zones=(apex,))
     generations: list[int] = []
 
     async def change() -> None:
-        collector = run.CollectAfterChanges()
-        for _ in range(2 * (run.FULL_COLLECTION_EVERY + 1)):
+        collector = interpreter.CollectAfterChanges()
+        for _ in range(2 * (interpreter.FULL_COLLECTION_EVERY + 1)):
             collector.state_changed(state, changed)
             await asyncio.sleep(0)
 
-    run.tune_interpreter()
+    interpreter.tune_interpreter()
     gc.collect()
     gc.callbacks.append(lambda phase, info: generations.extend([info["generation"]] * (phase == "start")))
     asyncio.run(change())
-    assert ([1] * run.FULL_COLLECTION_EVERY + [2]) * is_collected == generations
+    assert ([1] * interpreter.FULL_COLLECTION_EVERY + [2]) * is_collected == generations
 
 
 def test_thread_switch_interval() -> None:
-    run.tune_interpreter()
+    interpreter.tune_interpreter()
     assert pytest.approx(0.001) == sys.getswitchinterval()
 
 
 def test_few_new_objects_trigger_no_collection() -> None:
-    run.tune_interpreter()
+    interpreter.tune_interpreter()
     gc.collect()
     before = gc.get_stats()[0]["collections"]
     kept = [[number] for number in range(5_000)]
@@ -168,9 +168,9 @@ def test_first_node_without_its_volume_is_started_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     config = Mock(data_dir=tmp_path / "data")
-    monkeypatch.setattr(run, "created_mark", lambda _config: tmp_path)
+    monkeypatch.setattr(start_guards, "created_mark", lambda _config: tmp_path)
     with pytest.raises(StartError, match="not mounted") as caught:
-        run._refuse_second_cluster(config)
+        start_guards.refuse_second_cluster(config)
     assert EXIT_TRY_AGAIN == caught.value.exit_code
 
 

@@ -22,6 +22,7 @@ import pytest
 from node.api.context import ApiContext
 from node.daemon import run
 from node.daemon.api_component import ApiComponent
+from node.daemon.lifetime import Lifetime
 from node.daemon.self_restart import SelfRestart
 from node.daemon.settings import DevSettings, dev_settings
 from node.daemon.systemd import SystemdNotifier
@@ -160,11 +161,8 @@ async def running_node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Counted
     monkeypatch.setattr(Prober, "_run_due", lambda _self: 1.0)  # only the test votes
     settings = dev_settings(DevSettings(None, dns_port=0, api_port=0, with_demo=False))
     async with contextlib.AsyncExitStack() as stack:
-        ended = asyncio.get_running_loop().create_future()
-        restarts = SelfRestart(None, runs_again=False)
-        info = await run._start_all(
-            stack, settings, None, ended.set_result, SystemdNotifier(), restarts, lambda _code: None, ended
-        )
+        lifetime = Lifetime(SelfRestart(None, runs_again=False))
+        info = await run._start_all(stack, settings, None, SystemdNotifier(), lifetime)
         node = CountedNode(contexts[0], int(info.api.rpartition(":")[2]))
         async with asyncio.timeout(60):
             while not node.cluster.status().ready:  # noqa: ASYNC110 - no event tells

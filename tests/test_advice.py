@@ -151,6 +151,10 @@ ADVICE = {
             "node/cluster/replay_guard.py:_differs",
         ],
     ),
+    "start from the copy on another volume": Advice(
+        ["failures/clusters/files.py:volume_changed"],
+        [f"{_OPERATIONS}:Disks", "raft/storage/journal.py:_open"],
+    ),
     "restore a backup": Advice(
         [
             "cluster/test_backup_restore.py:test_restore_into_a_seeded_cluster_is_refused",
@@ -261,6 +265,9 @@ def test_lists_have_nothing_that_is_gone() -> None:
         ("rm -rf /var/lib/quorumdns", True),
         ("docker compose down -v", True),
         ("wipe the volume", True),
+        ("delete the file `journal`", True),
+        ("delete the file {mark}", False),
+        ("remove the lock file", False),
         ("move it away", False),
         ("replace the node", False),
         ("run qdns node delete ns3", False),

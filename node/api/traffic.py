@@ -82,10 +82,8 @@ def visible_zones(state: State, zone: Name | None = None) -> tuple[str, ...] | N
 async def read_own_report(context: ApiContext, question: TrafficQuestion) -> Report:
     """Return the traffic of this node; a report with an error if too many reads are waiting."""
     read = partial(read_report, context.dns.stats_directory, context.node, question)
-    # All limited clients count as one, so that they leave places for the operators.
-    client = "limited" if context.has_zone_view else "unlimited"
     try:
-        return await context.statistics_reads.run(read, client)
+        return await context.statistics_reads.run(read, context.holder)
     except Problem:
         return Report(context.node, error="it is busy with other requests for statistics")
 

@@ -96,11 +96,13 @@ EXIT_CODES = {
     "no_leader": ExitCode.NO_QUORUM,
     "no_quorum": ExitCode.NO_QUORUM,
     "busy": ExitCode.NO_QUORUM,
+    "too_many_at_once": ExitCode.NO_QUORUM,
     "stopped": ExitCode.NO_QUORUM,
     "outcome_unknown": ExitCode.UNKNOWN,
     "not_ready": ExitCode.UNREACHABLE,
     "read_only": ExitCode.USAGE,
 }
+_FAILURE_CLASSES = {"precondition": PreconditionFailure, "busy": BusyFailure, "too_many_at_once": BusyFailure}
 _HINTS = {
     "unauthorized": "use qdns login URL, --token-file FILE or QDNS_TOKEN_FILE=FILE",
     "no_leader": "DNS queries are still answered. Run: qdns status",
@@ -142,8 +144,7 @@ def _refused(problem: Json) -> Exception:
     facts = [f"{error.get('pointer', '')} {error.get('message', '')}".strip() for error in errors]
     if len(errors) == 1:
         detail = detail.removeprefix(f"{errors[0].get('pointer', '')} ")
-    failure_class = {"precondition": PreconditionFailure, "busy": BusyFailure}.get(code, Failure)
-    return failure_class(
+    return _FAILURE_CLASSES.get(code, Failure)(
         detail,
         EXIT_CODES.get(code, ExitCode.BUG),
         facts=facts if len(facts) > 1 else (),

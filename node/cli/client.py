@@ -539,7 +539,7 @@ def _quota_wait_s(response: requests.Response) -> int:
     text = response.headers.get("Retry-After", "")
     if response.status_code != requests.codes.too_many_requests or not (text.isascii() and text.isdigit()):
         return 0
-    return int(text) if "quota" in response.text else 0
+    return int(text) if "its quota of" in response.text else 0
 
 
 def _require_content_type(response: requests.Response, content_type: str) -> None:

@@ -113,7 +113,7 @@ def get_export(context: ApiContext, request: Request) -> Download:
             entries, after = audit_page(log, replace(request, query=query | {"after": after}))
             yield from map(encode, entries)
 
-    return Download(lines, "application/jsonl", "audit.jsonl", state.index, request.identity.name)
+    return Download(lines, "application/jsonl", "audit.jsonl", state.index)
 
 
 @page("/undo/{index}", accepts_zone_scopes=True)

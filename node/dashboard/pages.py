@@ -53,7 +53,7 @@ def _query_page(context: ApiContext, request: Request) -> Response:
 async def get_search(context: ApiContext, request: Request) -> Compute:
     """Find zones, records and endpoints. Before it calls a server safe to switch off, it asks all servers."""
     words = request.query.get("q", "").strip()
-    unconfirmed = await confirm_if_ended(context, request.identity.name, words)
+    unconfirmed = await confirm_if_ended(context, request.holder, words)
     return Compute(lambda: _search_page(context, request, words, unconfirmed))
 
 

@@ -14,6 +14,7 @@ import structlog
 from node.api.context import ApiContext
 from node.state.apply.tokens import with_session
 from node.state.model.command_types import AddTokenSession, EndTokenSession
+from node.state.shares import owner_of
 from node.state.state import Accepted, TokenSession
 from raft.proposal import Committed
 
@@ -26,7 +27,7 @@ async def start_token_session(context: ApiContext, token: str, name: str) -> str
     """Return the secret of a new session for a valid token. Like that of a token, it has the name in it."""
     secret, now_ms = f"qdns_{name}_{secrets.token_hex(32)}", context.cluster.now_ms()
     session = TokenSession(hash_secret(secret), hash_secret(token), now_ms + SESSION_MS)
-    attempts, attempt_key, now_s = context.login_attempts, f"to log in with {name}", time.monotonic()
+    attempts, attempt_key, now_s = context.login_attempts, f"to log in with {owner_of(name)}", time.monotonic()
     if not attempts.wait_s(attempt_key, now_s):  # else a token that may only read could keep the log busy
         attempts.add(attempt_key, now_s)
         if await _commit(context, AddTokenSession(session.sha256, session.token_sha256, session.expires_ms)):

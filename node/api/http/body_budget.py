@@ -1,10 +1,8 @@
 """Limits on the bodies of requests: how long each may be, and how much memory all of them use together."""
 
-import contextlib
-from collections.abc import Callable, Iterator
-
+from node.api.http.holding import take_or_refuse
 from node.api.http.http_types import Identity, Operation
-from node.api.http.problem_details import Problem
+from node.util.capacity import Capacity, Holder
 
 FREE_BYTES = 64 * 1024
 """Bytes of each body that do not count: the number of connections limits these."""
@@ -28,27 +26,23 @@ def body_bytes_max(route: Operation, identity: Identity) -> int | None:
     return min(route.body_bytes_max, READER_BYTES_MAX)
 
 
-class BodyBudget:
-    """Limits the memory of all request bodies together."""
+class BodyMemory:
+    """The memory that the body of one request holds of a ``Capacity``."""
 
-    def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
-        self._bytes = 0
+    def __init__(self, capacity: Capacity, holder: Holder) -> None:
+        self._capacity = capacity
+        self._holder = holder
+        self._held = 0
+        self.bytes_max = FREE_BYTES + capacity.share_of(holder)
+        """A longer body would never fit, so its client must not be told to try again."""
 
-    @contextlib.contextmanager
-    def reserve(self) -> Iterator[Callable[[int], None]]:
-        """Yield a function that takes the length of the body read so far. It raises ``Problem`` at the limit."""
-        reserved = 0
+    def grow(self, length: int) -> None:
+        """Count the length of the body that was read so far. Raises ``Problem``."""
+        more = length - FREE_BYTES - self._held
+        if more > 0:
+            take_or_refuse(self._capacity, self._holder, more)
+            self._held += more
 
-        def grow(size: int) -> None:
-            nonlocal reserved
-            more = max(0, size - FREE_BYTES) - reserved
-            if more > self._bytes_max - self._bytes:
-                raise Problem("busy", "too many large requests are in progress", "try again")
-            self._bytes += more
-            reserved += more
-
-        try:
-            yield grow
-        finally:
-            self._bytes -= reserved
+    def release(self) -> None:
+        """Return the memory."""
+        self._capacity.release(self._holder, self._held)

@@ -19,8 +19,10 @@ from node.health.service import Service
 from node.responses.writes import MissingAddresses, Written
 from node.state.model.command import Command, Purpose
 from node.state.model.token_scopes import covers, includes, includes_in_zone
+from node.state.shares import owner_of
 from node.state.state import Accepted, Event, Refused, State
 from node.util.addresses import client_network
+from node.util.capacity import Holder
 from node.util.validation import Model
 
 _STAGED = ("/v1/zones/{zone}/file", "/v1/zone-files")
@@ -206,8 +208,8 @@ class Request:
     """Whether it came over TLS."""
     wait_disconnected: Callable[[], Awaitable[object]] = wait_forever
     """Returns when the client has disconnected; call it only after the body was read."""
-    mark_authenticated: Callable[[], object] = lambda: None
-    """Call it when the client is authenticated: its connection is then closed after all others."""
+    admit: Callable[[Holder], object] = lambda _holder: None
+    """Counts the request and its connection for its client, as soon as that is known. Raises ``Problem``."""
     submit: "Callable[[Request, Command, Purpose | None], Awaitable[Accepted | Refused]]" = field(
         default=_submit_nothing, repr=False
     )
@@ -215,8 +217,15 @@ class Request:
 
     @property
     def network(self) -> str:
-        """The client for limits: an IPv6 client can use all addresses of its network."""
+        """The client's address for limits: an IPv6 client can use all addresses of its network."""
         return client_network(self.client)
+
+    @property
+    def holder(self) -> Holder:
+        """Whose share of the node's limits the request uses. Read it only after authentication."""
+        if self.route.scope is None:
+            return Holder(self.network)
+        return Holder(owner_of(self.identity.name), is_admin=not self.identity.has_quota)
 
     @property
     def is_write(self) -> bool:
@@ -276,8 +285,6 @@ class Download:
     content_type: str
     file_name: str
     index: int
-    token: str
-    """Name of the client's token."""
 
 
 @dataclass(frozen=True, slots=True)

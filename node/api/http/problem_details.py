@@ -30,6 +30,7 @@ _STATUS = {
     "invalid": 422,
     "key_reused": 422,
     "too_many": 429,
+    "too_many_at_once": 429,
     "too_many_writes": 429,
     "long_headers": 431,
     "failed": 500,

@@ -106,7 +106,7 @@ def address_text(bound: socket.socket) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ApiSettings:
-    """Where the API listens, and its limits."""
+    """Where the API listens, and its limits. ``Capacity`` divides them among the clients."""
 
     listen: tuple[str, ...] = ("127.0.0.1:7380",)
     """``ip:port``, ``[ip6]:port`` or ``unix:/path``; port 0 takes a free one."""
@@ -123,7 +123,7 @@ class ApiSettings:
     """The limit for unauthenticated connections from one address."""
     streams_max: int = 200
     waiting_max: int = 400
-    """Maximum number of blocking queries and watches at one time."""
+    """Maximum number of blocking queries, watches and other waiting requests at one time."""
     keep_alive_s: int = 30
     stop_s: int = 3
     send_time_s: float = 30.0

@@ -5,18 +5,16 @@ More threads would slow down the event loop. Waiting requests use no thread, and
 
 import asyncio
 import threading
-from collections import Counter
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
+from node.api.http.holding import take_or_refuse
 from node.api.http.problem_details import Problem
 from node.util.cancellation import WORK_S_MAX, RequestCancelled, TimeLimitExceeded, start_work
+from node.util.capacity import Capacity, Holder
 
-# These limits count running and waiting requests; further ones get status 503.
-ROW_JOBS_MAX = 64
-PAST_JOBS_MAX = 16
 T = TypeVar("T")
 
 
@@ -30,7 +28,7 @@ class _Job:
     """A running or waiting request."""
 
     work: Callable[[], Any]
-    client: str
+    holder: Holder
     cancelled: threading.Event = field(default_factory=threading.Event)
     has_started: bool = False
 
@@ -46,29 +44,28 @@ class _Job:
 class WorkerPool:
     """Runs jobs in the order of their arrival. Use it in one event loop."""
 
-    def __init__(self, what: str, *, threads: int, jobs_max: int, jobs_per_client_max: int) -> None:
-        """``what`` names the requests in refusals; at most ``jobs_per_client_max`` of them are of one client's address."""
-        self._what = what
-        self._jobs_max, self._jobs_per_client_max = jobs_max, jobs_per_client_max
+    def __init__(self, what: str, *, threads: int, jobs_max: int) -> None:
+        """``what`` names the requests in refusals; ``jobs_max`` counts running and waiting ones."""
+        self._capacity = Capacity(f"requests {what}", jobs_max)
         self._threads = ThreadPoolExecutor(threads, "api-jobs")
         self._free = asyncio.Semaphore(threads)
-        self._job_counts: Counter[str] = Counter()
         self._tasks: dict[asyncio.Task[Any], _Job] = {}
         self._closed = False
 
     async def run(
         self,
         work: Callable[[], T],
-        client: str = "",
+        holder: Holder,
         wait_disconnected: Callable[[], Awaitable[object]] = wait_forever,
     ) -> T:
         """Wait for a free thread and do the work there. Raises ``Problem``, and what the work raises.
 
         When ``wait_disconnected`` returns, a waiting job is dropped, and a running one ends between two rows.
         """
-        self._require_capacity(client)
-        job = _Job(work, client)
-        self._job_counts[client] += 1
+        if self._closed:
+            raise _stopping_problem()
+        take_or_refuse(self._capacity, holder)
+        job = _Job(work, holder)
         task = asyncio.create_task(self._run_job(job))
         self._tasks[task] = job
         task.add_done_callback(self._job_ended)
@@ -88,18 +85,6 @@ class WorkerPool:
             _cancel(task, job)
         self._threads.shutdown(wait=False)
 
-    def _require_capacity(self, client: str) -> None:
-        if self._closed:
-            raise _stopping_problem()
-        if self._job_counts.total() >= self._jobs_max:
-            detail = f"{self._jobs_max} requests {self._what} are already running, which is the limit"
-            raise Problem("busy", detail, "try again, or ask another node")
-        if self._job_counts[client] >= self._jobs_per_client_max:
-            detail = f"{self._jobs_per_client_max} requests {self._what} are already running for {client}, "
-            raise Problem(
-                "busy", f"{detail}which is the limit for one address", "wait until they have finished"
-            )
-
     async def _run_job(self, job: _Job) -> Any:
         async with self._free:
             job.has_started = True
@@ -107,9 +92,7 @@ class WorkerPool:
 
     def _job_ended(self, task: "asyncio.Task[Any]") -> None:
         job = self._tasks.pop(task)
-        self._job_counts[job.client] -= 1
-        if not self._job_counts[job.client]:
-            del self._job_counts[job.client]
+        self._capacity.release(job.holder)
         if not task.cancelled():
             task.exception()  # retrieved, so that asyncio does not log it
 
@@ -130,12 +113,12 @@ class WorkerPool:
 def make_worker_pools() -> dict[str, WorkerPool]:
     """Return a pool for each kind of ``Compute``, so that none waits for another."""
     return {
-        "rows": WorkerPool("that read a lot of data", threads=2, jobs_max=ROW_JOBS_MAX, jobs_per_client_max=16),
-        "past": WorkerPool("for history", threads=1, jobs_max=PAST_JOBS_MAX, jobs_per_client_max=8),
-        "bodies": WorkerPool("with a large body", threads=2, jobs_max=256, jobs_per_client_max=128),
-        "metrics": WorkerPool("for metrics", threads=1, jobs_max=16, jobs_per_client_max=8),
-        "oidc": WorkerPool("to log in", threads=4, jobs_max=16, jobs_per_client_max=4),
-        "passwords": WorkerPool("to log in", threads=1, jobs_max=16, jobs_per_client_max=4),
+        "rows": WorkerPool("that read a lot of data", threads=2, jobs_max=64),
+        "past": WorkerPool("for history", threads=1, jobs_max=32),
+        "bodies": WorkerPool("with a large body", threads=2, jobs_max=256),
+        "metrics": WorkerPool("for metrics", threads=1, jobs_max=32),
+        "oidc": WorkerPool("to log in", threads=4, jobs_max=16),
+        "passwords": WorkerPool("to log in", threads=1, jobs_max=16),
     }
 
 

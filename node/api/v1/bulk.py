@@ -83,7 +83,6 @@ def get_backup(context: ApiContext, request: Request) -> Download:
         "application/octet-stream",
         f"quorumdns-{when:%Y%m%dT%H%M%SZ}.qdns",
         state.index,
-        request.identity.name,
     )
 
 

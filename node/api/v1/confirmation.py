@@ -3,6 +3,7 @@
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.http.holding import hold
 from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
@@ -41,8 +42,6 @@ async def get_confirmation(context: ApiContext, request: Request) -> Response:
             unknown -= {publisher.zone for _, publisher in iter_publishers(state)}
         if unknown:
             raise Problem("not_found", f"there is no zone {plain(min(unknown))}", "qdns zone list")
-    async with context.confirmations.acquire(request.identity.name) as has_slot:
-        if not has_slot:
-            raise Problem("busy", "too many requests are waiting for all servers", "try again")
+    with hold(context.confirmations, request.holder):
         confirmation = await confirm(context, request.identity.name, zones)
     return json_response(confirmation, confirmation.index)

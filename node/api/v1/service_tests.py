@@ -18,6 +18,7 @@ from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks, with_author
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
+from node.api.http.holding import hold
 from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
@@ -96,9 +97,7 @@ async def run_trial(context: ApiContext, request: Request, trial: Trial) -> Serv
             detail = f"you can run {TESTS_PER_MINUTE} tests a minute; try again in {wait_s} s"
             raise Problem("too_many_writes", detail, headers={"Retry-After": str(wait_s)})
         context.trial_counts.add(client, now_s)
-    async with context.trial_slots.acquire(actor) as has_slot:
-        if not has_slot:
-            raise Problem("busy", "too many tests are running", "try again in a few seconds")
+    with hold(context.trial_slots, request.holder):
         targets = [str(endpoint.target) for endpoint in trial.service.endpoints]
         logger.info("service.tested", fqdn=fqdn, actor=actor, port=trial.service.check.port, targets=targets)
         names = sorted(member.name for member in context.state().whole.members)

@@ -12,6 +12,7 @@ from starlette.responses import Response
 
 from node.api.auth.authorization import missing_scope
 from node.api.context import ApiContext
+from node.api.http.holding import hold_when_free
 from node.api.http.http_types import (
     Compute,
     Download,
@@ -93,7 +94,7 @@ def get_file(context: ApiContext, request: Request) -> Download:
             yield _SERVICES_COMMENT
 
     file_name = f"{plain(zone.name) if len(zone.name) > 1 else 'root'}.zone"
-    return Download(pieces, ZONE_FILE_TYPE, file_name, state.index, request.identity.name)
+    return Download(pieces, ZONE_FILE_TYPE, file_name, state.index)
 
 
 def _iter_ordered(context: ApiContext, state: State, zone: Zone) -> Iterator[RRset]:
@@ -222,9 +223,7 @@ async def put_file(context: ApiContext, request: Request) -> Response:
 async def import_slot(context: ApiContext, request: Request) -> AsyncIterator[None]:
     """Wait until the node can read the zone files of a request. Raises ``Problem``."""
     wait_s = IMPORT_WAIT_S if len(request.body) <= SMALL_FILE_BYTES else 0.0
-    async with context.imports.acquire(request.identity.name, wait_s) as has_slot:
-        if not has_slot:
-            raise Problem("busy", "other zone files are being read", "try again")
+    async with hold_when_free(context.imports, request.holder, wait_s):
         yield
 
 

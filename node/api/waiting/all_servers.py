@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
 
 from node.api.context import ApiContext
+from node.api.http.holding import hold_when_free
 from node.api.waiting.nodes import ask_nodes
 from node.api.waiting.progress import ServerProgress
 from node.api.waiting.zones import has_stale_publishers, with_following_zones
@@ -22,8 +23,10 @@ from node.push.desired_rrsets import change_indexes
 from node.responses.confirmations import Confirmation, ConfirmedServers
 from node.responses.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
+from node.state.shares import client_of
 from node.state.state import Delivery, State, ZoneView, iter_publishers
 from node.state.texts.problems import describe_delivery, failure_text
+from node.util.capacity import Holder
 from node.zone.name import Name, to_text
 from node.zone.serial import is_newer
 
@@ -126,7 +129,7 @@ class _SecondaryWait:
         if not context.has_zone_view or not any(map(context.dns.monitor.has_secondaries, zones)):
             return await context.dns.monitor.survey(zones)
         # Limited clients can name silent servers in their NS records. They must not occupy all surveys with them.
-        async with context.limited_surveys.acquire(self._client, wait_s=float("inf")):
+        async with hold_when_free(context.limited_surveys, Holder(client_of(self._client)), float("inf")):
             return await context.dns.monitor.survey(zones)
 
     def _note_zone(self, progress: ServerProgress, zone: Name, lags: list[SecondaryLag]) -> None:

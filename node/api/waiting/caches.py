@@ -24,6 +24,7 @@ from node.state.exposure import (
 from node.state.model.command import Command
 from node.state.state import FormerRecord, ServiceState, State, find_publisher, iter_publishers
 from node.state.write_caches import WriteScope, find_scope, find_write_records
+from node.util.capacity import Holder
 from node.zone.name import Name, from_text, iter_ancestors, plain
 from node.zone.rrset import AAAA, ANY, A, rdata_to_text, type_to_text
 from raft.consensus.clocks import AGREEMENT_S, OFFSET_S_MAX
@@ -133,7 +134,7 @@ def find_withdrawn_use(context: ApiContext, words: str, *, has_matches: bool) ->
     return None if use.published else use
 
 
-async def confirm_if_ended(context: ApiContext, client: str, words: str) -> dict[str, str] | None:
+async def confirm_if_ended(context: ApiContext, holder: Holder, words: str) -> dict[str, str] | None:
     """Confirm the changes of a server that a search names, once its former records have ended.
 
     Returns ``Confirmation.unconfirmed``, or None if it asked nobody.
@@ -142,13 +143,15 @@ async def confirm_if_ended(context: ApiContext, client: str, words: str) -> dict
         parse_endpoint(words)
     except ValueError:
         return None
-    async with context.confirmations.acquire(client) as has_slot:
-        use = (
-            await asyncio.to_thread(find_withdrawn_use, context, words, has_matches=True) if has_slot else None
-        )
+    if context.confirmations.take(holder):  # the search has its results also without a confirmation
+        return None
+    try:
+        use = await asyncio.to_thread(find_withdrawn_use, context, words, has_matches=True)
         if use is None or use.cached.left_s:
             return None
-        return (await confirm(context, client, set(map(from_text, use.zones)) or None)).unconfirmed
+        return (await confirm(context, holder.name, set(map(from_text, use.zones)) or None)).unconfirmed
+    finally:
+        context.confirmations.release(holder)
 
 
 def measure_endpoint(context: ApiContext, stored: ServiceState, key: str) -> CacheWait:

@@ -16,6 +16,7 @@ from node.state.model.command import ChangeZone, CommitImport, ExpireImports, St
 from node.state.model.command_base import applies
 from node.state.model.zone_settings import apex_rrsets
 from node.state.state import Refused, Result, StagedImport, describe_owner, find_publisher, is_signed_elsewhere
+from node.util.capacity import client_share, unreserved
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge, scan
 from node.zone.name import Name, to_text
@@ -77,11 +78,9 @@ def _start(draft: Draft, command: StageImport) -> StagedImport | Refused:
     if len(rivals) >= ZONE_IMPORTS_MAX:
         draft.put_import(rivals[0][1], None)
     charge(len(draft.state.imports) // 6)
-    rrsets = sum(staged.zone.rrset_count for staged in draft.state.imports.values())
-    if len(draft.state.imports) >= IMPORTS_MAX or rrsets >= ALL_RRSETS_MAX:
+    if shortage := _find_shortage(draft):
         hint = "try again when they have finished; abandoned imports expire after a while"
-        text = f"imports of {IMPORTS_MAX} zones or {ALL_RRSETS_MAX} RRsets are under way, which is the limit"
-        return draft.refused("conflict", text, hint)
+        return draft.refused("conflict", shortage, hint)
     zone = draft.state.zones.get(command.zone)
     if zone is not None:
         if command.create is not None or (command.if_serial is not None and command.if_serial != zone.serial):
@@ -94,6 +93,32 @@ def _start(draft: Draft, command: StageImport) -> StagedImport | Refused:
         return error
     first = new_zone(command.zone, apex_rrsets(command.zone, command.create), draft.index)
     return StagedImport(first, None, 0, draft.index)
+
+
+def _find_shortage(draft: Draft) -> str:
+    """Return why no further import can start; an empty text if one can.
+
+    Clients that may not write everything have the share of a ``Capacity``, and cannot use its reserve. The log does not
+    say who has started an import, so those of a client's zones count as its own.
+    """
+    copies = [staged.zone for staged in draft.state.imports.values()]
+    own_zones = frozenset(draft.entry.own_zones or ())
+    limits = [(copies, IMPORTS_MAX, ALL_RRSETS_MAX, "the limit")]
+    if draft.entry.has_small_budget:
+        own_copies = [zone for zone in copies if zone.name in own_zones]
+        limits += [
+            (own_copies, client_share(IMPORTS_MAX), client_share(ALL_RRSETS_MAX), "the limit for your zones"),
+            (
+                copies,
+                unreserved(IMPORTS_MAX),
+                unreserved(ALL_RRSETS_MAX),
+                "the limit except for administrators",
+            ),
+        ]
+    for counted, imports_max, rrsets_max, whose in limits:
+        if len(counted) >= imports_max or sum(zone.rrset_count for zone in counted) >= rrsets_max:
+            return f"imports of {imports_max} zones or {rrsets_max} RRsets are under way, which is {whose}"
+    return ""
 
 
 def commit(draft: Draft, command: CommitImport) -> Result:

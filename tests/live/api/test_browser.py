@@ -72,7 +72,7 @@ def test_new_verdict_is_shown_without_a_reload(cluster: FakeCluster) -> None:
 
         async def streaming() -> None:
             app = server._app
-            await until(lambda: app is not None and app._streams == 1)
+            await until(lambda: app is not None and app._streams.used == 1)
 
         await asyncio.to_thread(look)
 

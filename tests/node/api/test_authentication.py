@@ -1,8 +1,6 @@
 """Who is let in: loopback, tokens and their scopes, browsers' foreign pages, and guessing."""
 
-import asyncio
 import hashlib
-from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Any
 
@@ -10,6 +8,8 @@ import pytest
 
 from node.api.auth.authentication import is_local_host, is_loopback
 from node.api.context import ADDRESSES_MAX, ATTEMPTS_MAX, WINDOW_S, LoginAttempts
+from node.api.http.http_types import Identity, Request
+from node.api.http.routes import find_route
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import Api, FakeCluster
@@ -219,11 +219,8 @@ def test_log_in_with_too_many_fields(api: Api) -> None:
 
 def test_tokens_of_a_user_share_its_slots(api: Api) -> None:
     """Else any user could block all backups."""
-    slots = api.context.downloads
-
-    async def take() -> list[bool]:
-        async with AsyncExitStack() as held:
-            names = ("eve", "eve/a", "eve/b", "eve/c", "admin")
-            return [await held.enter_async_context(slots.acquire(name)) for name in names]
-
-    assert [True, True, False, False, True] == asyncio.run(take())
+    route, _ = find_route("GET", "/v1/zones")
+    names = ("eve/a", "eve/b", "eve/c", "eve", "bob")
+    requests = [Request("GET", "/v1/zones", route, identity=Identity(name, ("read",))) for name in names]
+    is_taken = [api.context.downloads.take(request.holder) is None for request in requests]
+    assert [True, True, False, True, True] == is_taken

@@ -60,7 +60,7 @@ def test_without_quorum(api: Api) -> None:
     assert 200 == api.get("/v1/backup").status_code
 
 
-def test_one_token_gets_half_of_the_slots() -> None:
+def test_one_token_gets_a_share_of_the_slots() -> None:
     """One token holds at most half of the places for downloads; when a reader has gone, its place is free."""
     cluster = FakeCluster()
     cluster.do(SEED)
@@ -112,4 +112,4 @@ def test_one_token_gets_half_of_the_slots() -> None:
         app.close()
         return statuses
 
-    assert [503, 200, 200] == asyncio.run(run())
+    assert [429, 200, 200] == asyncio.run(run())

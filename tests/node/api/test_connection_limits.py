@@ -16,6 +16,7 @@ from node.api.http.problem_details import Problem
 from node.api.server import ApiServer, Connections, LimitedProtocol
 from node.monitoring.context import Token
 from node.util.addresses import client_network
+from node.util.capacity import Holder
 from tests.node.api.conftest import FakeCluster
 from tests.support.api.server import SETTINGS, connections, serve, until
 
@@ -35,6 +36,7 @@ class Held:
 
     def __init__(self, network: str, *, is_served: bool = False) -> None:
         self.network, self.is_served, self.problem = network, is_served, ""
+        self.is_idle = not is_served
 
     def close_for(self, problem: Problem) -> None:
         """Remember it."""
@@ -50,12 +52,12 @@ def test_order_of_closing() -> None:
     served, idle = Held("192.0.2.1", is_served=True), Held("192.0.2.2")
     for each in (idle, served):
         assert open_.add(each)
-        open_.authenticated(each)
+        open_.authenticated(each, Holder(str(id(each)), is_admin=True))
     assert ["too_many", "too_many", "", ""] == [each.problem for each in crowd]
     others = [Held("192.0.2.3", is_served=True) for _ in range(3)]
     for each in others:
         assert open_.add(each)
-        open_.authenticated(each)
+        open_.authenticated(each, Holder(str(id(each)), is_admin=True))
     assert ("busy", "busy", "") == (crowd[3].problem, idle.problem, served.problem)
     assert not open_.add(Held("192.0.2.4"))
     open_.remove(served)
@@ -75,7 +77,7 @@ def test_half_sent_requests(cluster: FakeCluster, sent: bytes) -> None:
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         host, _, port = server.addresses[0].rpartition(":")
         watch = asyncio.create_task(client.get("/v1/zones?index=999&wait=20s", headers=SHOWN))
-        await until(lambda: server._app is not None and server._app._waiting == 1)
+        await until(lambda: server._app is not None and server._app._waiting.used == 1)
         crowd = []
         for number in range(12):
             local = (f"127.0.0.{1 + number % 2}", 0)
@@ -147,15 +149,28 @@ def test_closed_connection_is_freed(cluster: FakeCluster, sent: bytes) -> None:
         gc.enable()
 
 
-def test_authenticated_connections_of_one_address() -> None:
-    """Of an address with very many authenticated connections the oldest is closed, even while it is served."""
-    open_ = Connections(5, per_address_max=3)
-    served = [Held(network, is_served=True) for network in ("192.0.2.1", *["192.0.2.2"] * 4)]
-    for each in served:
-        assert open_.add(each)
-        open_.authenticated(each)
-    assert open_.add(Held("192.0.2.3"))
-    assert ["", "busy", "", "", ""] == [each.problem for each in served]
+def test_connections_of_one_client() -> None:
+    """A client has a share, from whatever addresses; its idle connections give way, and the reserve stays free."""
+    open_ = Connections(8, per_address_max=8)
+
+    def connect(holder: Holder, *, is_served: bool = True) -> Held:
+        connection = Held(f"192.0.2.{len(open_)}", is_served=is_served)
+        assert open_.add(connection)
+        open_.authenticated(connection, holder)
+        return connection
+
+    idle_of_other = connect(Holder("b"), is_served=False)
+    idle = connect(Holder("a"), is_served=False)
+    served = [connect(Holder("a")) for _ in range(2)]
+    assert ("too_many_at_once", "") == (idle.problem, idle_of_other.problem)
+    with pytest.raises(Problem, match="a has reached its limit of 2 connections"):
+        connect(Holder("a"))
+    served += [connect(Holder(name)) for name in "ccdd"]
+    assert "busy" == idle_of_other.problem
+    with pytest.raises(Problem, match="the rest is for administrators"):
+        connect(Holder("e"))
+    served += [connect(Holder("ops", is_admin=True)) for _ in range(2)]
+    assert {""} == {connection.problem for connection in served}
 
 
 def test_pipelined_requests(cluster: FakeCluster) -> None:
@@ -192,9 +207,9 @@ def test_stream_ends_with_connection(cluster: FakeCluster, monkeypatch: pytest.M
         await reader.readuntil(b"retry: 2000\n\n")
         app = server._app
         assert app is not None
-        assert 1 == app._streams
+        assert 1 == app._streams.used
         writer.close()
-        await until(lambda: not app._streams)
+        await until(lambda: not app._streams.used)
 
     serve(cluster, work)
 
@@ -210,9 +225,9 @@ def test_wait_ends_with_connection(cluster: FakeCluster) -> None:
         for behind in (b"", ask):
             _, writer = await asyncio.open_connection(host, int(port))
             writer.write(ask + behind)
-            await until(lambda: app._waiting == 1)
+            await until(lambda: app._waiting.used == 1)
             writer.close()
-            await until(lambda: not app._waiting)
+            await until(lambda: not app._waiting.used)
 
     serve(cluster, work)
 
@@ -236,6 +251,26 @@ def test_unread_responses_are_bounded(cluster: FakeCluster, monkeypatch: pytest.
         await until(lambda: first not in protocols(server))
         for each in readers:
             each.close()
+
+    serve(cluster, work)
+
+
+def test_unread_responses_of_others_stay(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client that reads nothing loses its own connections, and not the older one of somebody else."""
+    monkeypatch.setattr("node.api.server.LimitedProtocol.unread_bytes_max", 100_000)
+
+    async def work(server: ApiServer, _client: httpx.AsyncClient) -> None:
+        host, _, port = server.addresses[0].rpartition(":")
+        readers, paused = [], []
+        for source in ("127.0.0.2", "127.0.0.3", "127.0.0.3"):
+            readers.append(socket.create_connection((host, int(port)), source_address=(source, 0)))
+            readers[-1].send(b"GET /openapi.json HTTP/1.1\r\nHost: x\r\n\r\n" * 100)
+            await until(lambda: any(new.flow.write_paused for new in set(protocols(server)) - set(paused)))
+            paused.extend(set(protocols(server)) - set(paused))
+        await until(lambda: paused[1] not in protocols(server))
+        assert paused[0] in protocols(server)
+        for reader in readers:
+            reader.close()
 
     serve(cluster, work)
 

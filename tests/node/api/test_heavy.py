@@ -22,6 +22,7 @@ from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.state.state import Event
 from node.util import cancellation
+from node.util.capacity import Holder
 from node.util.text import Glob
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
@@ -223,9 +224,9 @@ def test_work_has_a_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
             cancellation.raise_if_cancelled()
 
     async def run() -> None:
-        turns = WorkerPool("of this test", threads=1, jobs_max=1, jobs_per_client_max=1)
+        turns = WorkerPool("of this test", threads=1, jobs_max=1)
         try:
-            await turns.run(endless)
+            await turns.run(endless, Holder("a"))
         finally:
             turns.close()
 

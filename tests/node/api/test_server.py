@@ -220,12 +220,12 @@ def test_blocking_query(cluster: FakeCluster) -> None:
         same = await client.get(f"{path}?index={known}&wait=50ms")
         assert (200, known) == (same.status_code, same.headers["qdns-index"])
         waiting = asyncio.create_task(client.get(f"{path}?index={known}&wait=10s"))
-        await until(lambda: server._app is not None and server._app._waiting == 1)
+        await until(lambda: server._app is not None and server._app._waiting.used == 1)
         cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))
         assert int(known) < int((await waiting).headers["qdns-index"])
         known = (await client.get(path)).headers["qdns-index"]
         waiting = asyncio.create_task(client.get(f"{path}?index={known}&wait=10s"))
-        await until(lambda: server._app is not None and server._app._waiting == 1)
+        await until(lambda: server._app is not None and server._app._waiting.used == 1)
         cluster.vote("192.0.2.11", False)
         assert "down" in {each["verdict"] for each in (await waiting).json()["endpoints"]}
         assert 400 == (await client.get(f"{path}?index={known}&wait=forever")).status_code
@@ -315,7 +315,7 @@ def test_revoked_token_ends_stream_and_waits(cluster: FakeCluster, ends: str) ->
             asyncio.create_task(client.get(path, headers=headers))
             for path in (f"/v1/zones?index={known}&wait=10s", "/v2/keys/helix/?wait=true&recursive=true")
         ]
-        await until(lambda: server._app is not None and server._app._waiting == 2)
+        await until(lambda: server._app is not None and server._app._waiting.used == 2)
         accept = headers | {"Accept": "text/event-stream"}
         async with client.stream("GET", "/v1/events", headers=accept) as stream:
             lines = stream.aiter_lines()
@@ -382,10 +382,10 @@ def test_streams_are_bounded(cluster: FakeCluster) -> None:
         accept = {"Accept": "text/event-stream"}
         async with client.stream("GET", "/v1/events", headers=accept) as stream:
             await next_block(stream.aiter_lines())
-            assert 503 == (await client.get("/v1/events", headers=accept)).status_code
+            assert 429 == (await client.get("/v1/events", headers=accept)).status_code
         deadline = asyncio.get_running_loop().time() + 5
-        code = 503
-        while code == 503 and asyncio.get_running_loop().time() < deadline:
+        code = 429
+        while code == 429 and asyncio.get_running_loop().time() < deadline:
             async with client.stream("GET", "/v1/events", headers=accept) as again:
                 code = again.status_code
         assert 200 == code
@@ -405,7 +405,7 @@ def test_stop_ends_streams_and_waits(cluster: FakeCluster) -> None:
             async with client.stream("GET", "/v1/events", headers=accept) as stream:
                 await next_block(stream.aiter_lines())
                 waiting = asyncio.create_task(client.get("/v1/zones?index=99&wait=60s"))
-                await until(lambda: server._app is not None and server._app._waiting == 1)
+                await until(lambda: server._app is not None and server._app._waiting.used == 1)
                 began = loop.time()
                 await server.stop()
                 await waiting
@@ -579,16 +579,16 @@ def test_memory_limit_of_bodies(cluster: FakeCluster) -> None:
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         go_on = asyncio.Event()
         first = asyncio.create_task(client.put(path, content=slowly(go_on)))
-        await until(lambda: server._app is not None and server._app._bodies._bytes > 200_000)
+        await until(lambda: server._app is not None and server._app._bodies.used > 200_000)
         busy = await client.put(path, content=b";" * 200_000)
-        assert (503, "busy") == (busy.status_code, busy.json()["code"])
+        assert (429, "too_many_at_once") == (busy.status_code, busy.json()["code"])
         short = "/v1/zones/example.org/rrsets/a.example.org/A"
         assert 200 == (await client.put(short, json={"rdatas": ["192.0.2.1"]})).status_code
         go_on.set()
         assert 200 == (await first).status_code
         assert 200 == (await client.put(path, content=b"@ A 192.0.2.1 ;" + b"x" * 200_000)).status_code
         assert server._app is not None
-        assert 0 == server._app._bodies._bytes
+        assert 0 == server._app._bodies.used
 
     serve(cluster, work, settings)
 

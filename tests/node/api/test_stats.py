@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from node.state.model.command import DeleteZone, PutZone
 from node.stats.reader import Report, TrafficQuestion
 from node.stats.samples import DAY_S, NAME_FIELD_BYTES, Sample, name_bit, transfer_mark
 from node.stats.store import Store
+from node.util.capacity import Holder
 from node.zone.name import from_text
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
 from tests.support.api.forms import send
@@ -85,7 +87,7 @@ def test_nodes_are_added_up_and_silent_ones_named(make_api: MakeApi, store: Stor
 
 def test_reads_beyond_the_limit_are_refused(make_api: MakeApi, store: Store) -> None:
     add_traffic(store)
-    context = make_api().context
+    context = replace(make_api().context, holder=Holder("shop"))
 
     async def read_at_once() -> list[Report]:
         return await asyncio.gather(

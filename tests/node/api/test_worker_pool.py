@@ -16,6 +16,7 @@ from node.responses.builders.entry_details import entry_details
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.util.cancellation import raise_if_cancelled
+from node.util.capacity import Holder
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import ZONE, Api
@@ -41,7 +42,7 @@ class Slow:
 
 def with_turns(act: Callable[[WorkerPool, Slow], Awaitable[Any]]) -> Any:
     async def go() -> Any:
-        turns, slow = WorkerPool("of this test", threads=1, jobs_max=4, jobs_per_client_max=2), Slow()
+        turns, slow = WorkerPool("of this test", threads=1, jobs_max=10), Slow()
         try:
             return await act(turns, slow)
         finally:
@@ -54,36 +55,36 @@ def with_turns(act: Callable[[WorkerPool, Slow], Awaitable[Any]]) -> Any:
 async def crowd(
     turns: WorkerPool, slow: Slow, wait_disconnected: Callable[[], Awaitable[object]] = wait_forever
 ) -> list[Any]:
-    """Take all places, of two clients, and return when one is at work."""
-    asked = [asyncio.create_task(turns.run(slow.work, client, wait_disconnected)) for client in "aabb"]
+    """Take all places, except the reserve, and return when one is at work."""
+    asked = [
+        asyncio.create_task(turns.run(slow.work, Holder(client), wait_disconnected)) for client in "aabbccdd"
+    ]
     await eventually(slow.begun.is_set, 20)
     return asked
 
 
 async def refusal(turns: WorkerPool, client: str) -> tuple[str, str]:
     with pytest.raises(Problem) as found:
-        await turns.run(Response, client)
+        await turns.run(Response, Holder(client))
     return found.value.code, found.value.detail
 
 
 def test_bounds() -> None:
-    """One too many is told so, and so is one too many of one address; afterwards there is room again."""
+    """One too many is told so, and so is one too many of one client; afterwards there is room again."""
 
     async def act(turns: WorkerPool, slow: Slow) -> None:
-        first = asyncio.create_task(turns.run(slow.work, "a"))
-        second = asyncio.create_task(turns.run(slow.work, "a"))
+        first = asyncio.create_task(turns.run(slow.work, Holder("a")))
+        second = asyncio.create_task(turns.run(slow.work, Holder("a")))
         await eventually(slow.begun.is_set, 20)
         code, detail = await refusal(turns, "a")
-        assert "busy" == code
-        assert "already running for a" in detail
-        others = [asyncio.create_task(turns.run(slow.work, client)) for client in "bc"]
+        assert "too_many_at_once" == code
+        assert "a has reached its limit of 2 requests of this test on this node" == detail
+        others = [asyncio.create_task(turns.run(slow.work, Holder(client))) for client in "bbccdd"]
         await asyncio.sleep(0)
-        assert ("busy", "4 requests of this test are already running, which is the limit") == (
-            await refusal(turns, "d")
-        )
+        assert "busy" == (await refusal(turns, "e"))[0]
         slow.gate.set()
         await asyncio.gather(first, second, *others)
-        await turns.run(Response, "a")
+        await turns.run(Response, Holder("a"))
 
     with_turns(act)
 
@@ -94,13 +95,13 @@ def test_disconnected_client_frees_slot() -> None:
     async def act(turns: WorkerPool, slow: Slow) -> None:
         left = asyncio.Event()
         asked = await crowd(turns, slow, left.wait)
-        assert "busy" == (await refusal(turns, "c"))[0]
+        assert "busy" == (await refusal(turns, "e"))[0]
         left.set()
         told = await asyncio.gather(*asked, return_exceptions=True)
-        assert ["stopped"] * 4 == [each.code for each in told]
+        assert ["stopped"] * 8 == [each.code for each in told]
         assert await asyncio.to_thread(slow.ended.wait, 20)
         assert not slow.gate.is_set()
-        assert 200 == (await turns.run(Response, "c")).status_code
+        assert 200 == (await turns.run(Response, Holder("c"))).status_code
 
     with_turns(act)
 
@@ -112,7 +113,7 @@ def test_close() -> None:
         asked = await crowd(turns, slow)
         turns.close()
         told = await asyncio.gather(*asked, return_exceptions=True)
-        assert ["stopped"] * 4 == [each.code for each in told]
+        assert ["stopped"] * 8 == [each.code for each in told]
         assert slow.ended.is_set()
         assert ["stopped"] * 2 == [(await refusal(turns, client))[0] for client in "ac"]
 
@@ -137,19 +138,19 @@ def test_pools_are_separate(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.api.v1.events.entry_details", slowly)
 
     async def ask(client: Any) -> None:
-        first = [asyncio.create_task(client.get(past)) for _ in range(8)]
-        await eventually(lambda: len(asked) == 8 and begun.is_set(), 20)
+        first = [asyncio.create_task(client.get(past)) for _ in range(26)]
+        await eventually(lambda: len(asked) == 26 and begun.is_set(), 20)
         for path in ("/v1/zones", "/v1/events", "/metrics", "/v1/explain?name=www.example.org"):
             assert 200 == (await client.get(path)).status_code
         for path in (past, "/v1/audit/1/undo"):
             refused = await client.get(path)
-            assert (503, "busy", "1") == (
+            assert (429, "too_many_at_once", "1") == (
                 refused.status_code,
                 refused.json()["code"],
                 refused.headers["retry-after"],
             )
         gate.set()
-        assert [200] * 8 == [each.status_code for each in await asyncio.gather(*first)]
+        assert [200] * 26 == [each.status_code for each in await asyncio.gather(*first)]
 
     api.run(ask)
 

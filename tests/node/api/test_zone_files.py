@@ -5,11 +5,13 @@ import asyncio
 import httpx
 import pytest
 
+from node.api.http.holding import hold
 from node.api.v1.zone_files import SMALL_FILE_BYTES
 from node.imports import zone_file
 from node.state.changes import staging
 from node.state.model.command import ChangeZone, PutZone, StageImport
 from node.state.model.command_types import LeaseRequest, PutRRset
+from node.util.capacity import Holder
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A
@@ -195,7 +197,7 @@ def test_check(api: Api) -> None:
 
 @pytest.mark.parametrize(
     ("text", "hold_s", "status"),
-    [(TEXT, 0.2, 200), (TEXT + ";" * SMALL_FILE_BYTES, None, 503)],
+    [(TEXT, 0.2, 200), (TEXT + ";" * SMALL_FILE_BYTES, None, 429)],
     ids=("small", "large"),
 )
 def test_one_import_per_token(cluster: FakeCluster, text: str, hold_s: float | None, status: int) -> None:
@@ -203,7 +205,7 @@ def test_one_import_per_token(cluster: FakeCluster, text: str, hold_s: float | N
     api = Api(cluster)
 
     async def second(client: httpx.AsyncClient) -> httpx.Response:
-        async with api.context.imports.acquire("local"):
+        with hold(api.context.imports, Holder("local", is_admin=True)):
             put = asyncio.create_task(client.put(f"{FILE}?dry_run=true", content=text.encode()))
             await asyncio.wait([put], timeout=hold_s)
         return await put

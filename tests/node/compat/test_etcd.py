@@ -297,7 +297,7 @@ def test_watch(cluster: FakeCluster) -> None:
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         app = server._app
         waiting = asyncio.create_task(client.get(f"{FOO}?wait=true"))
-        await until(lambda: app is not None and app._waiting == 1)
+        await until(lambda: app is not None and app._waiting.used == 1)
         await client.put(f"{KEYS}/org/example/bar/A", data={"value": "192.0.2.1"})
         await client.put(FOO, data={"value": "192.0.2.2"})
         change = (await waiting).json()

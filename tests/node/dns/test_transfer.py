@@ -250,3 +250,18 @@ def test_too_many_transfers_get_servfail() -> None:
         writer.close()
 
     serve(test, DnsSettings(("127.0.0.1:0",), transfers_max=1), log.view)
+
+
+def test_transfers_of_one_client() -> None:
+    """A secondary that does not read leaves half of the transfers to others."""
+    log = Log(
+        *(make_rrset(from_text(f"host{number}.example"), A, 60, [address(number)]) for number in range(4000)),
+        access=OPEN,
+    )
+    server, packet = DnsServer(DnsSettings(("127.0.0.1:0",), transfers_max=2), log.view), query("example. AXFR")
+    transfers = []
+    for source in ("127.0.0.1", "127.0.0.1", "127.0.0.2"):
+        client = QueryClient(source, "tcp")
+        transfers.append(server._start_transfer(packet, client, respond(packet, client, log.view())))
+    rcodes = [next(transfer)[3] & 15 for transfer in transfers]
+    assert [dns.rcode.NOERROR, dns.rcode.SERVFAIL, dns.rcode.NOERROR] == rcodes

@@ -628,3 +628,37 @@ def test_an_alias_stays_if_the_key_lists_its_type() -> None:
     log = Log(rrset("shop.example.", "ALIAS", "lb.example.net."), access=access)
     assert dns.rcode.REFUSED == send_update(log, lambda update: update.delete("shop"))[0]
     assert ["shop.example. ALIAS lb.example.net."] == records_at(log, "shop.example.")
+
+
+def test_pending_updates_of_one_key() -> None:
+    """A key has half of the places, also from several addresses; an update with another key is still proposed."""
+    log = new_log()
+
+    async def run() -> None:
+        can_commit, actors = asyncio.Event(), []
+
+        async def propose(command: ChangeZone, *, actor: str, has_small_budget: bool) -> object:
+            actors.append(actor)
+            await can_commit.wait()
+            return await log.propose(command, actor=actor, has_small_budget=has_small_budget)
+
+        server = DnsServer(DnsSettings(("127.0.0.1:0",), proposals_max=2), log.view, propose)
+        await server.start()
+
+        async def send(key: str, source: str) -> int:
+            update = dns.update.UpdateMessage("example.")
+            update.add("_acme-challenge.www", 60, "TXT", source)
+            update.use_tsig(dnspython_key(KEYS[from_text(key)]))
+            port = read_address(server.addresses[0]).port
+            return (await dns.asyncquery.tcp(update, "127.0.0.1", 30, port, source)).rcode()
+
+        first = asyncio.create_task(send("all", "127.0.0.1"))
+        await until(lambda: len(actors) == 1)
+        assert dns.rcode.SERVFAIL == await send("all", "127.0.0.2")
+        other = asyncio.create_task(send("acme", "127.0.0.3"))
+        await until(lambda: len(actors) == 2)
+        can_commit.set()
+        assert [dns.rcode.NOERROR] * 3 == [await first, await other, await send("all", "127.0.0.2")]
+        await server.stop()
+
+    asyncio.run(asyncio.wait_for(run(), 60))

@@ -5,11 +5,13 @@ import pytest
 
 from node.state import snapshot
 from node.state.apply import zone_import
+from node.state.machine import apply_entry
 from node.state.model.command import (
     CastVotes,
     ChangeZone,
     CommitImport,
     DeleteService,
+    Entry,
     ExpireImports,
     HealthVote,
     PutService,
@@ -244,3 +246,23 @@ def test_if_serial(cluster: Cluster) -> None:
         refusal(cluster.do(change).result)[0],
         "it changed in the meantime" in refusal(cluster.do(change).result)[1],
     )
+
+
+def test_imports_have_shares_and_a_reserve(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zone_import, "IMPORTS_MAX", 4)
+    zones = [from_text(f"customer{number}.test") for number in range(4)]
+    for zone in zones:
+        cluster.do(PutZone(zone, SETTINGS))
+
+    def start(zone: Name, *, is_limited: bool = True) -> Accepted | Refused:
+        index = cluster.state.index + 1
+        own_zones = (zone,) if is_limited else None
+        entry = Entry(stage(0, id_=str(index), zone=zone), 0, own_zones=own_zones, has_small_budget=is_limited)
+        applied = apply_entry(cluster.state, index, entry)
+        cluster.state = applied.state
+        return applied.result
+
+    assert all(isinstance(start(zone), Accepted) for zone in zones[:3])
+    assert "the limit for your zones" in refusal(start(zones[0]))[1]
+    assert "the limit except for administrators" in refusal(start(zones[3]))[1]
+    assert isinstance(start(zones[3], is_limited=False), Accepted)

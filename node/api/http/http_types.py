@@ -18,12 +18,13 @@ from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.health.service import Service
 from node.responses.writes import MissingAddresses, Written
 from node.state.model.command import Command, Purpose
-from node.state.model.token_scopes import covers, includes, includes_in_zone
+from node.state.model.token_scopes import covers, includes, includes_in_zone, zones_of
 from node.state.shares import owner_of
 from node.state.state import Accepted, Event, Refused, State
 from node.util.addresses import client_network
 from node.util.capacity import Holder
 from node.util.validation import Model
+from node.zone.name import Name
 
 _STAGED = ("/v1/zones/{zone}/file", "/v1/zone-files")
 """The paths whose writes may take several log entries."""
@@ -59,6 +60,11 @@ class Identity:
     def may_change(self, service: Service) -> bool:
         """Return whether it may change the service, and so read the secrets of its check."""
         return includes_in_zone(self.scopes, "services:write", service.zone)
+
+    @property
+    def readable_zones(self) -> frozenset[Name] | None:
+        """The zones that it may read; None for all."""
+        return zones_of(self.scopes, "read")
 
     @property
     def has_quota(self) -> bool:
@@ -275,6 +281,9 @@ class EventStream:
     may_read: Callable[[], bool]
     state: Callable[[], State]
     is_wanted: Callable[[Event], bool]
+    holder: Holder
+    zones: frozenset[Name] | None
+    """The zones that the client may read; None for all, and for the events of the cluster."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,7 @@
 """/v1/events, /v1/explain."""
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice
 
 import msgspec
@@ -142,7 +143,8 @@ def list_events(context: ApiContext, request: Request) -> Reply:
         # A browser that reconnects sends the same URL again, so the header has priority over ``after``.
         last = request.headers.get("last-event-id") or request.query.get("after")
         index, number = _read_cursor(last) if last else (state.index, None)
-        return EventStream(index, number, lambda: may_still_read(context, request), context.state, is_wanted)
+        may_read, zones = partial(may_still_read, context, request), request.identity.readable_zones
+        return EventStream(index, number, may_read, context.state, is_wanted, request.holder, zones)
     return compute_if_large(
         (len(state.events) + len(state.whole.older_events)) * (_PATTERNS_PER_ROW + len(patterns)),
         lambda: _page(state, request.query.get("after"), is_wanted, limit),

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
 from node.api.http.http_types import Request
+from node.api.http.names import read_name
 from node.push.desired_rrsets import zones_of
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import BatchCommand, Command
@@ -83,3 +84,16 @@ def has_stale_publishers(state: State, index: int, zones: set[Name]) -> bool:
         if publisher is not None and (queued_index <= index or publisher.zone in zones):
             return True
     return False
+
+
+def watched_zones(state: State, request: Request) -> frozenset[Name] | None:
+    """Return the zones whose changes end a blocking query; None if any change does. Raises ``Problem``."""
+    readable, pattern, zone = request.identity.readable_zones, request.route.pattern, None
+    if pattern.startswith("/v1/zones/{zone}") and request.values["zone"] != "-":
+        zone = read_name(request.values["zone"])
+    elif pattern.startswith("/v1/services/{fqdn}"):
+        stored = state.services.get(read_name(request.values["fqdn"]))
+        zone = None if stored is None else stored.zone
+    if zone is None or (readable is not None and zone not in readable):
+        return readable
+    return frozenset({zone})

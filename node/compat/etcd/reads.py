@@ -30,7 +30,7 @@ from node.state.state import State
 from node.util.cancellation import until_cancelled
 from node.zone.files.helix import EtcdKey, key_text, write_records
 from node.zone.lease import SUBTREE, LeaseKey
-from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, parent, sort_key
+from node.zone.name import ROOT, Name, from_labels, is_within, iter_ancestors, iter_labels, parent, sort_key
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset
 from node.zone.zone import Delta, Zone, sort_names, zone_at
 
@@ -262,23 +262,28 @@ def rrset_at(state: State, key: EtcdKey, index: int) -> tuple[RRset | None, int]
     return rrset, min(node.index or index, index)
 
 
-def find_change(state: State, key: EtcdKey, since: int, *, recursive: bool) -> Change | None:
+def find_change(
+    state: State, key: EtcdKey, since: int, searched_index: int, *, recursive: bool
+) -> Change | None:
     """Return the first change of the key at this log index or later, or None.
 
-    Raises ``EtcdProblem`` if older changes may be missing.
+    Up to ``searched_index`` there is none. Raises ``EtcdProblem`` if older changes may be missing.
     """
     earliest: tuple[int, Change] | None = None
-    for name in sorted(state.zones):
-        zone = state.zones[name]
-        if not is_within(key.name, zone.name) and not (recursive and is_within(zone.name, key.name)):
-            continue
-        change = _in_zone(zone, key, since, recursive)
+    for name in sorted(name for name in state.zones if _can_have(name, key, recursive)):
+        change = _in_zone(state.zones[name], key, since, searched_index, recursive)
         if change is not None and (earliest is None or change[0] < earliest[0]):
             earliest = change
     return earliest[1] if earliest is not None else None
 
 
-def _in_zone(zone: Zone, key: EtcdKey, since: int, recursive: bool) -> tuple[int, Change] | None:
+def _can_have(zone: Name, key: EtcdKey, recursive: bool) -> bool:
+    return is_within(key.name, zone) or (recursive and is_within(zone, key.name))
+
+
+def _in_zone(
+    zone: Zone, key: EtcdKey, since: int, searched_index: int, recursive: bool
+) -> tuple[int, Change] | None:
     if not zone.history or zone.history[-1].index < since:
         return None
     # A history that begins at serial 1 is taken as complete: the zone had no earlier changes.
@@ -286,7 +291,7 @@ def _in_zone(zone: Zone, key: EtcdKey, since: int, recursive: bool) -> tuple[int
         raise EtcdProblem(
             keys.CLEARED, f"the history of this zone does not reach back to {since}; read it again"
         )
-    start = bisect_left(zone.history, since, key=lambda delta: delta.index)
+    start = bisect_left(zone.history, searched_index + 1, key=lambda delta: delta.index)
     for delta in zone.history[start:]:
         change = _in_delta(delta, key, recursive)
         if change is not None:
@@ -372,14 +377,30 @@ async def _watch(context: ApiContext, request: Request, key: EtcdKey, form: Form
     """Answer with the first change, or without a body after ``WATCH_S``. Raises ``Problem``."""
     since = form.wait_index if form.wait_index is not None else context.state().index + 1
     ends_s = time.monotonic() + WATCH_S
-    while True:
-        state = context.state()
-        change = find_change(state, key, since, recursive=form.recursive)
-        if change is not None:
-            return etcd_response(context, change, state.index)
-        if not await context.watchers.wait(ends_s - time.monotonic()):
-            return Response(headers=headers(context, context.state().index), media_type=JSON)
-        require_same_zones(context, request)  # the token may have been revoked or changed during the wait
+    zones, below = _watched_zones(request.identity.readable_zones, key, recursive=form.recursive)
+    searched_index = since - 1
+    with context.watchers.watch(request.holder, zones, after_index=searched_index, below=below) as watch:
+        has_time = True
+        while True:
+            with watch.charging():
+                state = context.state()
+                change = find_change(state, key, since, searched_index, recursive=form.recursive)
+            if change is not None:
+                return etcd_response(context, change, state.index)
+            if not has_time:
+                return Response(headers=headers(context, state.index), media_type=JSON)
+            searched_index = max(searched_index, state.index)
+            has_time = await watch.wait(ends_s - time.monotonic())
+            require_same_zones(context, request)  # the token may have been revoked or changed during the wait
+
+
+def _watched_zones(
+    readable: frozenset[Name] | None, key: EtcdKey, *, recursive: bool
+) -> tuple[list[Name], Name | None]:
+    """Return the zones that can have a key, also future ones, and the name below which all zones can."""
+    if readable is None:
+        return list(iter_ancestors(key.name)), key.name if recursive else None
+    return [zone for zone in readable if _can_have(zone, key, recursive)], None
 
 
 @keys.etcd_route("GET", "/version", None)

@@ -29,6 +29,8 @@ ZONE_FILE_TYPE = "text/dns"
 _PREFIXES = ("db.", "named.", "pri.", "zone.", "master.")
 _SUFFIXES = (".zone", ".db", ".txt", ".dns", ".hosts", ".signed", ".bind", ".axfr", ".bak", ".old", ".orig")
 """Common prefixes and suffixes of zone file names."""
+SYSTEM_FOLDERS = (Path("/etc"), Path("/usr/local/etc"))
+"""The administrator of this machine wrote the files below them, so they may lead to any other file."""
 
 
 def _read(path: Path) -> str:
@@ -58,6 +60,9 @@ def zone_files(folder: Path) -> list[Path]:
         paths = sorted(path for path in folder.iterdir() if path.is_file() and not path.name.startswith("."))
     except OSError as error:
         raise usage(f"cannot read {folder}: {os_reason(error)}") from None
+    for path in paths:
+        if not is_within_reach(path, folder):
+            raise usage(f"{path} is a link to a file outside of {folder}", "name that file by itself")
     return [path for path in paths if outline(read_text(path)).has_soa]
 
 
@@ -118,6 +123,19 @@ def bad_lines(path: Path, lines: list[str]) -> Failure:
 def resolve_links(path: Path) -> Path:
     """Return an absolute path without links. Unlike ``Path.resolve``, it leaves a loop to fail when it is opened."""
     return Path(os.path.realpath(path))
+
+
+def is_within_reach(path: Path, folder: Path, root: Path | None = None) -> bool:
+    """Return whether the files of a folder may lead to a path: it is below the folder or ``root``, also through links.
+
+    The folder may come from a stranger, whose zones must not publish other files of this machine.
+    """
+    real_path, real_folder = resolve_links(path), resolve_links(folder)
+    if real_path.is_relative_to(real_folder):
+        return True
+    if root is not None:
+        return real_path.is_relative_to(resolve_links(root))
+    return any(map(real_folder.is_relative_to, SYSTEM_FOLDERS))
 
 
 def _read_include(base: Path, name: str) -> str:

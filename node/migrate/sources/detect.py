@@ -3,12 +3,13 @@
 import contextlib
 import re
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import ModuleType
 
 from node.cli.errors import Failure, os_reason, usage
-from node.cli.zone_files import resolve_links, zone_of_file_name
+from node.cli.zone_files import is_within_reach, resolve_links, zone_of_file_name
 from node.migrate.sources import exports, knot, nsd, powerdns
 from node.migrate.sources.archive import read_archive
 from node.migrate.sources.gdnsd import reader as gdnsd
@@ -29,6 +30,7 @@ from node.zone.files.zone_file_outline import iter_included_files, outline
 
 HEAD_BYTES = 64 * 1024
 _JOURNAL = "the newest updates may be only in the journal: run rndc sync -clean, then import again"
+_LINK = "it is a link to a file outside of the folder: import that file by itself"
 _ZONE_READ = re.compile(r"(;.*\n|\s)*\[\S+\.\] ")
 """The start of the output of ``knotc zone-read``, which has the records of several zones."""
 Reader = Callable[[Path, SourceOptions], Found]
@@ -62,17 +64,11 @@ def read_source(source: str, options: SourceOptions) -> Found:
         return _read_all(source, lambda: powerdns.read_api(source, options))
     path = Path(source)
     try:
-        if gdnsd.is_gdnsd_folder(path):
+        if gdnsd.is_gdnsd_folder(path, options.root):
             _require_effect(options, has_root=True)
             return _read_all(source, partial(gdnsd.read_gdnsd, path / "config", options))
         if path.is_dir():
-            path = next((path / name for name in _CONFIGURATIONS if (path / name).is_file()), path)
-        if path.is_dir():
-            path = _find_octodns_configuration(path, options) or path
-        if path.is_dir():
-            has_yaml = any(file.suffix in exports.YAML_SUFFIXES for file in path.iterdir())
-            _require_effect(options, has_root=has_yaml)
-            return _read_folder(path, options)
+            return _read_any_folder(path, options)
         if path.is_file():
             return _read_all(source, partial(_read_any_file, path, options))
         if path.exists():
@@ -98,6 +94,23 @@ def _require_effect(
         raise usage("--key is only for the address or URL of a server", "remove the option")
     if options.root is not None and not has_root:
         raise usage("--root is only for the configuration of a server or of octoDNS", "remove the option")
+
+
+def _read_any_folder(folder: Path, options: SourceOptions) -> Found:
+    """Read the configuration in a folder, or else its zone files. Raises ``OSError`` and ``Failure``."""
+    path = next((folder / name for name in _CONFIGURATIONS if (folder / name).is_file()), None)
+    if path is not None:
+        if not is_within_reach(path, folder, options.root):
+            raise usage(f"{path}: {_LINK}")
+        return _read_all(str(folder), partial(_read_any_file, path, options))
+    # Without a root, octoDNS would also read the files beside a folder that is called "config".
+    octodns_options = replace(options, root=options.root or folder)
+    path = _find_octodns_configuration(folder, octodns_options)
+    if path is not None:
+        return _read_all(str(folder), partial(_read_any_file, path, octodns_options))
+    has_yaml = any(file.suffix in exports.YAML_SUFFIXES for file in folder.iterdir())
+    _require_effect(options, has_root=has_yaml)
+    return _read_folder(folder, octodns_options if has_yaml else options)
 
 
 def _read_any_file(path: Path, options: SourceOptions) -> Found:
@@ -174,10 +187,11 @@ def _find_octodns_configuration(folder: Path, options: SourceOptions) -> Path | 
     """Return the configuration in a folder or its subfolder ``config``. Raises ``OSError`` and ``Failure``."""
     paths = []
     for path in sorted((*folder.glob("*"), *folder.glob("config/*"))):
+        is_yaml = path.suffix in exports.YAML_SUFFIXES and path.is_file()
+        if not is_yaml or not is_within_reach(path, folder, options.root):
+            continue
         # The search for the word keeps other YAML files from needing octoDNS.
-        is_candidate = (
-            path.suffix in exports.YAML_SUFFIXES and path.is_file() and "octodns.provider" in read_text(path)
-        )
+        is_candidate = "octodns.provider" in read_text(path)
         if is_candidate and _import_octodns().is_configuration(path, options):
             paths.append(path)
     if len(paths) > 1:
@@ -191,6 +205,9 @@ def _read_folder(folder: Path, options: SourceOptions) -> Found:
         paths = sorted(path for path in folder.iterdir() if not path.name.startswith("."))
     except OSError as error:
         raise usage(f"cannot read {folder}: {os_reason(error)}") from None
+    links = [path for path in paths if path.is_file() and not is_within_reach(path, folder, options.root)]
+    yield from (Skipped(path.name, _LINK) for path in links)
+    paths = sorted({*paths} - {*links})
     included = {file for path in paths for file in _iter_included(path)}
     restrictions: list[Loss] = []
     for path in filter(exports.is_configuration, paths):
@@ -218,7 +235,12 @@ def _read_entry(path: Path, options: SourceOptions, included: set[Path]) -> Foun
     if path.is_dir() and path.is_symlink():  # it may lead to all files of this machine
         yield Skipped(path.name, "it is a link to a folder: if that has zones, import it by itself")
     elif path.is_dir():
-        has_zones = any(_is_zone(file) and file.resolve() not in included for file in _iter_files(path))
+        # A link that leads out of the folder is not read, and may be a zone.
+        has_zones = any(
+            not is_within_reach(file, path.parent, options.root)
+            or (_is_zone(file) and file.resolve() not in included)
+            for file in _iter_files(path)
+        )
         reason = (
             "it is a folder with zones: import it by itself" if has_zones else "it is a folder without zones"
         )

@@ -295,7 +295,7 @@ def _read_zone(
         if rule and (not server.match_stranger(rule.block) or server.has_exceptions(rule.block)):
             losses += (Loss(source.RESTRICTED, rule.place, str(rule)),)
     journal = server.locate(own["journal"].value) if "journal" in own else path.with_name(f"{path.name}.jnl")
-    if journal.is_file() and not _has_all_changes(name, text, include, journal):
+    if journal.is_file() and not _has_all_changes(server, name, text, include, journal):
         kind = "the newest updates are only in the journal: run rndc sync -clean, and copy the files again"
         losses += (Loss(kind, zone.place, str(journal)),)
     return SourceZone(name, text, str(path), include, tuple(dict.fromkeys(notes)), losses, needs_soa=True)
@@ -319,9 +319,9 @@ def _find_reason_to_skip(name: str, zone: Statement, settings: Settings) -> Skip
     return None
 
 
-def _has_all_changes(name: str, text: str, include: zone_file.Include, journal: Path) -> bool:
+def _has_all_changes(server: _Server, name: str, text: str, include: zone_file.Include, journal: Path) -> bool:
     """Return whether the serial of a zone file is at least the last one in its journal."""
-    with contextlib.suppress(OSError, ValueError), journal.open("rb") as file:
+    with contextlib.suppress(OSError, ValueError), server.files.confine(journal).open("rb") as file:
         header = file.read(_JOURNAL_SERIAL.stop)
         for rrset in zone_file.parse(text, from_text(name), 0, include=include).rrsets:
             if rrset.type == SOA and header.startswith(_JOURNAL_HEAD):

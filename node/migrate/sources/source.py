@@ -16,7 +16,7 @@ import msgspec
 
 from node.cli.errors import usage
 from node.cli.key_files import decode_text
-from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
+from node.cli.zone_files import FILE_BYTES_MAX, is_within_reach, resolve_links
 from node.migrate.sources.geography import NeededMap
 from node.zone.files.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.files.zone_file_entries import IncludeLimit, TooManyIncludes
@@ -250,15 +250,11 @@ def includes(*folders: Path, root: Path | None = None) -> Include:
 
 
 class ServerFiles:
-    """Reads the files that a configuration names.
-
-    With a root, they must be below it or beside the configuration. Otherwise ``..`` or a copied link with an absolute
-    target would lead to a file of this machine instead of the old server's.
-    """
+    """Reads the files that a configuration names, as far as ``is_within_reach`` permits."""
 
     def __init__(self, configuration: Path, root: Path | None) -> None:
         self._root = root
-        self._folders = [resolve_links(configuration.parent), resolve_links(root or Path("/"))]
+        self._folder = resolve_links(configuration.parent)
         self._limit = IncludeLimit()
 
     def read_configuration(self, path: Path) -> str:
@@ -274,17 +270,16 @@ class ServerFiles:
 
     def includes(self, *folders: Path) -> Include:
         """Return a reader of $INCLUDE files, which must be below one of the folders."""
-        allowed = [folder for folder in folders if self._is_inside(folder)]
-        return includes(*(allowed or self._folders), root=self._root)
-
-    def _is_inside(self, path: Path) -> bool:
-        return any(map(resolve_links(path).is_relative_to, self._folders))
+        allowed = [folder for folder in folders if is_within_reach(folder, self._folder, self._root)]
+        return includes(*(allowed or [self._folder]), root=self._root)
 
     def confine(self, path: Path) -> Path:
-        """Return a path without links. Raises ``OSError`` if it leads to a file of this machine."""
-        if not self._is_inside(path):
+        """Return a path without links. Raises ``OSError`` if it leads to another file of this machine."""
+        if is_within_reach(path, self._folder, self._root):
+            return resolve_links(path)
+        if self._root is not None:
             raise OSError(0, f"it is outside of {self._root}, perhaps through a link")
-        return resolve_links(path)
+        raise OSError(0, f"it is outside of {self._folder}: name the folder that stands for / with --root")
 
 
 def under(root: Path | None, name: str) -> Path:

@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.cli.errors import os_reason, usage
+from node.cli.zone_files import is_within_reach
 from node.migrate.sources.gdnsd.resources import Plugins
 from node.migrate.sources.gdnsd.services import add_dynamic_records
 from node.migrate.sources.gdnsd.syntax import BadConfiguration, ConfigurationFiles, Value
@@ -19,14 +20,16 @@ CONFIGURATION = r'^[ \t]*("?(options|service_types|plugins)"?\s*=>?\s*[{$]|\$inc
 _FORCED = "admin_state overrides monitors: use qdns endpoint force or drain after the import"
 
 
-def is_gdnsd_folder(folder: Path) -> bool:
+def is_gdnsd_folder(folder: Path, root: Path | None) -> bool:
     """Return whether a folder is that of gdnsd, which needs no file ``config``. Raises ``OSError``."""
     if not (folder / "zones").is_dir():
         return False
     if folder.resolve().name == "gdnsd":
         return True
     path = folder / "config"
-    return path.is_file() and re.search(CONFIGURATION, read_text(path), re.MULTILINE) is not None
+    if not path.is_file() or not is_within_reach(path, folder, root):
+        return False
+    return re.search(CONFIGURATION, read_text(path), re.MULTILINE) is not None
 
 
 def read_gdnsd(path: Path, options: SourceOptions) -> Found:
@@ -35,7 +38,7 @@ def read_gdnsd(path: Path, options: SourceOptions) -> Found:
     try:
         configuration = _read_configuration(path, files)
         ttls = TtlOptions.read(configuration.get("options", {}))
-        forced_states = list(_iter_forced_states(configuration.get("options", {}), options.root))
+        forced_states = list(_iter_forced_states(configuration.get("options", {}), files))
     except BadConfiguration as error:
         raise usage(str(error), "for a copy of gdnsd's files, specify the folder to use as /: --root") from None
     plugins = Plugins(configuration, files)
@@ -71,10 +74,10 @@ def _read_configuration(path: Path, files: ConfigurationFiles) -> Value:
     return configuration
 
 
-def _iter_forced_states(options: Value, root: Path | None) -> Iterator[Loss]:
+def _iter_forced_states(options: Value, files: ConfigurationFiles) -> Iterator[Loss]:
     """Yield the entries of the file ``admin_state``, if it is there. Raises ``BadConfiguration``."""
-    folder = under(root, options.get("state_dir", "/var/lib/gdnsd").text())
+    folder = under(files.root, options.get("state_dir", "/var/lib/gdnsd").text())
     if (folder / "admin_state").exists():
-        states = ConfigurationFiles(root or folder, root).parse(folder / "admin_state", options.place)
+        states = files.parse(folder / "admin_state", options.place)
         for pattern, state in states.table().items():
             yield Loss(_FORCED, state.place, f"{pattern} => {state.text()}")

@@ -94,7 +94,7 @@ class ConfigurationFiles:
     def __init__(self, folder: Path, root: Path | None) -> None:
         self.folder = folder
         self.root = root
-        self.server_files = ServerFiles(folder / "config", root or folder)
+        self.server_files = ServerFiles(folder / "config", root)
 
     def locate(self, name: str, folder: Path) -> Path:
         """Return the path of a file that is named relative to a folder."""

@@ -74,6 +74,24 @@ def urls_with_login(
     return login_urls
 
 
+def require_named_urls(
+    urls: tuple[str, ...], flag: str | None, config: Path | None, environ: Mapping[str, str]
+) -> None:
+    """Refuse URLs that would get a token only because of a file in the current directory. Raises ``Failure``.
+
+    That file may be a stranger's, as in a cloned repository. On loopback, another user may listen.
+    """
+    is_named = flag is not None or config is not None or environ.get("QDNS_API") or environ.get("CONF")
+    if is_named or not SEARCH[0].is_file() or Path.cwd() == SEARCH[1].parent.resolve():
+        return
+    for url in urls:
+        if url not in (DEFAULT_URL, unix_url(str(SOCKET))):
+            raise usage(
+                f"{SEARCH[0]} in this directory would send your token to {shown(url)!r}",
+                f"if you trust that file, add -c {SEARCH[0]} or set CONF; otherwise use --api URL",
+            )
+
+
 def shown(url: str) -> str:
     """Return a base URL for messages; that of a Unix socket is ``unix:PATH``."""
     return _UNIX + unquote(url.removeprefix(UNIX_SCHEME)) if url.startswith(UNIX_SCHEME) else url

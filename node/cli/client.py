@@ -241,15 +241,20 @@ class Client:
             self._writes.is_irreversible = True
 
     def at(self, url: str) -> "Client":
-        """Return a client for a single node."""
+        """Return a client for a single node. It has a token only if the user named that URL."""
         return Client(
             (url,),
-            token=self._token,
+            token=self._token if url in self.urls else None,
             timeout_s=self._timeout_s,
             environ=self._environ,
             ca=self._ca,
             login=self._login,
         )
+
+    def withholds_token(self, url: str) -> bool:
+        """Return whether the user has a token, but did not name this URL for it: a node has only reported the URL."""
+        login_urls = () if self._login is None else self._login.urls
+        return bool(self._token or login_urls) and url not in (*self.urls, *login_urls)
 
     def get(self, path: str, **params: object) -> Any:
         """Return the JSON value at a path. Raises ``Failure``."""

@@ -139,6 +139,8 @@ class Session:
         urls = api_address.urls_with_login(settings.api, settings.config, self.environ, login_urls)
         token = api_address.token(settings.token_file, self.environ)
         other_urls = tuple(url for url in urls if url not in login_urls)
+        if token is not None:
+            api_address.require_named_urls(other_urls, settings.api, settings.config, self.environ)
         if login is None or other_urls == urls:
             login = None
         else:

@@ -166,6 +166,10 @@ def check_nodes(session: Session, config: "Config | None", status: ClusterStatus
         if row.api and row.member_role == "replica":
             # A replica announces any URL that it likes, so a request would give it the token.
             yield _check_port(f"API of {name}", row.api.partition("://")[2])
+        elif row.api and session.client.withholds_token(row.api):
+            yield _check_port(f"API of {name}", row.api.partition("://")[2])
+            text = f"your token is not sent to {row.api}"
+            yield CheckResult(f"clock of {name}", "skipped", text, "list that URL in --api or qdns login")
         elif row.api:
             yield from _check_api(session, name, row.api)
         if name in raft_addresses:

@@ -12,6 +12,7 @@ import pytest
 
 from node.cli.errors import Failure
 from node.cli.key_files import parse_key
+from node.cli.zone_files import zone_files
 from node.migrate.import_preview import Preview, read_zones
 from node.migrate.sources.detect import read_source
 from node.migrate.sources.source import RESTRICTED, SourceOptions
@@ -119,6 +120,46 @@ def test_configuration_stays_in_its_root(name: str, file: str) -> None:
     write({f"copy/{name}": CONFIGURATIONS[name] % file, "outside": HEAD})
     Path("copy/link").symlink_to(Path("outside").resolve())
     assert "is outside of" in refusal_of(f"copy/{name}", SourceOptions(root=Path("copy")))
+
+
+@pytest.mark.parametrize("name", CONFIGURATIONS)
+@pytest.mark.parametrize("file", ["../outside", "{cwd}/outside", "link"])
+def test_configuration_stays_in_its_folder(name: str, file: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    write({f"copy/{name}": CONFIGURATIONS[name] % file.format(cwd=Path.cwd()), "outside": HEAD})
+    Path("copy/link").symlink_to(Path("outside").resolve())
+    assert "--root" in refusal_of("copy")
+    assert ["a.test"] == [*read("copy", SourceOptions(root=Path("/"))).files]
+    monkeypatch.setattr("node.cli.zone_files.SYSTEM_FOLDERS", (Path.cwd(),))  # as for /etc/bind
+    assert ["a.test"] == [*read("copy").files]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"named.conf": 'options { directory "/"; };' + PRIMARY, "db": HEAD + "$INCLUDE CWD/records\n"},
+        {"named.conf": 'include "CWD/zones.conf";', "db": HEAD},
+        {"config": "options => { state_dir => CWD }", "zones/a.test": HEAD},
+    ],
+)
+def test_included_files_stay_in_the_folder(files: dict[str, str]) -> None:
+    write({"records": f"leak TXT {SECRET}\n", "zones.conf": PRIMARY, "admin_state": f"{SECRET} => DOWN\n"})
+    write({f"gdnsd/{name}": text.replace("CWD", str(Path.cwd())) for name, text in files.items()})
+    refusal = refusal_of("gdnsd")
+    assert ("is outside of" in refusal, SECRET in refusal) == (True, False)
+
+
+@pytest.mark.parametrize("name", ["a.test.zone", "named.conf"])
+def test_link_does_not_lead_out_of_a_folder(name: str) -> None:
+    write({"a.test.zone": HEAD, "copy/README": ""})
+    Path("copy", name).symlink_to("../a.test.zone")
+    assert "link to a file outside" in refusal_of("copy")
+    with pytest.raises(Failure, match="link to a file outside"):
+        zone_files(Path("copy"))
+
+
+def test_octodns_stays_in_a_folder_that_is_called_config() -> None:
+    write({"config/a.test.yaml": "leak:\n  type: TXT\n  value: !include ../secret\n", "secret": SECRET})
+    assert "is outside of" in refusal_of("config")
 
 
 def test_file_that_is_no_zone_is_not_quoted() -> None:

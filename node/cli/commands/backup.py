@@ -215,7 +215,9 @@ def _api_url(session: Session, node: str) -> str:
     if not url:
         raise usage(f"the API address of {node} is unknown", "use --api URL")
     if session.client.withholds_token(url):
-        raise usage(f"your token goes only to addresses that you name, and {node} is at {url}", f"use --api {url}")
+        raise usage(
+            f"your token goes only to addresses that you name, and {node} is at {url}", f"use --api {url}"
+        )
     return url
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from node.cli import api_address
+from node.cli.client import Client
 from node.cli.errors import Failure
 from tests.node.cli.conftest import Qdns, Serve
 
@@ -121,6 +122,31 @@ def test_token_from_environment_or_file(qdns: Qdns, serve: Serve) -> None:
     assert "qdns_c" == api_address.token(None, {"QDNS_TOKEN": "qdns_c", "QDNS_TOKEN_FILE": "token"})
     assert "qdns_a_b" == api_address.token(None, {"QDNS_TOKEN_FILE": "token"})
     assert "qdns_a_b" == api_address.token(Path("token"), {"QDNS_TOKEN": "qdns_c"})
+
+
+def test_file_in_the_current_directory_does_not_get_the_token(
+    qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stranger = serve("healthy")
+    monkeypatch.delenv("QDNS_API")
+    Path("cluster.toml").write_text(f'[[nodes]]\nname = "ns1"\napi = "{stranger.url}"\n')
+    Path("token").write_text("qdns_a_b\n")
+    monkeypatch.setenv("QDNS_TOKEN_FILE", "token")
+    refused = qdns("status")
+    assert (2, True, []) == (refused.code, "-c cluster.toml" in refused.err, stranger.requests)
+    assert 0 == qdns("status", "-c", "cluster.toml").code
+    assert "Bearer qdns_a_b" == stranger.requests[-1].headers["authorization"]
+    monkeypatch.setattr(api_address, "SEARCH", (Path("cluster.toml"), Path("cluster.toml").absolute()))
+    assert 0 == qdns("status").code  # as in /etc/quorumdns
+
+
+def test_address_from_a_response_does_not_get_the_token(serve: Serve) -> None:
+    named, reported = serve("healthy"), serve("healthy")
+    client = Client((named.url,), token="qdns_a_b", timeout_s=30, environ={})
+    for node in (named, reported):
+        client.at(node.url).get("/v1/status")
+        assert (node is reported) == client.withholds_token(node.url)
+        assert (node is named) == ("authorization" in node.requests[-1].headers)
 
 
 @pytest.mark.parametrize("text", ["", "two words", "line\r\nX-Evil: 1", "geheimnis-ü"])

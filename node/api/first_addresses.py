@@ -15,10 +15,10 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
 from node.health.service import Alias, Service, host_names
-from node.probe.hosts.host_lookups import HostLookup, HostResult
+from node.probe.hosts.host_lookups import NO_PERMITTED_ADDRESS, HostLookup, HostResult
 from node.responses.writes import MissingAddresses
 from node.state.apply.aliases import LIMITED_ALIASES_MAX, iter_written_aliases, read_alias
-from node.state.host_targets import names_to_look_up
+from node.state.host_targets import find_target, names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
 from node.state.model.token_scopes import whole_zones, zones_of
 from node.state.state import State, find_publisher, published_addresses
@@ -175,13 +175,17 @@ def _derive_results(
     context: ApiContext, change: _NewNames, lookups: Mapping[str, HostLookup], *, is_limited: bool
 ) -> dict[str, HostResult]:
     """Return what the service or ALIAS of a change may use of each lookup."""
+    sources: dict[str, tuple[Name, ...]] = {}
+    for host in () if is_limited else host_names(change.definition):
+        target = find_target(context.state().whole, host, None)
+        sources[target.lookup] = (*sources.get(target.lookup, ()), *target.names)
     return {
         name: context.prober.lookups.derive_result(
             lookups[name],
             change.definition.fqdn,
             family=change.definition.family,
             is_limited=is_limited,
-            is_redirected=name not in host_names(change.definition),
+            sources=sources.get(name, ()),
         )
         for name in change.names
     }
@@ -212,8 +216,8 @@ def _find_refusal(
     """Return the error for a change that makes a loop, or loses the present addresses."""
     definition = change.definition
     for name, result in results.items():
-        if result.loop:
-            detail = f"{plain(definition.fqdn)} cannot point to {name}: {result.loop}"
+        if result.problem not in ("", NO_PERMITTED_ADDRESS):
+            detail = f"{plain(definition.fqdn)} cannot point to {name}: {result.problem}"
             return Problem("conflict", detail, "point to a name that has its own addresses")
     if (
         failures
@@ -235,6 +239,8 @@ def _describe_failure(
         text = f"no address was found for {name} that this client may use"
     elif error:
         text = f"{name} could not be looked up ({error})"
+    elif result.problem:
+        text = f"{name}: {result.problem}"
     else:
         text = f"{name} has no address" + (
             "" if definition.family == "both" else f" in the family {definition.family}"

@@ -89,6 +89,11 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
         return lowest_ttl(self.own_ttl, self.lookup_ttl)
 
     @property
+    def sources(self) -> tuple[Name, ...]:
+        """The names in our zones whose records or service lead to the addresses; none for a foreign name."""
+        return self.names if self.publisher is None else (*self.names, self.publisher)
+
+    @property
     def is_gone(self) -> bool:
         """Whether the name is unresolved and has no addresses left."""
         return bool(self.unresolved_ms) and not self.addresses

@@ -66,8 +66,8 @@ class EndpointProbe:
     """Whether it is reached by the network; local addresses do not prove that the uplink works."""
     host_name: str = ""
     """The host name that the endpoint is, or is an address of. Checks send it to the target, also to a ``probe_address``."""
-    is_registered: bool = False
-    """Whether the records of our own zones, where limited clients can write, decide the addresses of ``target``."""
+    sources: tuple[Name, ...] = ()
+    """The names in our own zones that decide the addresses of ``target``. Limited clients may write there."""
     addresses: tuple[str, ...] = ()
     """The IP addresses of ``target``. Those of a host name are set before each probe."""
     lookup_problem: str = ""

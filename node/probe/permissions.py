@@ -1,12 +1,35 @@
 """Decides where a health check may go."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from node.health.check import Check
 from node.health.service import EndpointAddress, HostName
+from node.state.state import State, find_publisher
 from node.util.addresses import Network, is_in
 from node.util.egress import EgressPolicy
+from node.zone.name import Name
+
+_NO_NETWORKS = "has no networks; an administrator can add them"
+_SOURCES_MAX = 256
+"""Maximum number of names that ``has_limited_writer`` examines. With more, it assumes that there is such a writer."""
+
+
+def has_limited_writer(egress: EgressPolicy, state: State, sources: Sequence[Name]) -> bool:
+    """Return whether a limited client can choose the addresses of a host name with these ``HostState.sources``.
+
+    It can also do so indirectly: the host name may be an administrator's service with the client's name as an endpoint.
+    """
+    pending, seen = list(sources), set(sources)
+    while pending:
+        name = pending.pop()
+        if len(seen) > _SOURCES_MAX or egress.is_writable(name):
+            return True
+        publisher = find_publisher(state, name)
+        for host in () if publisher is None else publisher.hosts.values():
+            pending += {*host.sources} - seen
+            seen.update(host.sources)
+    return False
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,25 +45,48 @@ class CheckPermissions:
 
         For a host name, only the rules that hold for all addresses apply; ask again for each of its addresses.
         """
-        for part in check.parts:
-            if reason := self.refusal(part.check, address, is_limited=is_limited):
-                return reason
-        if check.kind in ("composite", "push", "none"):  # they send nothing themselves
-            return None
-        if (
-            is_limited
-            and not isinstance(address, HostName)
-            and (reason := self.egress.refusal(address, check.port))
-        ):
-            return f"forbidden in checks of limited clients: {reason}"
-        if check.kind == "exec" and check.command in self.programs:  # a program may hold secrets, too
-            table, networks = f"[checks.exec.{check.command}]", self.programs[check.command]
-        elif check.credentials in self.credentials:
-            table, networks = f"[checks.credentials.{check.credentials}]", self.credentials[check.credentials]
-        else:
-            return None
-        if networks and not isinstance(address, HostName) and not is_in(address, networks):
-            return f"{address} is not in the networks of {table}; an administrator can add it"
-        if is_limited and not networks:
-            return f"forbidden in checks of limited clients: {table} has no networks; an administrator can add them"
+        for part in _iter_sending(check):
+            if (
+                is_limited
+                and not isinstance(address, HostName)
+                and (reason := self.egress.refusal(address, part.port))
+            ):
+                return f"forbidden in checks of limited clients: {reason}"
+            table, networks = self._find_secrets(part)
+            if networks and not isinstance(address, HostName) and not is_in(address, networks):
+                return f"{address} is not in the networks of {table}; an administrator can add it"
+            if is_limited and table and not networks:
+                return f"forbidden in checks of limited clients: {table} {_NO_NETWORKS}"
         return None
+
+    def registration_refusal(
+        self, check: Check, address: str, state: State, sources: Sequence[Name]
+    ) -> str | None:
+        """Return why a check may not probe an address that comes from these names of our zones, or None."""
+        for part in _iter_sending(check):
+            reason = self.egress.refusal(address, part.port)
+            if reason and has_limited_writer(self.egress, state, sources):
+                return f"forbidden for names that limited clients can write: {reason}"
+            if reason := self.egress.registration_refusal(address):
+                return f"forbidden for addresses from records: {reason}"
+            # This does not depend on the writers. Else revoking a stolen token would send the secrets to its records.
+            table, networks = self._find_secrets(part)
+            if table and not networks:
+                return f"forbidden for addresses from records: {table} {_NO_NETWORKS}"
+        return None
+
+    def _find_secrets(self, check: Check) -> tuple[str, Sequence[Network]]:
+        """Return the table with the secrets of a check, and its ``networks``; both are empty if it has none."""
+        if check.kind == "exec" and check.command in self.programs:  # a program may hold secrets, too
+            return f"[checks.exec.{check.command}]", self.programs[check.command]
+        if check.credentials in self.credentials:
+            return f"[checks.credentials.{check.credentials}]", self.credentials[check.credentials]
+        return "", ()
+
+
+def _iter_sending(check: Check) -> Iterator[Check]:
+    """Yield the check or those of its parts that send something."""
+    for part in check.parts:
+        yield from _iter_sending(part.check)
+    if check.kind not in ("composite", "push", "none"):
+        yield check

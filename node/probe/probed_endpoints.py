@@ -141,9 +141,7 @@ class ProbedEndpoints:
                 if state.host and state.is_new and service.fqdn in self._probes:
                     changes.gained.append(probe)
             probe.limited_zone = service.zone if (state.host or endpoint.key) in limited else None
-            probe.is_registered = (
-                bool(host_name) and not endpoint.probe_address and bool(stored.hosts[host_name].names)
-            )
+            probe.sources = stored.hosts[host_name].sources if host_name and not endpoint.probe_address else ()
             new[endpoint.key] = probe
         self._probes[service.fqdn] = new
         self._remove(old, changes)  # those that were kept have been taken out
@@ -160,7 +158,7 @@ def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:
     addresses = [
         (key, state.host) for key, state in stored.endpoints if state.host and state.presence != "gone"
     ]
-    return stored.service, stored.limited, addresses, [host.names for host in stored.hosts.values()]
+    return stored.service, stored.limited, addresses, [host.sources for host in stored.hosts.values()]
 
 
 def _reference(text: str) -> EndpointProbe:

@@ -278,7 +278,7 @@ class Prober:
         probe = EndpointProbe.of(service.fqdn, endpoint, config, host)
         probe.limited_zone = service.zone if is_limited else None
         if probe.host_name and not endpoint.probe_address:
-            probe.is_registered = trial.hosts[probe.host_name].is_registered
+            probe.sources = trial.hosts[probe.host_name].sources
         if probe.needs_addresses:
             addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
             probe.addresses = addresses_to_try(addresses)
@@ -307,7 +307,7 @@ class Prober:
             service.fqdn,
             family=service.family,
             is_limited=is_limited,
-            is_redirected=host.is_registered,
+            sources=host.sources,
         )
         if is_limited and not result.addresses:
             # An internal name is answered sooner than one that does not exist. The client must not see that.
@@ -500,8 +500,10 @@ class Prober:
         check = with_host(config.check, probe.host_name) if probe.host_name else config.check
 
         async def run_at(address: str) -> ProbeResult:
-            if probe.is_registered and (reason := self.permissions.egress.registration_refusal(address)):
-                return ProbeResult(False, 0, f"forbidden for addresses from records: {reason}", tried=False)
+            if probe.sources and (
+                reason := self.permissions.registration_refusal(check, address, self._state(), probe.sources)
+            ):
+                return ProbeResult(False, 0, reason, tried=False)
             return await self._run(check, probe.fqdn, address, config.timeout_s, self._resources, resume)
 
         try:

@@ -4,6 +4,7 @@ from msgspec import Struct
 
 from node.health.service import Service
 from node.state.state import ServiceState
+from node.zone.name import Name
 
 TIMEOUT_S_MAX = 10.0
 """Longest timeout of a probe in a trial: a person waits for it."""
@@ -16,8 +17,7 @@ class TrialHost(Struct, frozen=True):
     """Where the addresses of a host name come from; see ``HostState``."""
 
     lookup: str
-    is_registered: bool
-    """Whether the name is in our own zones, also if it leads elsewhere from there."""
+    sources: tuple[Name, ...]
     addresses: tuple[str, ...]
     checked: tuple[str, ...]
     """The addresses that belong to this name in the service; none before its first lookup."""
@@ -39,7 +39,7 @@ class Trial(Struct, frozen=True):
             rows = tuple(
                 key for key, state in stored.endpoints if state.host == name and state.presence != "gone"
             )
-            hosts[name] = TrialHost(host.lookup, bool(host.names), host.addresses, rows)
+            hosts[name] = TrialHost(host.lookup, host.sources, host.addresses, rows)
         return cls(stored.service, stored.limited, hosts)
 
     @property

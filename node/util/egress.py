@@ -5,14 +5,21 @@ configured is not subject to this policy.
 """
 
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 
 from node.util.addresses import Address, Network, join, read_plain
 
+_LOOPBACK, _PRIVATE = "a loopback address", "a private address"
 _SPECIAL = {
-    "a loopback address": "127.0.0.0/8 ::1",
+    _LOOPBACK: "127.0.0.0/8 ::1",
+    # RFC 1918, shared (RFC 6598), unique local (RFC 4193) and site-local (RFC 3879). Clouds and proxies also number
+    # their internal networks from the ranges for protocols (RFC 6890), benchmarks (RFC 2544) and future use (RFC 1112).
+    _PRIVATE: (
+        "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 fc00::/7 fec0::/10 "
+        "192.0.0.0/24 198.18.0.0/15 240.0.0.0/4"
+    ),
     "a link-local address": "169.254.0.0/16 fe80::/10",
     "a multicast or broadcast address": "224.0.0.0/4 255.255.255.255 ff00::/8",
     # Alibaba, Azure, Oracle; then AWS, Google, Oracle, Linode and Scaleway. Most others use 169.254.169.254.
@@ -51,6 +58,8 @@ class EgressPolicy:
         self._listeners: frozenset[tuple[Address, int]] = frozenset()
         self._node_addresses: frozenset[Address] = frozenset()
         self._wildcard_ports: frozenset[int] = frozenset()
+        self.is_writable: Callable[[bytes], bool] = lambda _name: True
+        """Returns whether a limited client can write the addresses of a name of our zones, in wire format."""
 
     def set_listeners(self, listeners: Iterable[tuple[str, int]]) -> None:
         """Set the IP addresses and ports on which nodes listen; 0.0.0.0 and :: stand for all addresses of a node."""
@@ -63,12 +72,13 @@ class EgressPolicy:
         address = read_plain(host)
         return address in self._node_addresses or (port in self._wildcard_ports and _is_local(address))
 
-    def refusal(self, host: str, port: int) -> str | None:
+    def refusal(self, host: str, port: int, *, permits_private: bool = False) -> str | None:
         """Return why a limited client may not reach an IP address and port (0 for none), or None if it may."""
         for address in _destinations(host):
             if address.is_unspecified:  # the kernel takes it for loopback
                 return f"{host} is not the address of a server"
-            if rule := self._find_rule(address):
+            rule = self._find_rule(address)
+            if rule and not (permits_private and rule == _PRIVATE):
                 return f"{host} is {rule}; {_HINT}"
             if address not in self._node_addresses and not _is_local(address):
                 continue
@@ -79,18 +89,16 @@ class EgressPolicy:
                 return f"{host} is an address of a node; an administrator can list it in [egress] allow"
         return None
 
-    def is_denied(self, host: str) -> bool:
-        """Return whether the operator's own ``deny`` forbids an IP address."""
-        return any(self._find_rule(address) == _DENIED for address in _destinations(host))
-
     def registration_refusal(self, host: str) -> str | None:
-        """Return why the nodes do not probe an address that anybody may have written into a zone, or None.
+        """Return why the nodes do not use an address from our zones even if only administrators can write it, or None.
 
-        Unlike ``refusal``, it permits loopback and the nodes: servers of an administrator often share their machines.
+        Unlike ``refusal``, it permits private networks, loopback and the nodes: an administrator's servers are there.
+        The other rules stay, as a client that has lost its rights may have left the record.
         """
         for address in _destinations(host):
             rule = self._find_rule(address)
-            if rule == _DENIED or (rule and not read_plain(host).is_loopback):  # not that of a NAT64 gateway
+            is_own_loopback = rule == _LOOPBACK and read_plain(host).is_loopback  # not that of a NAT64 gateway
+            if rule and rule != _PRIVATE and not is_own_loopback:
                 return f"{host} is {rule}; {_HINT}"
         return None
 

@@ -16,6 +16,7 @@ FORBIDDEN = """
 127.0.0.1 127.9.9.9 0.0.0.0 0.1.2.3 169.254.169.254 224.0.0.1 255.255.255.255 100.100.100.200 168.63.129.16 192.0.0.192
 :: ::1 fe80::1 ff02::1 fd00:ec2::254 ::ffff:127.0.0.1 ::ffff:0.0.0.0 ::127.0.0.1 ::ffff:0:127.0.0.1 64:ff9b::169.254.169.254
 64:ff9b:1::a00:1 2002:7f00:1::1 2002:a9fe:a9fe:: 2001:0:1::80ff:fffe
+10.201.2.3 172.31.0.1 192.168.0.1 100.64.0.1 198.19.0.1 240.0.0.1 fd12::1 fec0::1 ::ffff:10.0.0.1 64:ff9b::10.0.0.1 2002:a00:1::
 """
 
 
@@ -29,9 +30,15 @@ def test_special_addresses_are_forbidden_even_if_all_networks_are_allowed(addres
     assert policy("0.0.0.0/0 ::/0").refusal(address, 80)
 
 
-@pytest.mark.parametrize("address", ["198.51.100.1", "10.201.2.3", "2001:db8::1", "64:ff9b::198.51.100.1"])
+@pytest.mark.parametrize("address", ["198.51.100.1", "172.32.0.1", "2001:db8::1", "64:ff9b::198.51.100.1"])
 def test_other_addresses_are_permitted(address: str) -> None:
     assert policy().refusal(address, 80) is None
+
+
+def test_allowed_private_network_does_not_open_its_metadata_address() -> None:
+    egress = policy("100.64.0.0/10")
+    assert egress.refusal("100.100.100.199", 80) is None
+    assert "metadata" in (egress.refusal("100.100.100.200", 80) or "")
 
 
 def test_longest_prefix_decides() -> None:

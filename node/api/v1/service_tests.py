@@ -69,7 +69,8 @@ def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Comma
     """
     identity, state = request.identity, context.state().whole
     if command is None:
-        stored = find_service(context.state(), plain(fqdn))
+        # The view of a client hides where the addresses of host names come from, and the egress policy needs that.
+        stored = state.services[find_service(context.state(), plain(fqdn)).service.fqdn]
         require_allowed(identity, PutService(stored.service), state)
     else:
         require_allowed(identity, command, state)

@@ -62,6 +62,7 @@ def find_name_servers(
         return NameServers([])
     targets: dict[ListenAddress, None] = {}
     left_out = ""
+    permits_private = _has_only_administrators(state.zones[name], egress)
     for number, address in enumerate(_iter_records(state.zones, state.zones[name])):
         if number == EXAMINED_MAX:
             return NameServers(list(targets), _TOO_MANY)
@@ -72,11 +73,18 @@ def find_name_servers(
             continue
         if len(targets) == TARGETS_MAX:
             return NameServers(list(targets), _TOO_MANY)
-        if reason := egress.refusal(address, PORT):
+        if reason := egress.refusal(address, PORT, permits_private=permits_private):
             left_out = left_out or reason
         else:
             targets[target] = None
     return NameServers(list(targets), left_out)
+
+
+def _has_only_administrators(zone: Zone, egress: EgressPolicy) -> bool:
+    """Return whether no limited client can write the NS records of a zone, or the addresses of their hosts."""
+    servers = enabled_rrset(zone.node(zone.name), NS)
+    hosts = map(from_wire, () if servers is None else servers.rdatas[:EXAMINED_MAX])
+    return not any(map(egress.is_writable, (zone.name, *hosts)))
 
 
 def find_host(state: State, name: Name, address: str) -> Name | None:
@@ -247,7 +255,8 @@ class NameServerNotifier:
 
     def _send(self, notification: _Notification) -> None:
         zone, target = self._state().zones.get(notification.zone), notification.target
-        if zone is None or self._egress.refusal(target.host, target.port):
+        # The target may have become the address of a node since ``find_name_servers`` decided on private networks.
+        if zone is None or self._egress.refusal(target.host, target.port, permits_private=True):
             self._finish(notification)
             return
         packet = notify_message(0, zone.name, zone.get(zone.name, SOA))

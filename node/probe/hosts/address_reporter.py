@@ -118,6 +118,6 @@ class AddressReporter:
             elif result.error or result.addresses is None:
                 continue
             elif report is None or report != HostReport(
-                result.addresses, report.at_ms, result.loop, result.ttl
+                result.addresses, report.at_ms, result.problem, result.ttl
             ):
-                yield AddressReport(fqdn, name, result.addresses, result.loop, result.ttl)
+                yield AddressReport(fqdn, name, result.addresses, result.problem, result.ttl)

@@ -5,7 +5,7 @@ only the addresses that it may reach, and a name that leads back to the publishe
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Literal, NamedTuple
@@ -17,6 +17,7 @@ from node.health.hosts import RECORD_TYPES, Family, HostState, in_family, limit_
 from node.probe.hosts.resolver import AddressAnswer, Resolver
 from node.probe.hosts.rotation import RotationFilter
 from node.probe.hosts.ttl_estimate import TtlEstimate
+from node.probe.permissions import has_limited_writer
 from node.state.host_targets import find_target
 from node.state.state import State, find_publisher, get_publisher, has_publisher
 from node.util.egress import EgressPolicy
@@ -38,6 +39,8 @@ _COMPARE_S = 60.0
 _CONTRADICTION_S = 2 * INTERVAL_S_MAX
 """Seconds for which NXDOMAIN for one family is ignored while the other has addresses."""
 
+NO_PERMITTED_ADDRESS = "it has no address that [egress] permits for names that limited clients can write"
+
 _Queue = Literal["new", "working", "failing"]
 """Names wait only for others with the same past, so those that hang do not delay those that work."""
 
@@ -49,8 +52,8 @@ class HostResult(NamedTuple):
 
     addresses: tuple[str, ...] | None
     """As ``limit_addresses`` returns them; empty if the name has none, None if this node does not know."""
-    loop: str = ""
-    """How CNAME records form a loop, if that is why there is no address."""
+    problem: str = ""
+    """Why there is no address, if CNAME records form a loop or lead to forbidden addresses."""
     error: str = ""
     """Why the last lookup gave no result. ``addresses`` are then from an earlier one."""
     failing_s: float = 0.0
@@ -236,10 +239,10 @@ class HostLookups:
             former_ttl,
             family=family,
             is_limited=stored.is_limited,
-            is_redirected=bool(stored.names),
+            sources=stored.sources,
         )
         if result.error and not result.addresses and _hides_failures(stored):
-            return HostResult((), result.loop)
+            return HostResult((), result.problem)
         return result
 
     # --- schedule ----------------------------------------------------------------------------------
@@ -333,11 +336,11 @@ class HostLookups:
         *,
         family: Family = "both",
         is_limited: bool,
-        is_redirected: bool,
+        sources: Sequence[Name],
     ) -> HostResult:
         """Return what a name gives a publisher. ``former`` has the addresses for a family that has had no result.
 
-        ``is_redirected``: a CNAME, DNAME or delegation of our zones led to the name. A limited client may have set that.
+        ``sources`` are the names of our zones whose CNAME, DNAME or delegation led to the name.
         """
         addresses: list[str] = []
         for type_ in RECORD_TYPES[family]:
@@ -347,14 +350,17 @@ class HostLookups:
                 addresses += in_family(former, "ipv4" if type_ == A else "ipv6")
         has_results = [type_ in host.families for type_ in RECORD_TYPES[family]]
         is_conclusive = all(has_results) or (any(has_results) and bool(addresses))
-        if is_limited:  # a name with forbidden addresses must look like one that does not exist
+        is_writable = not is_limited and has_limited_writer(self._egress, self._state(), sources)
+        if is_limited or is_writable:  # a name with forbidden addresses must look like one that does not exist
             addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
-        elif is_redirected:
-            addresses = [address for address in addresses if not self._egress.is_denied(address)]
+        elif sources:
+            addresses = [address for address in addresses if self._egress.registration_refusal(address) is None]
         if self._leads_back(host, fqdn):
             result = HostResult((), f"its CNAME records lead back to {plain(fqdn)}")
         elif host.is_loop and not is_limited:
             result = HostResult((), "its CNAME records form a loop or too long a chain")
+        elif is_conclusive and is_writable and not addresses:
+            result = HostResult((), NO_PERMITTED_ADDRESS)
         elif is_conclusive:
             result = HostResult(limit_addresses(addresses), ttl=host.ttl_of(addresses, former_ttl))
         else:

@@ -118,36 +118,36 @@ def _condition(word: str, text: str) -> tuple[str, str]:
 
 def allows(scopes: Iterable[str], need: Need) -> bool:
     """Return whether one of these scopes is enough."""
-    return any(scope.allows(need) for scope in _valid(scopes))
+    return any(scope.allows(need) for scope in iter_valid(scopes))
 
 
 def covers(scopes: Iterable[str], text: str) -> bool:
     """Return whether one of these scopes permits everything that the scope ``text`` permits."""
     other = _read_or_none(text)
-    return other is not None and any(scope.covers(other) for scope in _valid(scopes))
+    return other is not None and any(scope.covers(other) for scope in iter_valid(scopes))
 
 
 def includes(scopes: Iterable[str], word: str) -> bool:
     """Return whether one of these scopes includes the word, whatever its conditions."""
-    return any(word in _INCLUDES[scope.word] for scope in _valid(scopes))
+    return any(word in _INCLUDES[scope.word] for scope in iter_valid(scopes))
 
 
 def includes_in_zone(scopes: Iterable[str], word: str, zone: Name) -> bool:
     """Return whether one of these scopes includes the word for anything in a zone."""
-    return any(word in _INCLUDES[scope.word] and scope.zone in (None, zone) for scope in _valid(scopes))
+    return any(word in _INCLUDES[scope.word] and scope.zone in (None, zone) for scope in iter_valid(scopes))
 
 
 @functools.lru_cache(maxsize=4096)
 def zones_of(scopes: tuple[str, ...], word: str) -> frozenset[Name] | None:
     """Return the zones in which these scopes include the word; None for all."""
-    zones = {scope.zone for scope in _valid(scopes) if word in _INCLUDES[scope.word]}
+    zones = {scope.zone for scope in iter_valid(scopes) if word in _INCLUDES[scope.word]}
     return None if None in zones else frozenset(zone for zone in zones if zone is not None)
 
 
 @functools.lru_cache(maxsize=4096)
 def whole_zones(scopes: tuple[str, ...]) -> tuple[Name, ...] | None:
     """Return the zones in which these scopes may change all records, sorted; None for all zones."""
-    zones = {scope.zone for scope in _valid(scopes) if scope.allows(Need("records:write", scope.zone))}
+    zones = {scope.zone for scope in iter_valid(scopes) if scope.allows(Need("records:write", scope.zone))}
     return None if None in zones else tuple(sorted(zone for zone in zones if zone is not None))
 
 
@@ -161,7 +161,8 @@ def without_zones(scopes: Iterable[str]) -> tuple[str, ...]:
     return tuple(unlimited)
 
 
-def _valid(scopes: Iterable[str]) -> Iterable[Scope]:
+def iter_valid(scopes: Iterable[str]) -> Iterable[Scope]:
+    """Return the scopes that can be parsed."""
     return filter(None, map(_read_or_none, scopes))
 
 

@@ -15,6 +15,7 @@ from node.probe.checks import ProbeResources, run
 from node.probe.permissions import CheckPermissions
 from node.probe.prober import Prober
 from node.probe.shares import EXHAUSTED, ProbeShare, current_share, processor_budget
+from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
@@ -105,6 +106,18 @@ def test_credentials_and_programs_are_tied_to_networks(check):
     for is_limited in (False, True):
         assert refusal(["203.0.113.0/24"], "203.0.113.1", is_limited) is None
         assert "not in the networks" in refusal(["203.0.113.0/24"], "198.51.100.1", is_limited)
+
+
+@pytest.mark.parametrize("check", [Check("http", 80, credentials="shop"), Check("exec", 0, command="shop")])
+def test_addresses_from_records_get_no_secrets_without_networks(check):
+    def refusal(*networks):
+        tables = {"shop": [ip_network(text) for text in networks]}
+        composite = Check("composite", 0, parts=(Part(check),))
+        permissions = CheckPermissions(EgressPolicy(), tables, tables)
+        return permissions.registration_refusal(composite, "203.0.113.1", State(), (FQDN,))
+
+    assert "has no networks" in refusal()
+    assert refusal("203.0.113.0/24") is None
 
 
 def test_slow_patterns_use_up_the_share_and_then_nothing_is_read():

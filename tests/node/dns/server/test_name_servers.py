@@ -39,12 +39,20 @@ def wide_zone(prefix: str, servers: int, addresses: int) -> str:
 
 
 def crowded_state(wide_zones: int) -> State:
-    texts = {f"wide{number}.": wide_zone(f"10.{100 + number}", 2, 30) for number in range(wide_zones)}
+    texts = {f"wide{number}.": wide_zone(f"11.{100 + number}", 2, 30) for number in range(wide_zones)}
     return State(zones=Map(zones(texts | {"good.": f"@ NS n\nn A {SECONDARY}\n"})))
 
 
 def notes() -> list[str]:
     return [fault.text for fault in faults.present() if fault.code == "notify_limited"]
+
+
+@pytest.mark.parametrize(("writable", "count"), [("other.", 1), ("good.", 0), ("n.good.", 0)])
+def test_private_name_server_is_only_for_zones_of_administrators(writable: str, count: int) -> None:
+    state, egress = State(zones=Map(zones({"good.": "@ NS n\nn A 10.0.0.1\n"}))), EgressPolicy()
+    egress.is_writable = lambda name: name == from_text(writable)
+    found = name_servers.find_name_servers(state, GOOD, (), egress, ())
+    assert (count, not count) == (len(found.targets), "private" in found.left_out)
 
 
 def simulate(

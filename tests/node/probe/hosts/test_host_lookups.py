@@ -63,6 +63,13 @@ def run_for(seconds, world, resolver, *nodes, **options):
     run_probers(world, lambda _: asyncio.sleep(seconds), *nodes, resolver=resolver, **options)
 
 
+def with_writable(*names, deny=()):
+    """Return a policy for a cluster in which limited clients can write only these names."""
+    egress = EgressPolicy(deny=map(ip_network, deny))
+    egress.is_writable = {*map(from_text, names)}.__contains__
+    return egress
+
+
 def now_s():
     return asyncio.get_running_loop().time()
 
@@ -286,7 +293,7 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
     resolver.put("db.corp.test", "10.0.0.2")
     for name, target in (("www", LB), ("a", "db.corp.test"), ("b", "no.corp.test")):
         world.put(service(name, target), is_limited=True)
-    run_for(30, world, resolver, egress=EgressPolicy(deny=[ip_network("10.0.0.0/8")]))
+    run_for(30, world, resolver)
 
     def visible(name, target):
         stored = world.state.services[from_text(f"{name}.example.test")]
@@ -329,8 +336,11 @@ def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an
     world, resolver = World(alias("www", "hop.example.test"), nodes=ONE), resolving("10.0.0.1", "127.0.0.1")
     world.do(PutZone(ZONE, SETTINGS))
     world.do(record("hop.example.test", "CNAME", f"{LB}."))
-    run_for(5, world, resolver, egress=EgressPolicy(deny=[ip_network("10.0.0.0/8")]))
-    assert [("127.0.0.1",)] == reports(world)
+    run_for(5, world, resolver)
+    assert [()] == reports(world)
+    assert "[egress]" in world.state.services[WWW].hosts["hop.example.test"].problem
+    run_for(5, world, resolver, egress=with_writable())
+    assert [("10.0.0.1", "127.0.0.1")] == reports(world)
 
 
 def test_search_for_loops_has_a_limit(monkeypatch):
@@ -428,7 +438,7 @@ def test_registered_address_is_not_probed_where_the_egress_policy_forbids_it():
     world = World(service("www", "in.example.test"), nodes=ONE)
     world.do(PutZone(ZONE, SETTINGS))
     world.do(record("in.example.test", "A", "192.0.2.1", "10.0.0.1", "169.254.169.254", "127.0.0.1"))
-    run_for(30, world, StubResolver(), egress=EgressPolicy(deny=[ip_network("10.0.0.0/8")]))
+    run_for(30, world, StubResolver(), egress=with_writable(deny=["10.0.0.0/8"]))
     assert {"192.0.2.1", "127.0.0.1"} == {address for *_, address in world.probed}
     stored = world.state.services[WWW]
     assert ("127.0.0.1", "192.0.2.1") == published_addresses(stored)
@@ -458,6 +468,17 @@ def test_no_record_of_our_zones_leads_a_probe_or_trial_to_a_forbidden_address(an
     assert {"192.0.2.1"} == {address for *_, address in world.probed}
 
 
+@pytest.mark.parametrize(("writable", "probed"), [((), {"10.0.0.1", "127.0.0.1"}), ((INNER,), set())])
+def test_private_address_is_probed_only_if_no_limited_client_can_write_it(writable, probed):
+    world = registering(service("pool", INNER, check=NO_CHECK), service("www", "pool.example.test"))
+    world.do(record(INNER, "A", "10.0.0.1", "127.0.0.1"))
+    run_for(30, world, StubResolver(), egress=with_writable(*writable))
+    assert probed == {address for *_, address in world.probed}
+    assert probed == {
+        key for key, state in world.state.services[WWW].endpoints if state.host and state.verdict == "up"
+    }
+
+
 def test_forbidden_address_stays_so_while_a_cname_keeps_it():
     world, resolver = registering(service("www", INNER)), StubResolver()
     resolver.fail(LB, SERVFAIL)
@@ -473,7 +494,7 @@ def test_writer_of_a_name_cannot_raise_the_rate_of_probes_at_will():
 
     async def script(_):
         for number in range(100):
-            world.do(record(INNER, "A", *(f"10.0.{number}.{host}" for host in range(4))))
+            world.do(record(INNER, "A", *(f"203.0.{number}.{host}" for host in range(4))))
             await asyncio.sleep(0.1)
 
     run_probers(world, script, resolver=StubResolver())
@@ -485,7 +506,7 @@ def test_votes_on_vanished_addresses_delay_no_failover():
     propose = world.propose
 
     async def move_and_propose(command):
-        world.do(record(INNER, "A", f"10.0.0.{len(world.proposed)}"))
+        world.do(record(INNER, "A", f"203.0.113.{len(world.proposed)}"))
         return await propose(command)
 
     async def script(_):

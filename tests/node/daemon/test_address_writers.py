@@ -1,0 +1,50 @@
+"""For which names a limited client can choose the addresses."""
+
+from types import SimpleNamespace
+
+import pytest
+from immutables import Map
+from msgspec.structs import replace
+
+from node.daemon.address_writers import AddressWriters
+from node.monitoring.context import FileSettings, Token
+from node.state.state import State, UserState
+from node.zone.grant import grant_from_text
+from node.zone.name import from_text
+
+NAMES = ("in.fra.a.test", "www.a.test", "www.b.test")
+
+
+def writable(writers):
+    return [name for name in NAMES if writers.is_writable(from_text(name))]
+
+
+@pytest.mark.parametrize(
+    ("scopes", "count"),
+    [
+        (("admin", "write"), 0),
+        (("read", "acme", "endpoints:operate", "heartbeat", "records:write type=TXT,MX"), 0),
+        (("records:write zone=a.test name=**.fra.a.test",), 1),
+        (("records:write zone=a.test name=*.**",), 2),
+        (("records:write zone=a.test type=CNAME",), 2),
+        (("services:write zone=a.test",), 2),
+        (("write",), 3),
+    ],
+)
+def test_scopes_count_as_soon_as_they_change(scopes, count):
+    cluster, file, grants = SimpleNamespace(state=State(), keyring=None), FileSettings(), {}
+    writers = AddressWriters(cluster, file, lambda: grants)
+    assert [] == writable(writers)
+    file.tokens = (Token("ci", "", scopes),)
+    assert [*NAMES[:count]] == writable(writers)
+    file.tokens = ()
+    assert [] == writable(writers)
+    cluster.state = replace(cluster.state, users=Map(alice=UserState("alice", scopes)))
+    assert [*NAMES[:count]] == writable(writers)
+
+
+def test_tsig_keys_and_primaries_count():
+    state = State(secondary_zones=Map({from_text("b.test"): None}))
+    grants = {from_text("key"): (grant_from_text("*.fra.a.test A"), grant_from_text("**.a.test TXT"))}
+    writers = AddressWriters(SimpleNamespace(state=state, keyring=None), FileSettings(), lambda: grants)
+    assert ["in.fra.a.test", "www.b.test"] == writable(writers)

@@ -116,7 +116,7 @@ def test_printed_commands_create_a_healthy_cluster(machines: Machines) -> None:
     token = str(machines.folder / "made/admin-token")
 
     def is_healthy(number: int) -> bool:
-        output = machines.run(number, "status", "--json", QDNS_TOKEN_FILE=token)
+        output = machines.run(number, "status", "--json", QDNS_TOKEN_FILE=token, CONF="cluster.toml")
         seen[:] = [output]
         return output.startswith("{") and json.loads(output)["health"] == "healthy"
 
@@ -125,7 +125,9 @@ def test_printed_commands_create_a_healthy_cluster(machines: Machines) -> None:
     elsewhere = ("record", "set", "a.example.org", "A", "192.0.2.1", "--api", f"https://{Lab.address(2)}:7380")
     assert "unknown CA" in machines.run(1, *elsewhere)
     assert "a token is required" in machines.run(1, *elsewhere, "--ca", "tls/ca.pem")
-    machines.run(1, "record", "set", "a.example.org", "A", "192.0.2.1", QDNS_TOKEN_FILE=token)
+    machines.run(
+        1, "record", "set", "a.example.org", "A", "192.0.2.1", QDNS_TOKEN_FILE=token, CONF="cluster.toml"
+    )
     with machines.lab.entered():
         for number in machines.lab_numbers:
             wait_until(

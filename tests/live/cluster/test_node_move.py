@@ -29,6 +29,7 @@ HOME = "/etc/quorumdns"
 OLD_MACHINE, NEW_MACHINE = 3, 4
 OLD, NEW = Lab.address(OLD_MACHINE), Lab.address(NEW_MACHINE)
 FUNCTIONS = f"""
+if test -f cluster.toml; then export CONF=cluster.toml; fi
 qdns() {{ {sys.executable} -m node "$@"; }}
 chown() {{ :; }}
 ssh() {{ test "$1" = root@{NEW} && eval "$2"; }}

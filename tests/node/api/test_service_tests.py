@@ -44,6 +44,7 @@ async def two_nodes(cluster: FakeCluster, first_allows: str = "") -> AsyncIterat
     async with contextlib.AsyncExitStack() as stack:
         for name, url in urls.items():
             egress = EgressPolicy([ip_network(first_allows)] if first_allows and name == "ns1" else [])
+            egress.is_writable = lambda _name: False
             prober = Prober(name, State, cluster.propose, ChecksTable(), egress=egress)
             await prober.start()
             stack.push_async_callback(prober.stop)

@@ -340,7 +340,7 @@ def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an
     assert [()] == reports(world)
     assert "[egress]" in world.state.services[WWW].hosts["hop.example.test"].problem
     run_for(5, world, resolver, egress=with_writable())
-    assert [("10.0.0.1", "127.0.0.1")] == reports(world)
+    assert [(), ("10.0.0.1", "127.0.0.1")] == reports(world)
 
 
 def test_search_for_loops_has_a_limit(monkeypatch):

@@ -35,7 +35,8 @@ def test_half_open_connections_do_not_block_other_clients() -> None:
             half_open.append(writer)
             if len(half_open) > OPEN_MAX:
                 half_open.pop(0).transport.abort()
-            if number % 100 == 0:
+            # Also after the last one: the server accepts in order, so it has then counted them all.
+            if number % 100 == 99:
                 for ask in (dns.asyncquery.udp, dns.asyncquery.tcp):
                     answer = await ask(
                         dns.message.make_query("www.example.", "A"), "127.0.0.1", port=port, timeout=30

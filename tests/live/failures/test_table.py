@@ -26,7 +26,7 @@ CLUSTERS = {
     name: importlib.import_module(f"{clusters.__name__}.{name}")
     for _, name, _ in pkgutil.iter_modules(clusters.__path__)
 }
-CLUSTERS_AT_ONCE = 4
+CLUSTERS_AT_ONCE = 6
 Outcomes = dict[Scenario, Future[None]]
 
 
@@ -73,10 +73,11 @@ def _outcomes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
         for item in request.session.items
         if getattr(item, "function", None) is test_dns_status_and_notification
     }
+    longest_first = sorted(CLUSTERS.items(), key=lambda item: len(item[1].STEPS), reverse=True)
     with ThreadPoolExecutor(CLUSTERS_AT_ONCE) as pool:
         runs = [
             pool.submit(run_cluster, tmp_path_factory.mktemp(name), module, selected)
-            for name, module in CLUSTERS.items()
+            for name, module in longest_first
         ]
     return {scenario: outcome for run in runs for scenario, outcome in run.result().items()}
 

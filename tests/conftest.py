@@ -50,9 +50,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True, optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config):
-    """Start more processes than there are cores for the fast tests: they wait for timers a third of their time."""
+    """Start more processes than there are cores: tests wait for timers a third of their time, and live ones longer.
+
+    Live tests get only one more, because each of them can keep several nodes busy at once.
+    """
     cores = yield
-    return cores + 2 if "not live" in config.option.markexpr else cores
+    return cores + 2 if "not live" in config.option.markexpr else cores + 1
 
 
 @pytest.hookimpl(wrapper=True)

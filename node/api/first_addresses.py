@@ -166,7 +166,10 @@ async def _look_up_all(
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(DEADLINE_S):
             await asyncio.gather(
-                *(context.prober.lookups.run(lookup, TIMEOUT_S) for lookup in lookups.values())
+                *(
+                    context.main_loop.run(context.prober.lookups.run(lookup, TIMEOUT_S))
+                    for lookup in lookups.values()
+                )
             )
     return lookups
 

@@ -14,10 +14,7 @@ from node.zone.name import Name, sort_key
 from node.zone.zone import Delta, Zone, sort_names
 
 ORDERS_MAX = 64
-ROWS_IN_EVENT_LOOP_MAX = 2_000
-"""A zone with more RRsets is listed in threads."""
-ROWS_PER_OBJECT = 50
-"""The number of RRsets that take about as long to encode as one service or zone."""
+LARGE_ZONE_RRSETS = 2_000
 _BEHIND_ALL_LABELS = b"\xff" * 64
 
 
@@ -61,10 +58,10 @@ class NameOrder:
     def _names(self, zone: Zone) -> list[Name]:
         """Return the zone's names in order; the list is never changed.
 
-        Large zones are listed in threads, one at a time, so that the same names are not sorted twice at
-        once; the event loop, which lists small ones, never waits for that.
+        Large zones are sorted one at a time, so that the same names are not sorted twice at once. Small ones never
+        wait for that.
         """
-        if zone.rrset_count <= ROWS_IN_EVENT_LOOP_MAX:
+        if zone.rrset_count <= LARGE_ZONE_RRSETS:
             return self._brought_up(zone)
         with self._sorting:
             return self._brought_up(zone)

@@ -15,7 +15,7 @@ import structlog
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Proposal, Reply, Request, compute_if_large
+from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.json_encoding import encode
 from node.api.http.names import closest_zone, read_name, read_rdatas, read_type
 from node.api.http.problem_details import Problem, problem_response
@@ -130,8 +130,7 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
                 ):
                     yield encode(_row(rrset))
 
-    rrset_count = sum(zone.rrset_count for zone in state.zones.values())
-    return compute_if_large(rrset_count, lambda: _list_response(encoded_rows()))
+    return _list_response(encoded_rows())
 
 
 @_route("POST", "/adjustendpoints", accepts_zone_scopes=True)

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from node.api.context import ApiContext
 from node.api.http.sockets import ApiError, ApiSettings
+from node.api.loop_thread import LoopThread
 from node.api.server import ApiServer
 from node.certificates.api import ApiCertificate, choose_by_server_name, report_unused
 from node.certificates.expiry import watch_expiry
@@ -20,7 +21,7 @@ from node.util.timers import next_period
 
 
 class ApiComponent:
-    """The HTTP API server with its certificate."""
+    """The HTTP API server with its certificate. The server has a thread of its own."""
 
     def __init__(
         self,
@@ -36,15 +37,21 @@ class ApiComponent:
         self._own_files, self._public_files = secrets.api_certificate, secrets.public_certificate
         self._context = context
         self._inherited = inherited
+        self._thread: LoopThread | None = None
         self._server: ApiServer | None = None
         self._certificate: ApiCertificate | None = None
         self._public: ApiCertificate | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
-    @property
-    def server(self) -> ApiServer | None:
-        """None before the start."""
-        return self._server
+    def is_lost(self) -> bool:
+        """Return whether a Unix socket is missing from the file system."""
+        return self._server is not None and self._server.is_lost()
+
+    async def listen_again(self) -> None:
+        """Create the missing Unix sockets, if that is possible now."""
+        assert self._thread is not None
+        assert self._server is not None
+        await self._thread.run(self._server.listen_again())
 
     @property
     def url(self) -> str:
@@ -59,7 +66,12 @@ class ApiComponent:
         tls = None if self._certificate is None else self._certificate.context
         settings = ApiSettings(listen=tuple(self._listen), tls=tls)
         self._server = ApiServer(settings, self._context, self._inherited)
-        await self._server.start()
+        self._thread = LoopThread()
+        try:
+            await self._thread.run(self._server.start())
+        except BaseException:
+            await self._thread.stop()
+            raise
         self._tasks.append(start_task(self._record_history(), "records the charts of the dashboard"))
         for certificate in filter(None, (self._certificate, self._public)):
             purpose = certificate.purpose
@@ -86,8 +98,9 @@ class ApiComponent:
             task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await task
-        if self._server is not None:
-            await self._server.stop()
+        if self._thread is not None and self._server is not None:
+            await self._thread.run(self._server.stop())
+            await self._thread.stop()
 
     async def _watch_public_names(self, own: ApiCertificate, public: ApiCertificate) -> None:
         while True:

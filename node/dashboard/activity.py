@@ -8,7 +8,7 @@ from shlex import quote
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Request
+from node.api.http.http_types import Compute, Reply, Request
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
 from node.api.v1.event_rows import event_row
@@ -47,12 +47,12 @@ _HEALTH_ENDINGS = (".up", ".down", "failed", "resolved", ".expired", ".abandoned
 
 
 @page("/activity", accepts_zone_scopes=True)
-def get_activity(context: ApiContext, request: Request) -> Compute:
+def get_activity(context: ApiContext, request: Request) -> Reply:
     """Show one sentence for each change or failure, newest first; with ``at`` what a log entry changed."""
     index = read_count(request, "at", 0)
     if index:
         return Compute(lambda: _entry_page(context, request, index), kind="past")
-    return Compute(lambda: _activity_page(context, request))
+    return _activity_page(context, request)
 
 
 def _activity_page(context: ApiContext, request: Request) -> Response:
@@ -103,9 +103,9 @@ def _can_undo(state: State, index: int) -> bool:
 
 
 @page("/activity/events", accepts_zone_scopes=True)
-def get_events(context: ApiContext, request: Request) -> Compute:
+def get_events(context: ApiContext, request: Request) -> Response:
     """Show all events, also votes and other routine, newest first."""
-    return Compute(lambda: _events_page(context, request))
+    return _events_page(context, request)
 
 
 def _events_page(context: ApiContext, request: Request) -> Response:

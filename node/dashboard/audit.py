@@ -42,9 +42,9 @@ _TIMES = {"since": "T00:00:00Z", "until": "T23:59:59.999Z"}
 
 
 @page("/audit", accepts_zone_scopes=True)
-def get_audit(context: ApiContext, request: Request) -> Compute:
+def get_audit(context: ApiContext, request: Request) -> Response:
     """Show who changed what, when and why."""
-    return Compute(lambda: _audit_page(context, request))
+    return _audit_page(context, request)
 
 
 def _read_filters(request: Request) -> tuple[dict[str, str], dict[str, str]]:
@@ -138,7 +138,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@form("/undo/{index}", "read", is_heavy=True, accepts_zone_scopes=True)
+@form("/undo/{index}", "read", has_preview=True, accepts_zone_scopes=True)
 def post_undo(context: ApiContext, request: Request) -> Reply:
     """Undo a log entry as it was shown, or at once if nothing of it has changed since. Then go to ``next``."""
     plan, state = plan_entry_undo(context, request)

@@ -5,7 +5,7 @@ from shlex import quote
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Reply, Request, compute_if_large
+from node.api.http.http_types import Reply, Request
 from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem
 from node.api.v1 import classes
@@ -40,24 +40,18 @@ def get_class(context: ApiContext, request: Request) -> Reply:
     state, name = context.state(), request.values["class"]
     client_class = CLASSES.show(context, CLASSES.find_key(context, state, name), state)
     assert client_class is not None
-
-    def show() -> Response:
-        rows = classes.rrset_rows(
-            state, (rrset for rrset in iter_class_rrsets(state) if rrset.class_name == name)
-        )
-        edited_key = request.form.get("key") or request.query.get("edit")
-        edited = next((as_dict(row) for row in rows if row.key == edited_key), {})
-        paging = read_page(request.query, len(rows))
-        return render_page(
-            "class.html.j2", context, request, part="settings", command=f"qdns class show {name}",
-            client_class=client_class, rows=rows[paging.start : paging.end], paging=paging, edited=edited,
-            class_keys=options(ClientClass),
-        )  # fmt: skip
-
-    return compute_if_large(client_class["rrsets"], show)
+    rows = classes.rrset_rows(state, (rrset for rrset in iter_class_rrsets(state) if rrset.class_name == name))
+    edited_key = request.form.get("key") or request.query.get("edit")
+    edited = next((as_dict(row) for row in rows if row.key == edited_key), {})
+    paging = read_page(request.query, len(rows))
+    return render_page(
+        "class.html.j2", context, request, part="settings", command=f"qdns class show {name}",
+        client_class=client_class, rows=rows[paging.start : paging.end], paging=paging, edited=edited,
+        class_keys=options(ClientClass),
+    )  # fmt: skip
 
 
-@form("/settings/classes", "cluster:admin", is_heavy=True, accepts_zone_scopes=True)
+@form("/settings/classes", "cluster:admin", has_preview=True, accepts_zone_scopes=True)
 def change_class(context: ApiContext, request: Request) -> Reply:
     """Create, change or delete a class, or delete a map."""
     if not request.identity.has_scope("cluster:admin"):
@@ -81,7 +75,7 @@ def change_class(context: ApiContext, request: Request) -> Reply:
     return redirect_after(proposal, f"/settings/classes/{name}", f"Class {name} saved.")
 
 
-@form("/settings/classes/{class}", "records:write", is_heavy=True, accepts_zone_scopes=True)
+@form("/settings/classes/{class}", "records:write", has_preview=True, accepts_zone_scopes=True)
 def change_records(context: ApiContext, request: Request) -> Reply:
     """Replace or delete an RRset of a class, or change the class."""
     sent, name = request.form, CLASSES.find_key(context, context.state(), request.values["class"])

@@ -80,7 +80,7 @@ def form(
     pattern: str,
     scope: str,
     *,
-    is_heavy: bool = False,
+    has_preview: bool = False,
     body_bytes_max: int | None = None,
     accepts_zone_scopes: bool = False,
     counts_for_quota: bool = True,
@@ -95,9 +95,8 @@ def form(
         form=FormHandling(read_form, ask_for_confirmation, ask_to_allow_empty, attach_warnings),
         accepts_zone_scopes=accepts_zone_scopes,
         counts_for_quota=counts_for_quota,
-        is_heavy=is_heavy,
         body_bytes_max=body_bytes_max,
-        makes_entry=not is_heavy,  # else each preview is made twice
+        makes_entry=not has_preview,  # else each preview is made twice
     )
 
 

@@ -52,7 +52,7 @@ def get_static(_context: ApiContext, request: Request) -> Response:
     return response
 
 
-@Route("GET", "/ca.pem", None, documented=False, is_heavy=True, answers_early=True)
+@Route("GET", "/ca.pem", None, documented=False, answers_early=True)
 def get_ca(context: ApiContext, _request: Request) -> Response:
     """Return the CA certificates of the API. ``qdns login`` shows their fingerprints before it trusts them."""
     from cryptography.hazmat.primitives.serialization import Encoding  # noqa: PLC0415

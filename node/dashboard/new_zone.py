@@ -35,7 +35,7 @@ def get_new_zone(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@form("/new-zone", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX, accepts_zone_scopes=True)
+@form("/new-zone", "records:write", has_preview=True, body_bytes_max=FILE_BYTES_MAX, accepts_zone_scopes=True)
 def post_new_zone(context: ApiContext, request: Request) -> Reply:
     """Create a zone. One from a zone file gets a preview first."""
     sent = request.form

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Download, Reply, Request, compute_if_large
+from node.api.http.http_types import Compute, Download, Reply, Request
 from node.api.v1.bulk import get_backup
 from node.api.v1.nodes import REPLICATION_HISTORY_PATH, change_nodes, leader_row, merge_histories
 from node.cluster.peers import PeerAnswer
@@ -34,11 +34,8 @@ _STATE_BADGES: dict[str, Badge] = {
 async def get_nodes(context: ApiContext, request: Request) -> Reply:
     """Show the state and the recent replication lag of all nodes."""
     answers, histories = await asyncio.gather(context.peers.ask(), context.peers.ask(REPLICATION_HISTORY_PATH))
-    state, context = context.state(), context.for_thread()
-    # The digest of this node visits every zone and service.
-    return compute_if_large(
-        len(state.zones) + len(state.services), lambda: _nodes_page(context, request, answers, histories)
-    )
+    context = context.for_thread()
+    return Compute(lambda: _nodes_page(context, request, answers, histories))
 
 
 def _nodes_page(

@@ -26,9 +26,9 @@ def get_settings(context: ApiContext, request: Request) -> Response:
 
 
 @page("/query", accepts_zone_scopes=True)
-def get_query(context: ApiContext, request: Request) -> Compute:
+def get_query(context: ApiContext, request: Request) -> Response:
     """Explain a DNS answer."""
-    return Compute(lambda: _query_page(context, request))
+    return _query_page(context, request)
 
 
 def _query_page(context: ApiContext, request: Request) -> Response:

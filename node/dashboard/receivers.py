@@ -60,7 +60,7 @@ def _decrypt(context: ApiContext, name: str) -> Row:
         raise Problem("conflict", f"this node cannot read {name}: {error}") from None
 
 
-@form(PATH, "services:write", is_heavy=True)
+@form(PATH, "services:write", has_preview=True)
 def post_receiver(context: ApiContext, request: Request) -> Reply:
     """Test a receiver. Administrators can also add, change and delete them."""
     if request.form.get("action") == "test":

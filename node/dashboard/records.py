@@ -28,7 +28,7 @@ def get_records(context: ApiContext, request: Request) -> Response:
     return render_page("records.html.j2", context, request, part="zones", command=_COMMAND, values=values)
 
 
-@form("/records", "records:write", is_heavy=True, accepts_zone_scopes=True)
+@form("/records", "records:write", has_preview=True, accepts_zone_scopes=True)
 def post_records(context: ApiContext, request: Request) -> Reply:
     """Preview the changes, or make them: ``step`` is preview or commit."""
     sent, state = request.form, context.state()

@@ -5,7 +5,7 @@ from shlex import quote
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Reply, Request, compute_if_large
+from node.api.http.http_types import Reply, Request
 from node.api.http.names import read_name
 from node.api.v1.catalogs import CATALOGS, survey_page
 from node.api.v1.secondary_zones import promote_zone, put_source, refresh_zone
@@ -36,18 +36,14 @@ async def show_secondaries(context: ApiContext, request: Request) -> Response:
 def show_catalogs(context: ApiContext, request: Request) -> Reply:
     """Show the catalogs, and the form to create or change one."""
     state = context.state()
-
-    def show() -> Response:
-        rows = CATALOGS.show_all(context, state)
-        return render_page(
-            "catalogs.html.j2", context, request, part="settings", tab="catalogs", command="qdns catalog list",
-            catalogs=rows, edited=find_edited(request, rows), keys=keys_of(Catalog),
-        )  # fmt: skip
-
-    return compute_if_large(len(state.zones), show)
+    rows = CATALOGS.show_all(context, state)
+    return render_page(
+        "catalogs.html.j2", context, request, part="settings", tab="catalogs", command="qdns catalog list",
+        catalogs=rows, edited=find_edited(request, rows), keys=keys_of(Catalog),
+    )  # fmt: skip
 
 
-@form("/settings/catalogs", "cluster:admin", is_heavy=True)
+@form("/settings/catalogs", "cluster:admin", has_preview=True)
 def post_catalog(context: ApiContext, request: Request) -> Reply:
     """Add, change or delete a catalog. This has a preview, because secondaries delete the zones that leave it."""
     action, typed_name = read_action(request)
@@ -76,7 +72,7 @@ def show_source(context: ApiContext, request: Request) -> Response:
     )  # fmt: skip
 
 
-@form("/secondary-zone", "cluster:admin", is_heavy=True)
+@form("/secondary-zone", "cluster:admin", has_preview=True)
 def post_source(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change of the primaries, unless ``action`` is refresh or promote."""
     sent = request.form

@@ -122,7 +122,7 @@ def _digest(records: list[RRset]) -> str:
     return hashlib.sha256(content.encode()).hexdigest()[:16]
 
 
-@form("/new-service", "services:write", is_heavy=True, accepts_zone_scopes=True)
+@form("/new-service", "services:write", has_preview=True, accepts_zone_scopes=True)
 def post_new_service(context: ApiContext, request: Request) -> Reply:
     """Create a service. The ``action`` test only tests it, and more adds a row for an endpoint."""
     # Index 0 makes the write fail if the service exists already.
@@ -215,7 +215,7 @@ def _settings_page(context: ApiContext, request: Request, test: ServiceTestRow |
     )  # fmt: skip
 
 
-@form("/services/{fqdn}/settings", "services:write", is_heavy=True, accepts_zone_scopes=True)
+@form("/services/{fqdn}/settings", "services:write", has_preview=True, accepts_zone_scopes=True)
 def post_settings(context: ApiContext, request: Request) -> Reply:
     """Save the settings. The ``action`` test only tests them, and delete deletes the service."""
     sent, service = request.form, services.find_service(context.state(), request.values["fqdn"]).service
@@ -243,7 +243,7 @@ def post_settings(context: ApiContext, request: Request) -> Reply:
 # for those who edit services, so the routes ask for the lesser scope, and each command for its own.
 
 
-@form("/services/{fqdn}", "endpoints:operate", is_heavy=True, accepts_zone_scopes=True)
+@form("/services/{fqdn}", "endpoints:operate", has_preview=True, accepts_zone_scopes=True)
 def post_overview(context: ApiContext, request: Request) -> Reply:
     """Add an endpoint, test the check, or do what ``propose_override`` does."""
     sent, stored = request.form, services.find_service(context.state(), request.values["fqdn"])
@@ -265,7 +265,7 @@ def post_overview(context: ApiContext, request: Request) -> Reply:
     return redirect_after(_put_endpoint(context, request, stored, address), path, f"{address} added.")
 
 
-@form("/services/{fqdn}/endpoints/{address}", "endpoints:operate", is_heavy=True, accepts_zone_scopes=True)
+@form("/services/{fqdn}/endpoints/{address}", "endpoints:operate", has_preview=True, accepts_zone_scopes=True)
 def post_endpoint(context: ApiContext, request: Request) -> Reply:
     """Save or remove an endpoint, or do what ``propose_override`` does."""
     stored, address = (

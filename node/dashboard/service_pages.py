@@ -12,10 +12,9 @@ import msgspec
 from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request, compute_if_large
+from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import read_count, read_duration_s
-from node.api.name_order import ROWS_PER_OBJECT
 from node.api.record_index import natural_key
 from node.api.v1 import overrides
 from node.api.v1.service_tests import plan_trial, run_trial
@@ -66,8 +65,7 @@ def service_path(fqdn: str) -> str:
 @page("/services", accepts_zone_scopes=True)
 def list_services(context: ApiContext, request: Request) -> Reply:
     """Show the services that match a filter, failed ones first."""
-    rows = ROWS_PER_OBJECT * len(context.state().services)
-    return compute_if_large(rows, lambda: _list_page(context, request))
+    return _list_page(context, request)
 
 
 def _list_page(context: ApiContext, request: Request) -> Response:
@@ -149,7 +147,7 @@ def _uptime(bars: Sequence[Bar]) -> Row:
     }
 
 
-@form("/services", "endpoints:operate", is_heavy=True, accepts_zone_scopes=True)
+@form("/services", "endpoints:operate", has_preview=True, accepts_zone_scopes=True)
 def post_overrides(context: ApiContext, request: Request) -> Reply:
     """Preview or make one action on endpoints of any services."""
     sent = request.form
@@ -205,7 +203,7 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
             measured_by=sorted(histories), endpoint_fields=endpoint_fields(service), test=test, pushes=pushes,
         )  # fmt: skip
 
-    return compute_if_large(ROWS_PER_OBJECT * len(stored.endpoints), show)
+    return Compute(show)
 
 
 async def _find_with_histories(
@@ -332,7 +330,7 @@ async def get_endpoint(context: ApiContext, request: Request) -> Reply:
 
 
 @page("/services/{fqdn}/history", accepts_zone_scopes=True)
-def get_history(context: ApiContext, request: Request) -> Compute:
+def get_history(context: ApiContext, request: Request) -> Response:
     """Show 90 days of uptime, and what happened."""
     state = context.state()
     stored = find_service(state, request.values["fqdn"])
@@ -342,25 +340,22 @@ def get_history(context: ApiContext, request: Request) -> Compute:
         is_own = event.data.get("service") == text or event.subject.partition(" ")[0] == text
         return is_own and not event.kind.startswith(("vote.", "zone."))
 
-    def show() -> Response:
-        labels = {"": "Whole service"} | {
-            endpoint.key: endpoint_label(endpoint.key, health.host)
-            if health.host
-            else f"{endpoint.key} {endpoint.name}"
-            for endpoint, health in islice(iter_endpoints(stored), PAGE_SIZE)
-        }
-        uptimes = [
-            (label, _uptime(context.prober.history.availability(fqdn, address, "90d")))
-            for address, label in labels.items()
-        ]
-        latest = list(islice(iter_kept_events(state), EVENTS_SEARCHED))
-        events = list(islice(filter(is_wanted, latest), EVENTS_SHOWN))
-        return render_service_page(
-            "service_history.html.j2", context, request, stored, tab="history", uptimes=uptimes,
-            lines=list(activity_lines(state, events, service=text)), is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
-        )  # fmt: skip
-
-    return Compute(show)
+    labels = {"": "Whole service"} | {
+        endpoint.key: endpoint_label(endpoint.key, health.host)
+        if health.host
+        else f"{endpoint.key} {endpoint.name}"
+        for endpoint, health in islice(iter_endpoints(stored), PAGE_SIZE)
+    }
+    uptimes = [
+        (label, _uptime(context.prober.history.availability(fqdn, address, "90d")))
+        for address, label in labels.items()
+    ]
+    latest = list(islice(iter_kept_events(state), EVENTS_SEARCHED))
+    events = list(islice(filter(is_wanted, latest), EVENTS_SHOWN))
+    return render_service_page(
+        "service_history.html.j2", context, request, stored, tab="history", uptimes=uptimes,
+        lines=list(activity_lines(state, events, service=text)), is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
+    )  # fmt: skip
 
 
 # --- actions --------------------------------------------------------------------------------------

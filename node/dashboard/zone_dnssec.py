@@ -1,14 +1,13 @@
 """The DNSSEC tab of a zone."""
 
 from collections.abc import Mapping
-from functools import partial
 from shlex import quote
 from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request
+from node.api.http.http_types import Handler, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.v1 import dnssec
@@ -76,13 +75,11 @@ def _registrar_fields(ds: str, zone: SignedZone) -> list[tuple[str, str, str]]:
     return fields
 
 
-@form("/zones/{zone}/dnssec", "records:write", is_heavy=True, accepts_zone_scopes=True)
+@form("/zones/{zone}/dnssec", "records:write", has_preview=True, accepts_zone_scopes=True)
 def post_zone_dnssec(context: ApiContext, request: Request) -> Reply:
     """Preview or make the change of the signing that the field ``dnssec`` names."""
     zone = named_zone(context.state(), request.values["zone"])
-    signing = context.state().signing.get(zone.name)
-    change = partial(_change_signing, context, request, plain(zone.name))
-    return Compute(change) if signing is not None and dnssec.has_slow_roll(signing) else change()
+    return _change_signing(context, request, plain(zone.name))
 
 
 def _change_signing(context: ApiContext, request: Request, zone: str) -> Proposal | Response:

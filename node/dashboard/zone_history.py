@@ -6,7 +6,7 @@ from shlex import quote
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Request
+from node.api.http.http_types import Request
 from node.api.http.names import named_zone
 from node.api.http.query_params import read_count
 from node.api.record_index import record_text, records_of
@@ -30,9 +30,9 @@ LINES_SHOWN = 10
 
 
 @page("/zones/{zone}/history", accepts_zone_scopes=True)
-def get_zone_history(context: ApiContext, request: Request) -> Compute:
+def get_zone_history(context: ApiContext, request: Request) -> Response:
     """Show the entries of the audit log about a zone, from the number ``before`` back."""
-    return Compute(lambda: _history_page(context, request))
+    return _history_page(context, request)
 
 
 def _history_page(context: ApiContext, request: Request) -> Response:

@@ -184,7 +184,7 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
     }
 
 
-@form("/zones/{zone}", "records:write", is_heavy=True, accepts_zone_scopes=True)
+@form("/zones/{zone}", "records:write", has_preview=True, accepts_zone_scopes=True)
 def post_record(context: ApiContext, request: Request) -> Reply:
     """Save or delete a record at once, or preview and make a change of the selected ones."""
     state, action = context.state(), request.form.get("action")

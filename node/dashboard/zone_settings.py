@@ -67,19 +67,15 @@ def get_zone_settings(context: ApiContext, request: Request) -> Response:
 
 
 @page("/zones/{zone}/check", accepts_zone_scopes=True)
-def get_zone_check(context: ApiContext, request: Request) -> Compute:
+def get_zone_check(context: ApiContext, request: Request) -> Response:
     """Show what is wrong with the records of a zone."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
-
-    def show() -> Response:
-        findings = zone_files.finding_rows(state, zone)
-        return render_zone_page(
-            "zone_check.html.j2", context, request, state, zone, tab="settings",
-            command=f"qdns zone check {quote(plain(zone.name))}", findings=findings[:FINDINGS_SHOWN], count=len(findings),
-        )  # fmt: skip
-
-    return Compute(show)
+    findings = zone_files.finding_rows(state, zone)
+    return render_zone_page(
+        "zone_check.html.j2", context, request, state, zone, tab="settings",
+        command=f"qdns zone check {quote(plain(zone.name))}", findings=findings[:FINDINGS_SHOWN], count=len(findings),
+    )  # fmt: skip
 
 
 @page("/zones/{zone}/file", accepts_zone_scopes=True)
@@ -91,7 +87,7 @@ def get_zone_file(context: ApiContext, request: Request) -> Download:
 @form(
     "/zones/{zone}/settings",
     "records:write",
-    is_heavy=True,
+    has_preview=True,
     body_bytes_max=FILE_BYTES_MAX,
     accepts_zone_scopes=True,
 )

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Request
+from node.api.http.http_types import Request
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import count_records, natural_key
 from node.dashboard.badges import signing_badges, source_badges
@@ -30,10 +30,10 @@ T = TypeVar("T")
 
 
 @page("/zones", accepts_zone_scopes=True)
-def list_zones(context: ApiContext, request: Request) -> Compute:
+def list_zones(context: ApiContext, request: Request) -> Response:
     """Show the zones whose names contain ``q``."""
     context.record_indexes.prepare(context.state)
-    return Compute(lambda: _zones_page(context, request))
+    return _zones_page(context, request)
 
 
 def _zones_page(context: ApiContext, request: Request) -> Response:

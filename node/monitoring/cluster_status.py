@@ -94,7 +94,7 @@ def monitor_row(context: NodeContext) -> NodeStatus:
     """Return the status of this node for the periodic requests of the others."""
     alarms = context.findings.alarms
     row = local_row(context, has_digest=False)
-    row.alarms = [] if alarms is None else list(alarms.shared())
+    row.alarms = [] if alarms is None else context.main_loop.call(alarms.shared)
     return row
 
 

@@ -13,6 +13,7 @@ from typing import Any, Self
 from node.certificates.renewer import RenewalSettings
 from node.cluster.cluster import Cluster
 from node.cluster.cluster_tables import ClusterTables, TsigKey
+from node.cluster.main_loop import MainLoop
 from node.cluster.peers import PeerDirectory, Peers
 from node.config.model import Config
 from node.dns.server.component import DnsComponent
@@ -84,7 +85,7 @@ class MonitorResults:
 
 @dataclass(frozen=True, slots=True)
 class LoopValues:
-    """Copies of values that only the event loop may read from the components."""
+    """Copies of values that only the main loop may read from the components."""
 
     pushes: Sequence[PushProgress]
     probes: ProbeSummary
@@ -102,6 +103,9 @@ class NodeContext:
     """Whether the client may read only some zones."""
     loop_values: LoopValues | None = None
     """Set by ``for_thread``."""
+
+    main_loop: MainLoop = field(default_factory=MainLoop)
+    """The way to those members of the components that only their own event loop may use."""
 
     cluster: Cluster
     dns: DnsComponent
@@ -157,19 +161,27 @@ class NodeContext:
 
     def probes(self) -> ProbeSummary:
         """Return the summary of this node's probes."""
-        return self.prober.summary() if self.loop_values is None else self.loop_values.probes
+        return self.main_loop.call(self.prober.summary) if self.loop_values is None else self.loop_values.probes
 
     def answers(self) -> Mapping[str, Any]:
         """Return the counts of DNS responses since the start."""
-        return self.dns.answer_counts() if self.loop_values is None else self.loop_values.answers
+        return (
+            self.main_loop.call(self.dns.answer_counts)
+            if self.loop_values is None
+            else self.loop_values.answers
+        )
 
     def worker_problem(self) -> str:
         """Return which UDP or TCP workers do not answer, and why; an empty text if all do."""
-        return self.dns.worker_problem() if self.loop_values is None else self.loop_values.worker_problem
+        if self.loop_values is None:
+            return self.main_loop.call(self.dns.worker_problem)
+        return self.loop_values.worker_problem
 
     def for_thread(self, *, has_pushes: bool = True) -> Self:
-        """Return a context that a thread may use: it keeps the present State and ``LoopValues``."""
+        """Return a context for long work: it keeps the present State and ``LoopValues``."""
         state = self.state()
         pushes = self.pushes() if has_pushes else ()
-        values = LoopValues(pushes, self.probes(), self.answers(), self.worker_problem())
+        values = self.main_loop.call(
+            lambda: LoopValues(pushes, self.probes(), self.answers(), self.worker_problem())
+        )
         return replace(self, state=lambda: state, loop_values=values)

@@ -1,9 +1,11 @@
 """Liveness checks of the Raft thread, DNS and the prober, for ``/healthz`` and systemd's watchdog."""
 
+import asyncio
 from collections.abc import Callable
 
 from node.cluster.cluster import Cluster
 from node.dns.sockets import SelfCheck
+from node.metrics.counters import ProbeSummary
 from node.probe.prober import Prober
 from node.util.faults import Fault, faults
 from node.util.timers import next_period
@@ -31,6 +33,7 @@ class LivenessChecks:
         self._cluster = cluster
         self._dns = dns
         self._prober = prober
+        self._summary: ProbeSummary | None = None
 
     async def check(self, *, for_restart: bool = False) -> dict[str, str]:
         """Return the problem of each component, empty if it works.
@@ -83,7 +86,11 @@ class LivenessChecks:
         return ""
 
     def _probe_problem(self) -> str:
-        summary = self._prober.summary()
+        # The summary visits every endpoint, and anybody can ask. So the requests of one turn of the event loop share it.
+        if self._summary is None:
+            self._summary = self._prober.summary()
+            asyncio.get_running_loop().call_soon(setattr, self, "_summary", None)
+        summary = self._summary
         if not self._prober.is_running:
             return "the prober is not running"
         if summary.overdue > summary.endpoints // OVERDUE_FRACTION:

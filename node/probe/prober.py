@@ -231,9 +231,10 @@ class Prober:
     def latest_latency_ms(self, fqdn: Name, address: str) -> int | None:
         """Return the latency of the last probe of an endpoint; None if it failed or is too old."""
         probe = self._probed.find(fqdn, address)
-        if probe is None or probe.last is None or probe.is_stale or probe.config.check.kind == "push":
+        if probe is None or probe.is_stale or probe.config.check.kind == "push":
             return None
-        return probe.last.latency_ms if probe.last.up else None
+        last = probe.last  # read once, as the API calls this in another thread
+        return last.latency_ms if last is not None and last.up else None
 
     # --- trials ------------------------------------------------------------------------------------
 

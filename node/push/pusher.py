@@ -86,6 +86,7 @@ class Pusher:
         self._random = random_share
         self._on_attempt = on_attempt
         self._attempt_slots = asyncio.Semaphore(settings.attempts_max)
+        self._diff_slots = asyncio.Semaphore(settings.attempts_max)
         self._withdrawals = Withdrawals()
         self._seen = state()
         """The newest State that the withdrawal limit has processed."""
@@ -150,12 +151,12 @@ class Pusher:
     async def diff(self, target: str) -> tuple[tuple[Name, PushReplacement], ...] | None:
         """Return the replacements that a delivery would make, with their zones; None for an unknown target.
 
-        Raises ``PushError`` if the target cannot be read.
+        It runs in the API's event loop, and takes no slot from deliveries. Raises ``PushError`` if the target cannot be read.
         """
         definition = TARGET.find(self._state(), target)
         if definition is None:
             return None
-        async with self._attempt_slots:
+        async with self._diff_slots:
             try:
                 async with asyncio.timeout(self._settings.attempt_s):
                     with contextlib.closing(self._create_client(definition, self._settings)) as client:

@@ -47,6 +47,23 @@ def format_problem(type_: int, rdata: bytes) -> str | None:
     return _TOO_SHORT if position > len(rdata) else "bytes follow its last field"
 
 
+def count_listed_types(type_: int, rdata: bytes) -> int:
+    """Return how many types the bitmap of an NSEC, NSEC3 or CSYNC lists; 0 for other or malformed records."""
+    *fields, last = _FORMATS.get(type_, (0,))
+    if last is not _skip_bitmap:
+        return 0
+    position = count = 0
+    try:
+        for field in fields:
+            position = position + field if isinstance(field, int) else field(rdata, position)
+        while position < len(rdata):
+            start, position = position + 2, position + 2 + rdata[position + 1]
+            count += int.from_bytes(rdata[start:position], "big").bit_count()
+    except (IndexError, _Malformed):
+        return 0
+    return count
+
+
 def _skip_name(rdata: bytes, start: int) -> int:
     position = start
     while length := rdata[position]:

@@ -28,7 +28,7 @@ from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge
 from node.zone.files.fast_records import plain_address, plain_text
 from node.zone.name import Name
-from node.zone.rdata_formats import format_problem
+from node.zone.rdata_formats import count_listed_types, format_problem
 
 A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV, DNAME = 1, 2, 5, 6, 12, 15, 16, 28, 33, 39
 CAA, ANY, HIP = 257, 255, 55
@@ -463,6 +463,8 @@ def type_to_text(type_: int) -> str:
 
 
 _LOC_SEA_LEVEL_CM = 10_000_000
+_WRITTEN_TYPES_MAX = 128
+"""A bitmap with more types is written in hexadecimal. The names of all types would turn 9 KB into 640 KB of text."""
 
 
 def _syntax_of(type_: int) -> dns.rdatatype.RdataType:
@@ -605,7 +607,7 @@ def rdata_to_text(type_: int, rdata: bytes, origin: Name | None = None) -> str:
     plain = plain_text(type_, rdata, origin)
     if plain is not None:
         return plain
-    if type_ not in _TYPE_MNEMONICS:
+    if type_ not in _TYPE_MNEMONICS or count_listed_types(type_, rdata) > _WRITTEN_TYPES_MAX:
         return _generic_text(rdata)
     if type_ in SVCB_TYPES and address_hints.auto_keys(rdata):
         return address_hints.write_with_auto(rdata, partial(rdata_to_text, type_, origin=origin))

@@ -113,10 +113,10 @@ def run(arguments: argparse.Namespace) -> int:
                 system.start()
                 took[system.title] = []
                 pollers[system.title] = [Poller(server) for server in system.servers]
-            _wait_all_present(pollers, 120)
+            wait_all_present(pollers, 120)
             for number in range(arguments.rounds):
                 time.sleep(chance.uniform(2.0, 4.0))
-                _round(endpoints[number % len(endpoints)], pollers, took, is_hung=arguments.hung)
+                measure_round(endpoints[number % len(endpoints)], pollers, took, is_hung=arguments.hung)
         finally:
             for poller in chain.from_iterable(pollers.values()):
                 poller.stop()
@@ -127,7 +127,7 @@ def run(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _round(
+def measure_round(
     endpoint: systems.Endpoint,
     pollers: dict[str, list[Poller]],
     took: dict[str, list[list[float]]],
@@ -154,10 +154,10 @@ def _round(
         took[title].append(times)
     endpoint.stop()
     endpoint.start()
-    _wait_all_present(pollers, 60)
+    wait_all_present(pollers, 60)
 
 
-def _wait_all_present(pollers: dict[str, list[Poller]], timeout_s: float) -> None:
+def wait_all_present(pollers: dict[str, list[Poller]], timeout_s: float) -> None:
     everything = frozenset(socket.inet_aton(address) for address in ADDRESSES)
     all_pollers = list(chain.from_iterable(pollers.values()))
     systems.wait_until(

@@ -53,6 +53,8 @@ COOKIE = "qdns_token"
 LEADER_CONTACT_S_MAX = 0.25
 """A node with more recent contact to the leader is not behind."""
 READ_INDEX_TIMEOUT_S = 4.0
+OTHER_NODE = Identity("node", ("read",))
+"""A client with the cluster's internal token."""
 _NODE_PATHS = ("/v1/replication-history", "/v1/stats/node", "/v1/probe-history", "/v1/trial", "/v1/trial-run")
 """What nodes ask each other, besides their status."""
 _CHALLENGE = {"WWW-Authenticate": 'Bearer realm="quorumdns"'}
@@ -105,7 +107,7 @@ def _identify_token(context: ApiContext, request: Request, secret: str) -> Ident
             raise Problem(
                 "forbidden", "the cluster's internal token can only read a node's status and statistics", _HINT
             )
-        return Identity("node", ("read",))
+        return OTHER_NODE
     identity = find_identity(context, secret)
     if identity is None:
         raise BadToken("unauthorized", "unknown or expired token", _HINT, headers=_CHALLENGE)
@@ -125,7 +127,7 @@ async def authenticate_again(context: ApiContext, request: Request) -> None:
     # Tokens from the file and users of the Unix socket do not depend on the log.
     if scope is None or not request.identity.is_from_log or is_current:
         return
-    outcome = await context.cluster.read_index(READ_INDEX_TIMEOUT_S)
+    outcome = await context.main_loop.run(context.cluster.read_index(READ_INDEX_TIMEOUT_S))
     if not isinstance(outcome, Committed):
         raise outcome_problem(outcome)
     request.identity = identity_on(request.route, identify(context, request, has_caught_up=True))
@@ -404,8 +406,10 @@ class TokenUses:
         self._corrected = {name: day for name, day in self._corrected.items() if day == today}
         self._corrected |= dict.fromkeys(ahead, today)
         command = RecordTokenUses(today, names, corrects=bool(ahead))
-        outcome = await self._context.cluster.propose(
-            command, actor=self._context.node, reason="", timeout_s=TIMEOUT_S, request_id=None
+        outcome = await self._context.main_loop.run(
+            self._context.cluster.propose(
+                command, actor=self._context.node, reason="", timeout_s=TIMEOUT_S, request_id=None
+            )
         )
         return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted)
 

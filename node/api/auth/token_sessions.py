@@ -56,8 +56,8 @@ async def end_token_session(context: ApiContext, secret: str) -> None:
 async def _commit(context: ApiContext, command: AddTokenSession | EndTokenSession) -> bool:
     if not context.cluster.status().has_quorum:
         return False
-    outcome = await context.cluster.propose(
-        command, actor=context.node, reason="", timeout_s=_TIMEOUT_S, request_id=None
+    outcome = await context.main_loop.run(
+        context.cluster.propose(command, actor=context.node, reason="", timeout_s=_TIMEOUT_S, request_id=None)
     )
     return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted)
 

@@ -81,12 +81,14 @@ async def use_code(context: ApiContext, request: Request, user: UserState, code:
     step = find_step(secret, code, context.cluster.now_ms())
     if step is not None and step <= user.totp.used_step:
         raise WrongCode(_USED)
-    outcome = await context.cluster.propose(
-        TryTotpCode(user.name, step, user.index),
-        actor=user.name,
-        reason="",
-        timeout_s=TIMEOUT_S,
-        request_id=None,
+    outcome = await context.main_loop.run(
+        context.cluster.propose(
+            TryTotpCode(user.name, step, user.index),
+            actor=user.name,
+            reason="",
+            timeout_s=TIMEOUT_S,
+            request_id=None,
+        )
     )
     if not isinstance(outcome, Committed):
         raise outcome_problem(outcome)

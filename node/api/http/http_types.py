@@ -1,6 +1,6 @@
 """The request that a handler gets, and the replies that it can return.
 
-Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutines may run in a thread. A write returns a
+Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutines run in a worker thread. A write returns a
 ``Proposal``, which ``node.api.dispatch`` proposes: so a batch can use the handlers of single writes.
 """
 
@@ -13,8 +13,7 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.http.json_encoding import JSON, encode
 from node.api.http.problem_details import Problem, Unconfirmed, render_problem
-from node.api.http.worker_pool import wait_forever
-from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
+from node.api.http.worker_threads import wait_forever
 from node.health.service import Service
 from node.responses.writes import MissingAddresses, Written
 from node.state.model.command import Command, Purpose
@@ -136,8 +135,6 @@ class Operation:
     """Whether a write counts for the client's writes per second."""
     body_bytes_max: int | None = None
     """The maximum length of the body; None for the usual limit."""
-    is_heavy: bool = False
-    """Whether the handler may look at many rows although the body is short; it runs in a thread then."""
     has_secrets: bool = False
     """Whether the body has secrets: the log then gets no digest of it, which could be guessed."""
     form: FormHandling | None = None
@@ -298,22 +295,17 @@ class Download:
 
 @dataclass(frozen=True, slots=True)
 class Compute:
-    """Runs long work on the immutable State in a thread."""
+    """Work for a thread. A coroutine returns it for its work on rows, and any handler for work with a pool of its own."""
 
     work: "Callable[[], Response | Proposal]"
-    kind: Literal["rows", "past", "metrics", "passwords", "oidc"] = "rows"
-    """The worker pool: for many rows, for past changes and their undo, for Prometheus, or to log in."""
+    kind: Literal["past", "metrics", "passwords", "oidc"] | None = None
+    """The worker pool: for past changes and their undo, for Prometheus, or to log in."""
 
 
 Streamed = EventStream | Download
 Reply = Response | Proposal | Streamed | Compute | Awaitable[Any]
 """An awaitable returns one of the others."""
 Handler = Callable[[ApiContext, Request], Reply]
-
-
-def compute_if_large(rows: int, work: Callable[[], Response]) -> Response | Compute:
-    """Do work on few rows now, and work on many in a thread."""
-    return Compute(work) if rows > ROWS_IN_EVENT_LOOP_MAX else work()
 
 
 def etag(index: int) -> str:

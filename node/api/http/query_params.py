@@ -68,13 +68,13 @@ FRESH_TIMEOUT_S = 5.0
 async def wait_until_fresh(context: ApiContext, request: Request) -> None:
     """Wait for what ``min_index`` and ``consistency`` ask for. Raises ``Problem``."""
     if asks_leader(request):
-        outcome = await context.cluster.read_index(FRESH_TIMEOUT_S)
+        outcome = await context.main_loop.run(context.cluster.read_index(FRESH_TIMEOUT_S))
         if not isinstance(outcome, Committed):
             problem = outcome_problem(outcome)
             detail = f"no linearizable read: {outcome.detail}"
             raise Problem(problem.code, detail, "omit consistency=leader to read the data of this node")
     index = read_count(request, "min_index", 0)
-    if index and not await context.cluster.wait_applied(index, FRESH_TIMEOUT_S):
+    if index and not await context.main_loop.run(context.cluster.wait_applied(index, FRESH_TIMEOUT_S)):
         applied_index = context.state().index
         raise Problem(
             "not_ready",

@@ -74,7 +74,7 @@ ALLOW_EMPTY = Parameter(
 class Route(Operation):
     """Decorator that makes a function the handler of one method on one path. Its docstring is the summary in OpenAPI.
 
-    ``{name}`` is a segment, a final ``{name...}`` the raw rest of the path. A coroutine runs in the event loop, so its
+    ``{name}`` is a segment, a final ``{name...}`` the raw rest of the path. A coroutine runs in the API's event loop, so its
     body is short, and it makes no log entry of its own.
     """
 

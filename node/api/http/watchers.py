@@ -6,6 +6,7 @@ at once and later, and nobody else waits for it.
 """
 
 import asyncio
+import threading
 import time
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterator
@@ -85,17 +86,20 @@ class StateWatch:
 
 
 class Watchers:
-    """All watches of a node. Use it in one event loop."""
+    """All watches of a node. Use it in the event loop of the API; the main loop passes it the changes."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._state = cluster.state
+        self._state = self._newest = cluster.state
+        """The State that the watches know of, and the one that the main loop has reported."""
+        self._listener: tuple[int, asyncio.AbstractEventLoop] | None = None
+        """The thread and the loop of the watches; None while there are none, so that commits wake no thread."""
         self._watches: set[StateWatch] = set()
         self._early: list[StateWatch] = []
         """The watches for an index that the log has not passed, in its order. They are in no other group yet."""
         self._groups_of_early: dict[StateWatch, list[_Group]] = {}
         self._groups: dict[_Group, set[StateWatch]] = {}
         self._paces: dict[Holder, _Pace] = {}
-        self._unsubscribe = cluster.subscribe(self._wake)
+        self._unsubscribe = cluster.subscribe(self._pass_on)
         self.closing = asyncio.Event()
 
     @property
@@ -116,6 +120,9 @@ class Watchers:
         groups: list[_Group] = [None] if zones is None else [("zone", zone) for zone in set(zones)]
         if below is not None:
             groups.append(("below", below))
+        if not self._watches:
+            self._listener = threading.get_ident(), asyncio.get_running_loop()
+            self._state = self._newest  # in this order, each later change is passed on
         pace = self._paces.setdefault(holder, _Pace(TokenBucket(PROCESSOR_SHARE, BURST_S)))
         pace.watch_count += 1
         watch = StateWatch(self, pace, after_index)
@@ -129,6 +136,8 @@ class Watchers:
             yield watch
         finally:
             self._watches.remove(watch)
+            if not self._watches:
+                self._listener = None
             if self._groups_of_early.pop(watch, None) is None:
                 self._leave(watch, groups)
             else:
@@ -154,10 +163,21 @@ class Watchers:
             if not self._groups[group]:
                 del self._groups[group]
 
-    def _wake(self, state: State, changed: Changed | None) -> None:
-        before, self._state = self._state, state
-        if not self._watches:
+    def _pass_on(self, state: State, changed: Changed | None) -> None:
+        """Called in the main loop."""
+        before, self._newest = self._newest, state
+        if (listener := self._listener) is None:
             return
+        thread_id, loop = listener
+        if thread_id == threading.get_ident():
+            self._wake(before, state, changed)
+        else:
+            loop.call_soon_threadsafe(self._wake, before, state, changed)
+
+    def _wake(self, before: State, state: State, changed: Changed | None) -> None:
+        if before is not self._state:  # the first watch has begun with a later State
+            return
+        self._state = state
         passed_count = bisect_left(self._early, state.index, key=_after_index)
         for watch in self._early[:passed_count]:
             self._join(watch, self._groups_of_early.pop(watch))

@@ -50,22 +50,18 @@ _TIME = {"type": "string", "format": "date-time"}
     ),
     accepts_zone_scopes=True,
 )
-def list_audit(context: ApiContext, request: Request) -> Compute:
+def list_audit(context: ApiContext, request: Request) -> Response:
     """List who changed what, when and why, newest first.
 
     The notes of the last page say what the log has dropped, unless the client may read only some zones.
     """
     state = context.state()
-
-    def show() -> Response:
-        log = readable_audit(state)
-        items, after = audit_page(log, request)
-        page = list_response(request, items, after)
-        if after is None and (notes := _dropped_notes(log, request)):
-            page = {**page, "notes": notes}
-        return json_response(page, state.index)
-
-    return Compute(show)
+    log = readable_audit(state)
+    items, after = audit_page(log, request)
+    page = list_response(request, items, after)
+    if after is None and (notes := _dropped_notes(log, request)):
+        page = {**page, "notes": notes}
+    return json_response(page, state.index)
 
 
 def audit_page(log: AuditLog, request: Request) -> tuple[list[AuditEntryRow], str | None]:
@@ -179,7 +175,6 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
     UndoBody,
     returns=AppliedPlan,
     query=(ALLOW_EMPTY,),
-    is_heavy=True,
     accepts_zone_scopes=True,
 )
 def post_undo(context: ApiContext, request: Request) -> Reply:

@@ -101,7 +101,6 @@ def _fits_in_batch(command: Command) -> bool:
     BatchBody,
     query=(ALLOW_EMPTY,),
     body_bytes_max=ENTRY_BYTES_MAX,
-    is_heavy=True,
     accepts_zone_scopes=True,
 )
 def post_batch(context: ApiContext, request: Request) -> Proposal:
@@ -360,7 +359,6 @@ def _record_row(rrset: RRset) -> Row:
     returns=TriedPlan,
     query=(ALLOW_EMPTY,),
     body_bytes_max=DESIRED_BYTES_MAX,
-    is_heavy=True,
     makes_entry=False,
     accepts_zone_scopes=True,
 )
@@ -379,7 +377,6 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     returns=AppliedPlan,
     query=(ALLOW_EMPTY,),
     body_bytes_max=DESIRED_BYTES_MAX,
-    is_heavy=True,
     accepts_zone_scopes=True,
 )
 def post_apply(context: ApiContext, request: Request) -> Reply:

@@ -3,7 +3,7 @@
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Parameter, Request, json_response
+from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
 from node.api.http.routes import Route
@@ -27,7 +27,7 @@ from node.responses.caches import ServerUse
     ),
     accepts_zone_scopes=True,
 )
-def get_cached(context: ApiContext, request: Request) -> Compute:
+def get_cached(context: ApiContext, request: Request) -> Response:
     """Show where an address or host name is published, and how long resolvers may keep it.
 
     It says nothing about servers that lack a change: ask ``/v1/confirmation`` first.
@@ -38,9 +38,5 @@ def get_cached(context: ApiContext, request: Request) -> Compute:
             parse_endpoint(server)
         except ValueError as error:
             raise Problem("invalid", str(error)[:300]) from None
-
-    def work() -> Response:
-        use = find_use(context, server, after_index)
-        return json_response(use, use.index)
-
-    return Compute(work)
+    use = find_use(context, server, after_index)
+    return json_response(use, use.index)

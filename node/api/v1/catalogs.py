@@ -25,12 +25,7 @@ def _iter_statuses(_context: ApiContext, state: State, keys: Sequence[Name]) -> 
         yield CatalogStatus(members, state.zones[name].serial)
 
 
-def _count_possible_members(state: State) -> int:
-    """Return the number of zones, as each may be a member."""
-    return len(state.zones)
-
-
-CATALOGS = add_routes(CATALOG, status=Status(CatalogStatus, _iter_statuses, _count_possible_members))
+CATALOGS = add_routes(CATALOG, status=Status(CatalogStatus, _iter_statuses))
 
 
 @Route(

@@ -11,7 +11,7 @@ from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Parameter, Proposal, Reply, Request, json_response
 from node.api.http.names import named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import list_page, read_name_pattern
@@ -128,7 +128,6 @@ def list_maps(context: ApiContext, request: Request) -> Response:
     "cluster:admin",
     ClassMapBody,
     body_bytes_max=2 * class_map.COMPRESSED_BYTES_MAX,
-    is_heavy=True,
 )
 def put_map(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a map, and create its classes."""
@@ -204,11 +203,8 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
             and pattern.matches(plain(class_rrset.rrset.name))
         )
 
-    def respond() -> Response:
-        rows = rrset_rows(state, filter(is_wanted, classes.iter_class_rrsets(state)))
-        return json_response(list_page(request, rows, "key"), state.index)
-
-    return compute_if_large(sum(map(len, state.class_rrsets.values())), respond)
+    rows = rrset_rows(state, filter(is_wanted, classes.iter_class_rrsets(state)))
+    return json_response(list_page(request, rows, "key"), state.index)
 
 
 def _read_key(state: State, request: Request) -> ClassRRsetKey:

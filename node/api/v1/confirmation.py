@@ -1,5 +1,7 @@
 """/v1/confirmation."""
 
+import asyncio
+
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -10,8 +12,8 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.waiting.caches import confirm
 from node.responses.confirmations import Confirmation
-from node.state.state import iter_publishers
-from node.zone.name import plain
+from node.state.state import State, iter_publishers
+from node.zone.name import Name, plain
 
 
 @Route(
@@ -33,15 +35,20 @@ async def get_confirmation(context: ApiContext, request: Request) -> Response:
 
     These are the changes that this node has applied; ``min_index`` and ``consistency`` make it catch up first.
     """
-    zones = None
-    if "zones" in request.query:
-        state = context.state()
-        zones = {read_name(text) for text in request.query["zones"].split(",")}
-        unknown = {zone for zone in zones if zone not in state.zones}
-        if unknown:  # the zone of a service may exist on a push target only
-            unknown -= {publisher.zone for _, publisher in iter_publishers(state)}
-        if unknown:
-            raise Problem("not_found", f"there is no zone {plain(min(unknown))}", "qdns zone list")
     with hold(context.confirmations, request.holder):
+        zones = await asyncio.to_thread(_read_zones, context.state(), request)
         confirmation = await confirm(context, request.identity.name, zones)
     return json_response(confirmation, confirmation.index)
+
+
+def _read_zones(state: State, request: Request) -> set[Name] | None:
+    """Return the zones of the query; None for all. Raises ``Problem``."""
+    if "zones" not in request.query:
+        return None
+    zones = {read_name(text) for text in request.query["zones"].split(",")}
+    unknown = {zone for zone in zones if zone not in state.zones}
+    if unknown:  # the zone of a service may exist on a push target only
+        unknown -= {publisher.zone for _, publisher in iter_publishers(state)}
+    if unknown:
+        raise Problem("not_found", f"there is no zone {plain(min(unknown))}", "qdns zone list")
+    return zones

@@ -161,12 +161,8 @@ def post_roll(context: ApiContext, request: Request) -> Proposal | Compute:
     """Replace the key of a zone in steps, or at once."""
     _, signing = _signed_zone(context.state(), request)
     propose = partial(propose_roll, context, request)
-    return Compute(propose) if has_slow_roll(signing) else propose()
-
-
-def has_slow_roll(signing: ZoneSigning) -> bool:
-    """Return whether making the next key of a zone may take too long for the event loop."""
-    return signing.keys[-1].algorithm in RSA_ALGORITHMS
+    # An RSA key takes long to make. A batch, which could ask for a thousand, refuses a ``Compute``.
+    return Compute(propose) if signing.keys[-1].algorithm in RSA_ALGORITHMS else propose()
 
 
 def propose_roll(context: ApiContext, request: Request) -> Proposal:

@@ -15,7 +15,6 @@ from node.api.http.http_types import (
     Parameter,
     Reply,
     Request,
-    compute_if_large,
     json_response,
 )
 from node.api.http.json_encoding import as_dict
@@ -55,14 +54,14 @@ from node.zone.rrset import RRset
     ),
     accepts_zone_scopes=True,
 )
-def get_explain(context: ApiContext, request: Request) -> Compute:
+def get_explain(context: ApiContext, request: Request) -> Response:
     """Explain a DNS answer.
 
     An IP address is explained by the names and services that have it.
     """
     index = context.state().index
     # This needs a thread: it reads all services, and perhaps all records.
-    return Compute(lambda: json_response(explanation_row(context, request), index))
+    return json_response(explanation_row(context, request), index)
 
 
 def explanation_row(context: ApiContext, request: Request) -> ExplanationRow:
@@ -103,8 +102,6 @@ def _read_question(request: Request) -> tuple[Name, int]:
 
 PATTERNS_MAX = 20
 PATTERNS_CHARACTERS_MAX = 1_000
-_PATTERNS_PER_ROW = 4
-"""The number of patterns that take as long to match as one event takes to encode."""
 
 
 @Route(
@@ -145,10 +142,7 @@ def list_events(context: ApiContext, request: Request) -> Reply:
         index, number = _read_cursor(last) if last else (state.index, None)
         may_read, zones = partial(may_still_read, context, request), request.identity.readable_zones
         return EventStream(index, number, may_read, context.state, is_wanted, request.holder, zones)
-    return compute_if_large(
-        (len(state.events) + len(state.whole.older_events)) * (_PATTERNS_PER_ROW + len(patterns)),
-        lambda: _page(state, request.query.get("after"), is_wanted, limit),
-    )
+    return _page(state, request.query.get("after"), is_wanted, limit)
 
 
 def _page(state: State, after: str | None, is_wanted: Callable[[Event], bool], limit: int) -> Response:

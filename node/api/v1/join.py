@@ -105,21 +105,25 @@ async def join_cluster(context: ApiContext, request: Request) -> Response:
 
     actor = join_actor(token.name)
     command = UseJoinToken(token.sha256, hash_secret(body.attempt), member.name, member.raft)
-    outcome = await context.cluster.propose(
-        command, actor=actor, reason=f"from {request.client}", timeout_s=PROPOSAL_TIMEOUT_S, request_id=None
+    outcome = await context.main_loop.run(
+        context.cluster.propose(
+            command, actor=actor, reason=f"from {request.client}", timeout_s=PROPOSAL_TIMEOUT_S, request_id=None
+        )
     )
     if not isinstance(outcome, Committed):
         raise outcome_problem(outcome)
     if isinstance(outcome.result, Refused):
         raise refusal_problem(outcome.result)
     # The machine has no data. So a member of this name, lost or from an earlier attempt, must lose its vote.
-    outcome = await context.cluster.change_nodes(
-        "replace" if member.name in _members(context) else "add",
-        member.name,
-        raft=member.raft,
-        role="replica" if token.role == "replica" else "learner",
-        member=member,
-        actor=actor,
+    outcome = await context.main_loop.run(
+        context.cluster.change_nodes(
+            "replace" if member.name in _members(context) else "add",
+            member.name,
+            raft=member.raft,
+            role="replica" if token.role == "replica" else "learner",
+            member=member,
+            actor=actor,
+        )
     )
     try:
         require_changed(outcome)
@@ -155,8 +159,10 @@ async def cancel_join(context: ApiContext, request: Request) -> Response:
         raise Problem("conflict", f"{row.node} is already a voter", f"qdns node delete {row.node}")
     if row.spec.replaces or row.node not in _members(context):
         return json_response(NodesChanged(state.index, changed=False))
-    outcome = await context.cluster.change_nodes(
-        "remove", row.node, actor=join_actor(row.spec.name), reason="the join has failed"
+    outcome = await context.main_loop.run(
+        context.cluster.change_nodes(
+            "remove", row.node, actor=join_actor(row.spec.name), reason="the join has failed"
+        )
     )
     return json_response(NodesChanged(require_changed(outcome), changed=True))
 

@@ -15,7 +15,6 @@ from functools import partial, update_wrapper
 from typing import Any, Literal
 
 import msgspec
-from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.body_data import read_data
@@ -25,7 +24,6 @@ from node.api.http.http_types import (
     Proposal,
     Reply,
     Request,
-    compute_if_large,
     json_response,
 )
 from node.api.http.names import read_name
@@ -55,8 +53,6 @@ class Status:
     """From ``node.responses``."""
     build: Callable[[ApiContext, State, Sequence[Any]], Iterable[msgspec.Struct]]
     """Yields the struct for each key. It gets all keys at once, so that it can share work between them."""
-    work: Callable[[State], int] = lambda _state: 0
-    """Returns how many rows of other tables ``build`` reads. If they are many, it runs in a thread."""
 
 
 class _NoFields(msgspec.Struct):
@@ -111,23 +107,15 @@ class KindRoutes:
     def get_all(self, context: ApiContext, request: Request) -> Reply:
         """Answer with a page of the objects."""
         state = context.state()
-
-        def respond() -> Response:
-            return json_response(list_page(request, self.show_all(context, state), "name"), state.index)
-
-        return compute_if_large(self.status.work(state), respond)
+        return json_response(list_page(request, self.show_all(context, state), "name"), state.index)
 
     def get(self, context: ApiContext, request: Request) -> Reply:
         """Answer with the object that the path names."""
         state = context.state()
         key = self.find_key(context, state, request.values["name"])
-
-        def respond() -> Response:
-            row = self.show(context, key, state)
-            assert row is not None
-            return live_object_response(row, row["index"], state.index)
-
-        return compute_if_large(self.status.work(state), respond)
+        row = self.show(context, key, state)
+        assert row is not None
+        return live_object_response(row, row["index"], state.index)
 
     def put(self, context: ApiContext, request: Request) -> Proposal:
         """Create or replace the object that the path names."""

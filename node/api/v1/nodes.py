@@ -251,8 +251,10 @@ async def change_nodes(
     await authenticate_again(context, request)
     if kind in ("add", "replace"):  # a member gets all data
         require_confirmation(context, request)
-    outcome = await context.cluster.change_nodes(
-        kind, name, raft=raft, role=role, member=member, actor=request.identity.name, reason=request.reason
+    outcome = await context.main_loop.run(
+        context.cluster.change_nodes(
+            kind, name, raft=raft, role=role, member=member, actor=request.identity.name, reason=request.reason
+        )
     )
     return require_changed(outcome)
 

@@ -58,13 +58,13 @@ RECEIVERS = add_routes(
 )
 
 
-@Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, NotifyTable, has_secrets=True, is_heavy=True)
+@Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, NotifyTable, has_secrets=True)
 def put_notify(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a notification receiver."""
     return put_table(context, request, "receiver")
 
 
-@Route("PATCH", "/v1/notify/{name}", RECEIVER.write_scope, has_secrets=True, is_heavy=True)
+@Route("PATCH", "/v1/notify/{name}", RECEIVER.write_scope, has_secrets=True)
 def patch_notify(context: ApiContext, request: Request) -> Proposal:
     """Change a notification receiver; the body has some of the keys of PUT."""
     return patch_table(context, request, "receiver", request.values["name"])
@@ -87,7 +87,7 @@ async def test_notify(context: ApiContext, request: Request) -> Response:
 async def send_test(context: ApiContext, name: str) -> str:
     """Send a test notification and return the reply of the receiver. Raises ``Problem``."""
     try:
-        reply = await context.notifier.test(name, f"a test of {name} by {context.node}")
+        reply = await context.main_loop.run(context.notifier.test(name, f"a test of {name} by {context.node}"))
     except NotificationError as error:
         raise Problem("unreachable", f"{name} rejected the test notification: {error}") from None
     if reply is None:

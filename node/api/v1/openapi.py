@@ -9,7 +9,7 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Request, json_response
+from node.api.http.http_types import Request, json_response
 from node.api.http.json_encoding import PROBLEM
 from node.api.http.problem_details import render_problem
 from node.api.http.routes import KEY_CHARACTERS_MAX, ROUTES, Route
@@ -84,9 +84,9 @@ _UNCONFIRMED: Schema = {
 
 
 @Route("GET", "/openapi.json", None)
-def get_openapi(context: ApiContext, _request: Request) -> Compute:
+def get_openapi(context: ApiContext, _request: Request) -> Response:
     """Description of this API."""
-    return Compute(lambda: _response(context.version))
+    return _response(context.version)
 
 
 @functools.cache

@@ -266,7 +266,6 @@ def delete_force(context: ApiContext, request: Request) -> Proposal:
     "endpoints:operate",
     OverridesBody,
     returns=OverridesChanged,
-    is_heavy=True,
     query=(ALLOW_EMPTY,),
     accepts_zone_scopes=True,
 )
@@ -420,7 +419,8 @@ def post_refresh(context: ApiContext, request: Request) -> Response:
     names = [
         name
         for name in sorted(state.targets)
-        if state.targets[name].spec.covers(stored.service.zone) and context.pusher.refresh(name)
+        if state.targets[name].spec.covers(stored.service.zone)
+        and context.main_loop.call(context.pusher.refresh, name)
     ]
     return json_response(RefreshedTargets(service=plain(stored.service.fqdn), targets=names), state.index)
 

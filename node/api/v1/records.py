@@ -25,7 +25,6 @@ from node.zone.rrset import AAAA, A
     "read",
     RecordsBody,
     returns=TriedPlan,
-    is_heavy=True,
     makes_entry=False,
     accepts_zone_scopes=True,
 )
@@ -42,7 +41,6 @@ def post_records_plan(context: ApiContext, request: Request) -> Response:
     "records:write",
     RecordsBody,
     returns=AppliedPlan,
-    is_heavy=True,
     accepts_zone_scopes=True,
 )
 def post_records_apply(context: ApiContext, request: Request) -> Reply:

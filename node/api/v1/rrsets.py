@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http import names
-from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Parameter, Proposal, Reply, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_response, read_flag, read_limit, read_name_pattern
 from node.api.http.request_body import Body, read_model
@@ -123,7 +123,7 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     """List the RRsets of a zone."""
     state = context.state()
     zone = names.named_zone(state, request.values["zone"])
-    return compute_if_large(zone.rrset_count, lambda: _page(context, state, zone, request))
+    return _page(context, state, zone, request)
 
 
 def _page(context: ApiContext, state: State, zone: Zone, request: Request) -> Response:

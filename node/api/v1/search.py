@@ -13,11 +13,11 @@ from typing import TypeVar
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Parameter, Request, json_response
+from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
-from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
+from node.api.name_order import LARGE_ZONE_RRSETS
 from node.api.record_index import RecordList, cut_zone_name, natural_key
 from node.api.waiting.caches import find_withdrawn_use
 from node.health.selection import SERVICE_TYPES
@@ -252,7 +252,7 @@ def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMa
 def _record_rows(context: ApiContext, state: State, zone: Zone, query: SearchQuery) -> Iterator[SearchMatch]:
     listing = None
     # Building an index takes far longer than one search, and only few zones can have one.
-    if zone.rrset_count > ROWS_IN_EVENT_LOOP_MAX and context.record_indexes.has_index(zone.name):
+    if zone.rrset_count > LARGE_ZONE_RRSETS and context.record_indexes.has_index(zone.name):
         listing = context.record_indexes.list_records(zone.name, context.state)
     names: Iterable[Name]
     if listing is None:
@@ -310,13 +310,9 @@ def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMa
     ),
     accepts_zone_scopes=True,
 )
-def get_search(context: ApiContext, request: Request) -> Compute:
+def get_search(context: ApiContext, request: Request) -> Response:
     """Find zones, records and endpoints of services by any part of them."""
-
-    def work() -> Response:
-        words = request.query.get("q", "").strip()
-        items, is_cut = find_rows(context, words, read_limit(request))
-        withdrawn = find_withdrawn_use(context, words, has_matches=bool(items))
-        return json_response(SearchResult(items, is_cut, withdrawn), context.state().index)
-
-    return Compute(work)
+    words = request.query.get("q", "").strip()
+    items, is_cut = find_rows(context, words, read_limit(request))
+    withdrawn = find_withdrawn_use(context, words, has_matches=bool(items))
+    return json_response(SearchResult(items, is_cut, withdrawn), context.state().index)

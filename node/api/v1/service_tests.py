@@ -47,7 +47,6 @@ logger = structlog.get_logger()
     "services:write",
     Service,
     returns=ServiceTestRow,
-    is_heavy=True,
     makes_entry=False,
     accepts_zone_scopes=True,
 )
@@ -108,7 +107,7 @@ async def run_trial(context: ApiContext, request: Request, trial: Trial) -> Serv
 
 async def _run_on(context: ApiContext, node: str, trial: Trial) -> NodeOutcomes:
     if node == context.node:
-        return _outcomes(node, await context.prober.run_trial(trial))
+        return _outcomes(node, await context.main_loop.run(context.prober.run_trial(trial)))
     trial_id = secrets.token_hex(16)
     context.offered_trials[trial_id] = trial
     try:
@@ -155,7 +154,7 @@ async def get_trial_run(context: ApiContext, request: Request) -> Response:
         return json_response(
             NodeOutcomes(context.node, [], f"it cannot get the test from {origin}: {answer.error}")
         )
-    return json_response(_outcomes(context.node, await context.prober.run_trial(trial)))
+    return json_response(_outcomes(context.node, await context.main_loop.run(context.prober.run_trial(trial))))
 
 
 @Route("GET", "/v1/trial", "read", query=(_ID,), documented=False)

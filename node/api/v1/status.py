@@ -6,9 +6,8 @@ from collections.abc import Callable, Collection, Iterable
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Parameter, Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.routes import Route
-from node.api.name_order import ROWS_PER_OBJECT
 from node.api.node_links import cors_headers
 from node.cluster.freshness import is_in_contact
 from node.monitoring.cluster_status import build_status, local_row, monitor_row, readable_row
@@ -16,7 +15,6 @@ from node.monitoring.metrics import CONTENT_TYPE, expose
 from node.monitoring.signing_problems import expired_signatures_reason
 from node.responses.node_status import NodeStatus
 from node.responses.status import ClusterStatus
-from node.state.state import count_publishers
 from node.util.text import DIVERGED_TEXT, describe_halt
 
 
@@ -44,14 +42,17 @@ def get_metrics(context: ApiContext, _request: Request) -> Compute:
 )
 async def get_status(context: ApiContext, request: Request) -> Reply:
     """Show nodes, services and problems."""
-    if request.query.get("scope") == "local":
-        return json_response(readable_row(context.state(), local_row(context)), context.state().index)
-    if request.query.get("scope") == "monitor":
-        return json_response(readable_row(context.state(), monitor_row(context)), context.state().index)
+    if request.query.get("scope") in ("local", "monitor"):
+        return Compute(lambda: _node_status(context.for_thread(has_pushes=False), request))
     replicas = context.cluster.status().replica_names if request.query.get("scope") == "all" else ()
     return await compute_with_status(
         context, lambda context, status: json_response(status, context.state().index), replicas=replicas
     )
+
+
+def _node_status(context: ApiContext, request: Request) -> Response:
+    row = local_row(context) if request.query["scope"] == "local" else monitor_row(context)
+    return json_response(readable_row(context.state(), row), context.state().index)
 
 
 @Route("GET", "/healthz", None)
@@ -60,7 +61,7 @@ async def get_healthz(context: ApiContext, _request: Request) -> Response:
 
     Only problems that a restart can solve count here.
     """
-    problems = await context.liveness.check(for_restart=True)
+    problems = await context.main_loop.run(context.liveness.check(for_restart=True))
     return _checks_response((part, problems[part]) for part in ("raft", "dns"))
 
 
@@ -74,7 +75,7 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
     if "noleader" in request.query:
         parts = [("dns", await _answering_problem(context))]
     else:
-        problems = await context.liveness.check()
+        problems = await context.main_loop.run(context.liveness.check())
         parts = [
             ("node", problems["dns"] or _former_answers_problem(context)),
             ("leader", _leader_problem(context)),
@@ -99,7 +100,7 @@ async def _answering_problem(context: ApiContext) -> str:
     return (
         context.dns.freshness.not_ready_reason()
         or _former_answers_problem(context)
-        or await context.liveness.answer_problem()
+        or await context.main_loop.run(context.liveness.answer_problem())
     )
 
 
@@ -124,7 +125,7 @@ async def get_health(context: ApiContext, request: Request) -> Response:
 
     Clients of etcd, and those that accept JSON, get etcd's form: ``{"health": "true", "reason": ""}``.
     """
-    problems = await context.liveness.check()
+    problems = await context.main_loop.run(context.liveness.check())
     diverged = DIVERGED_TEXT if context.cluster.status().is_diverged else ""
     parts = [
         ("dns", problems["dns"] or context.dns.freshness.not_ready_reason() or diverged),
@@ -168,14 +169,17 @@ def _checks_response(parts: Iterable[tuple[str, str]], outdated_reason: str = ""
 
 async def compute_with_status(
     context: ApiContext, show: Callable[..., Response], *paths: str, replicas: Collection[str] = ()
-) -> Response | Compute:
+) -> Compute:
     """Call ``show`` with a context, the status document, and the answers of the other nodes on these paths.
 
-    Of the replicas, only those in ``replicas`` are asked, and only for their status. A large document is built and shown in a thread.
+    Of the replicas, only those in ``replicas`` are asked, and only for their status. The document is built and shown in a thread.
     """
     answers, *path_answers = await asyncio.gather(
         context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
     )
-    state, context = context.state(), context.for_thread()
-    rows = ROWS_PER_OBJECT * (count_publishers(state) + len(state.zones))
-    return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))
+
+    def work() -> Response:
+        fixed = context.for_thread()
+        return show(fixed, build_status(fixed, answers), *path_answers)
+
+    return Compute(work)

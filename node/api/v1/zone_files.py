@@ -14,12 +14,10 @@ from node.api.auth.authorization import missing_scope
 from node.api.context import ApiContext
 from node.api.http.holding import hold_when_free
 from node.api.http.http_types import (
-    Compute,
     Download,
     Identity,
     Parameter,
     Request,
-    compute_if_large,
     json_response,
 )
 from node.api.http.names import named_zone, read_name
@@ -119,14 +117,11 @@ def _flatten(state: State, zone: Zone, rrsets: Iterator[RRset]) -> Iterator[RRse
 
 
 @Route("GET", "/v1/zones/{zone}/check", "read", returns=ZoneCheck, accepts_zone_scopes=True)
-def get_check(context: ApiContext, request: Request) -> Response | Compute:
+def get_check(context: ApiContext, request: Request) -> Response:
     """Check a zone."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
-    return compute_if_large(
-        zone.rrset_count,
-        lambda: json_response(ZoneCheck(items=finding_rows(state, zone), serial=zone.serial), state.index),
-    )
+    return json_response(ZoneCheck(items=finding_rows(state, zone), serial=zone.serial), state.index)
 
 
 def finding_rows(state: State, zone: Zone) -> list[FindingRow]:

@@ -8,14 +8,13 @@ from msgspec.structs import replace
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import as_dict
 from node.api.http.names import default_settings, named_zone, read_contact, read_host, read_name
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import filter_by_name, list_response, page_of_names, read_limit
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route, name_parameter
-from node.api.name_order import ROWS_PER_OBJECT
 from node.api.v1.delegation import delegation_of, node_name_servers
 from node.api.v1.dnssec import SignBody, sign
 from node.api.v1.models import ZoneBody
@@ -58,7 +57,7 @@ _TIMES = ("default_ttl", "negative_ttl", "refresh_s", "retry_s", "expire_s")
 def list_zones(context: ApiContext, request: Request) -> Reply:
     """List the zones."""
     state = context.state()
-    return compute_if_large(ROWS_PER_OBJECT * len(state.zones), lambda: _page(state, request))
+    return _page(state, request)
 
 
 def _page(state: State, request: Request) -> Response:

@@ -61,7 +61,7 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
         await asyncio.gather(
             *(_ask_dns_port(progress, name, addresses.get(name, ()), state, zones) for name in cut_off)
         )
-    if await context.cluster.wait_applied(state.index, ANSWER_S):
+    if await context.main_loop.run(context.cluster.wait_applied(state.index, ANSWER_S)):
         progress.confirmed.add(context.node)
     else:
         progress.add_lagging(context.node, "its DNS answers are behind")

@@ -98,16 +98,13 @@ def render_etcd_problem(problem: Problem, state: State) -> Response:
     return json_response(body, status=status, headers=headers)
 
 
-def etcd_route(
-    method: str, pattern: str, scope: str | None, *, is_heavy: bool = False, accepts_zone_scopes: bool = False
-) -> Route:
+def etcd_route(method: str, pattern: str, scope: str | None, *, accepts_zone_scopes: bool = False) -> Route:
     """Return a route whose problems are rendered as etcd does."""
     return Route(
         method,
         pattern,
         scope,
         render_problem=render_etcd_problem,
-        is_heavy=is_heavy,
         accepts_zone_scopes=accepts_zone_scopes,
     )
 

@@ -19,7 +19,7 @@ from starlette.responses import PlainTextResponse, Response
 
 from node.api.auth.authentication import require_same_zones
 from node.api.context import ApiContext
-from node.api.http.http_types import Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Reply, Request, json_response
 from node.api.http.json_encoding import JSON
 from node.api.http.names import closest_zone
 from node.api.v1.rrsets import lease_left_s
@@ -362,14 +362,8 @@ def get_key(context: ApiContext, request: Request) -> Reply:
     key, form = keys.read_key(request.values["key"]), keys.read_form(request)
     if not form.wait:
         state = context.state()
-
-        def work() -> Response:
-            node = KeyTree(context, state).find(key, recursive=form.recursive)
-            return etcd_response(context, {"action": "get", "node": node}, state.index)
-
-        if key.type is not None:  # one RRset is never much work
-            return work()
-        return compute_if_large(sum(zone.rrset_count for zone in state.zones.values()), work)
+        node = KeyTree(context, state).find(key, recursive=form.recursive)
+        return etcd_response(context, {"action": "get", "node": node}, state.index)
     return _watch(context, request, key, form)
 
 

@@ -374,7 +374,7 @@ def post_key(context: ApiContext, request: Request) -> Proposal:
     return KeyWrite(context, EtcdKey(key.name, key.type, member), form).put_member("create")
 
 
-@keys.etcd_route("DELETE", "/v2/keys/{key...}", "records:write", is_heavy=True, accepts_zone_scopes=True)
+@keys.etcd_route("DELETE", "/v2/keys/{key...}", "records:write", accepts_zone_scopes=True)
 def delete_key(context: ApiContext, request: Request) -> Proposal:
     """Delete (etcd v2)."""
     key, form = keys.read_key(request.values["key"]), keys.read_form(request)

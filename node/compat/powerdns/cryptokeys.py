@@ -9,7 +9,7 @@ from starlette.responses import Response
 from node.api.auth.authentication import require_scope
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Proposal, Request, json_response
+from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.v1.dnssec import SignBody, export_key, sign, sign_with_keys, unsign
@@ -87,7 +87,7 @@ def get_cryptokey(context: ApiContext, request: Request) -> Response:
 
 
 @powerdns_route("POST", _KEYS, "records:write", accepts_zone_scopes=True)
-def post_cryptokey(context: ApiContext, request: Request) -> Proposal | Compute:
+def post_cryptokey(context: ApiContext, request: Request) -> Proposal:
     """PowerDNS: Sign the zone with a new or an imported key."""
     zone = find_zone(context.state(), request).name
     body = read_model(CryptokeyBody, request)
@@ -98,7 +98,7 @@ def post_cryptokey(context: ApiContext, request: Request) -> Proposal | Compute:
     if body.privatekey or body.content:  # a client that knows the key can sign after its token is revoked
         require_scope(request.identity, "cluster:admin")
         imported = SignBody(keys=(KeyFile(private_key=body.privatekey or body.content),))
-        return Compute(lambda: Proposal(sign_with_keys(context, zone, imported)[0], answer))
+        return Proposal(sign_with_keys(context, zone, imported)[0], answer)
     if body.bits not in (0, 256):
         raise Problem("invalid", f"a new key has 256 bits, not {body.bits}")
     algorithm = _ALGORITHMS.get(str(body.algorithm).lower())

@@ -5,17 +5,16 @@ from collections.abc import Collection
 from starlette.responses import PlainTextResponse, Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import JSON, encode
 from node.api.http.names import read_name, read_type
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
-from node.api.name_order import ROWS_PER_OBJECT
 from node.compat.powerdns.bodies import ZoneCreation, ZonePatch, ZoneUpdate
 from node.compat.powerdns.changes import build_command, read_absolute_name
 from node.compat.powerdns.new_zone import creation_steps
-from node.compat.powerdns.rows import SERVER, Row, iter_rrset_rows, name_rows, row_count
+from node.compat.powerdns.rows import SERVER, Row, iter_rrset_rows, name_rows
 from node.compat.powerdns.zone_settings import changed_settings, read_id, settings_steps, zone_row
 from node.state.apply.signing import own_rrset
 from node.state.model.command import (
@@ -101,13 +100,7 @@ def list_zones(context: ApiContext, request: Request) -> Reply:
     if "zone" in request.query:
         apex = read_name(request.query["zone"])
         names = [apex] if apex in state.zones else []
-
-    def work() -> Response:
-        return json_response(
-            [zone_row(state, state.zones[name]) for name in until_cancelled(sort_names(names))]
-        )
-
-    return compute_if_large(ROWS_PER_OBJECT * len(names), work)
+    return json_response([zone_row(state, state.zones[name]) for name in until_cancelled(sort_names(names))])
 
 
 @powerdns_route("GET", "/api/v1/servers/localhost/zones/{id}", "read", accepts_zone_scopes=True)
@@ -123,7 +116,7 @@ def get_zone(context: ApiContext, request: Request) -> Reply:
         type_ = request.query.get("rrset_type")
         rows = [row for row in rows if type_ is None or row["type"] == type_to_text(read_type(type_))]
         return json_response(zone_row(state, zone) | {"rrsets": rows})
-    return compute_if_large(row_count(zone), lambda: _whole_zone(context, state, zone))
+    return _whole_zone(context, state, zone)
 
 
 def _whole_zone(context: ApiContext, state: State, zone: Zone) -> Response:
@@ -138,12 +131,6 @@ def _whole_zone(context: ApiContext, state: State, zone: Zone) -> Response:
 def post_zone(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: create a zone."""
     body = read_model(ZoneCreation, request)
-    if body.zone:  # a short text can generate many records
-        return Compute(lambda: _propose_zone(context, body))
-    return _propose_zone(context, body)
-
-
-def _propose_zone(context: ApiContext, body: ZoneCreation) -> Proposal:
     apex = read_absolute_name(body.name)
     steps = creation_steps(context, apex, body)
     rrsets = steps[0].rrsets if isinstance(steps[0], PutZone) else ()
@@ -247,12 +234,8 @@ def export_zone(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: a zone as a master file."""
     state = context.state()
     zone = find_zone(state, request)
-
-    def work() -> Response:
-        own = (own_rrset(state, zone.name, rrset) for rrset in until_cancelled(zone.iter_rrsets()))
-        return PlainTextResponse(format_zone_file((rrset for rrset in own if rrset is not None), zone.name))
-
-    return compute_if_large(row_count(zone), work)
+    own = (own_rrset(state, zone.name, rrset) for rrset in until_cancelled(zone.iter_rrsets()))
+    return PlainTextResponse(format_zone_file((rrset for rrset in own if rrset is not None), zone.name))
 
 
 def find_zone(state: State, request: Request) -> Zone:

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from itertools import islice
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Reply, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
 from node.compat.powerdns.handlers import powerdns_route
-from node.compat.powerdns.rows import Row, iter_rrset_rows, row_count
+from node.compat.powerdns.rows import Row, iter_rrset_rows
 from node.compat.powerdns.zone_settings import zone_id
 from node.state.state import State
 from node.util.cancellation import until_cancelled
@@ -34,10 +34,7 @@ def search(context: ApiContext, request: Request) -> Reply:
         raise Problem("invalid", f"object_type={kind[:20]} is not one of {', '.join(_KINDS)}")
     limit = read_count(request, "max", 100, 1, 1_000)
     state = context.state()
-    count = sum(map(row_count, state.zones.values()))
-    return compute_if_large(
-        count, lambda: json_response(list(islice(_iter_matches(context, state, Glob(pattern), kind), limit)))
-    )
+    return json_response(list(islice(_iter_matches(context, state, Glob(pattern), kind), limit)))
 
 
 def _iter_matches(context: ApiContext, state: State, pattern: Glob, kind: str) -> Iterator[Row]:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 
 import structlog
@@ -67,10 +68,16 @@ class SecondaryMonitor:
             return None
         return find_host(state, name, target.host)
 
-    async def survey(
-        self, names: Sequence[Name], *, name_servers: bool = True
+    async def survey(self, names: Sequence[Name]) -> dict[Name, list[SecondaryLag]]:
+        """Ask the targets of NOTIFY about the first of these zones. The result has each zone that is done.
+
+        It runs in the API's event loop.
+        """
+        return await self._survey(names, self._surveys, name_servers=True)
+
+    async def _survey(
+        self, names: Sequence[Name], slot: AbstractAsyncContextManager[object], *, name_servers: bool
     ) -> dict[Name, list[SecondaryLag]]:
-        """Ask the targets of NOTIFY about the first of these zones. The result has each zone that is done."""
         state, settings = self._state(), self._settings()
         if not name_servers:
             settings = replace(settings, name_servers=False)
@@ -86,7 +93,7 @@ class SecondaryMonitor:
             await asyncio.sleep(0)
             if sum(map(len, asked.values())) >= QUERIES_MAX:
                 break
-        async with self._surveys:
+        async with slot:
             with contextlib.closing(Requester(settings.listen)) as requester:
                 answers = await asyncio.gather(
                     *(self._ask(requester, target, asked[target]) for target in asked)
@@ -127,9 +134,9 @@ class SecondaryMonitor:
 
     async def check_some(self) -> None:
         """Check the next zones. A problem becomes a warning when the following check finds it again."""
-        again = await self.survey(self._suspects, name_servers=False)
+        again = await self._survey(self._suspects, contextlib.nullcontext(), name_servers=False)
         self._rest = self._rest or list(self._state().zones)
-        fresh = await self.survey(self._rest, name_servers=False)
+        fresh = await self._survey(self._rest, contextlib.nullcontext(), name_servers=False)
         del self._rest[: len(fresh)]
         warnings: dict[str, str] = {}
         for lags in again.values():

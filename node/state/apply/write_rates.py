@@ -14,6 +14,8 @@ BURST_S = 10
 """Seconds of its rate that a client can use at once after it has been idle."""
 CHANGES_PER_WRITE = 100
 BYTES_PER_WRITE = 16 * 1024
+_SHARE_MIN = 0.25
+_PROCESSOR_S_PER_WRITE = 0.00125
 _CLIENTS_MIN = 1_000
 
 
@@ -28,6 +30,14 @@ def extra_writes(command: Command) -> float:
             return len(command.rrsets) / CHANGES_PER_WRITE
         case _:
             return 0.0
+
+
+def processor_share(state: State, actor: str) -> float:
+    """Return the part of a processor that the requests of an actor may use on one node, also its reads.
+
+    It grows with the quota of writes. A quota below the default leaves it, as that is not meant to slow down reads.
+    """
+    return max(_SHARE_MIN, _rate_of(state, actor) * _PROCESSOR_S_PER_WRITE)
 
 
 def describe_wait(state: State, client: str, wait_s: int) -> str:

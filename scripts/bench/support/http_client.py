@@ -10,7 +10,8 @@ class RequestFailed(Exception):
 class HttpConnection:
     """One connection."""
 
-    def __init__(self, host: str, port: int) -> None:
+    def __init__(self, host: str, port: int, token: str = "") -> None:
+        self._authorization = f"Authorization: Bearer {token}\r\n" if token else ""
         self._host = host
         self._port = port
         self._reader: asyncio.StreamReader | None = None
@@ -21,7 +22,7 @@ class HttpConnection:
         if self._writer is None or self._reader is None:
             self._reader, self._writer = await asyncio.open_connection(self._host, self._port)
         head = f"{method} {path} HTTP/1.1\r\nHost: {self._host}:{self._port}\r\nContent-Type: {kind}\r\n"
-        head += f"Content-Length: {len(body)}\r\n\r\n"
+        head += f"{self._authorization}Content-Length: {len(body)}\r\n\r\n"
         self._writer.write(head.encode() + body)
         try:
             answer = await self._reader.readuntil(b"\r\n\r\n")

@@ -12,15 +12,13 @@ from starlette.responses import Response
 
 from node.api import app
 from node.api.http.body_budget import READER_BYTES_MAX
-from node.api.http.http_types import SAFE_METHODS, Request
+from node.api.http.http_types import Request
 from node.api.http.problem_details import Problem
-from node.api.http.routes import ROUTES, SHORT_BYTES_MAX, Route
+from node.api.http.routes import ROUTES
 from node.api.http.worker_pool import WorkerPool
-from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
-from node.api.v1 import events
+from node.api.name_order import LARGE_ZONE_RRSETS
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
-from node.state.state import Event
 from node.util import cancellation
 from node.util.capacity import Holder
 from node.util.text import Glob
@@ -51,8 +49,7 @@ def _large() -> Api:
     cluster = FakeCluster()
     cluster.do(SEED)
     rrsets = [
-        make_rrset(from_text(f"n{each}.example.org"), A, 5, [bytes(4)])
-        for each in range(ROWS_IN_EVENT_LOOP_MAX)
+        make_rrset(from_text(f"n{each}.example.org"), A, 5, [bytes(4)]) for each in range(LARGE_ZONE_RRSETS)
     ]
     cluster.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))))
     return Api(cluster)
@@ -88,8 +85,8 @@ def test_search_does_not_block(large: Api, gate: Gate, path: str) -> None:
     assert (200, 200) == (other.status_code, found.status_code)
 
 
-def test_long_bodies_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No route decodes a long body in the event loop; those whose handlers must run there take none."""
+def test_handlers_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No route is taken for cheap: a short request can name much data."""
     threads: list[int] = []
 
     def handler(_context: Any, _request: Request) -> Response:
@@ -99,65 +96,13 @@ def test_long_bodies_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -
     for route in ROUTES:
         monkeypatch.setattr(route, "handler", handler)
         monkeypatch.setattr(route, "before_body", None)
-    asked = [
-        each
-        for each in ROUTES
-        if each.method not in SAFE_METHODS and each.scope is not None and not each.is_form
-    ]
+    asked = [route for route in ROUTES if not route.is_form and not route.is_get_write]
 
-    async def ask_all(client: httpx.AsyncClient) -> list[tuple[Route, int]]:
-        content = b" " * (SHORT_BYTES_MAX + 1)
-        return [
-            (each, (await client.request(each.method, each.pattern, content=content)).status_code)
-            for each in asked
-        ]
+    async def ask_all(client: httpx.AsyncClient) -> list[int]:
+        return [(await client.request(route.method, route.pattern)).status_code for route in asked]
 
-    for route, status in api.run(ask_all):
-        assert status == (413 if route.body_bytes_max == SHORT_BYTES_MAX else 200), route.pattern
-    assert len(threads) > 20
-    assert threading.get_ident() not in threads
-
-
-@pytest.mark.parametrize(
-    ("method", "path"),
-    [
-        ("POST", "/v1/overrides"),
-        ("POST", "/v1/batch"),
-        ("POST", "/v1/plan"),
-        ("POST", "/v1/apply"),
-        ("DELETE", "/v2/keys/helix/org/example?recursive=true"),
-    ],
-)
-def test_heavy_routes_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch, method: str, path: str) -> None:
-    """A pattern for all endpoints is short, and so is the name of a directory with all its keys."""
-    threads: list[int] = []
-
-    def handler(_context: Any, _request: Request) -> Response:
-        threads.append(threading.get_ident())
-        return Response()
-
-    for route in ROUTES:
-        monkeypatch.setattr(route, "handler", handler)
-    assert 200 == api.call(method, path).status_code
-    assert threads
-    assert threading.get_ident() not in threads
-
-
-def test_many_events_run_in_threads(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A page of a thousand events takes as long to write as a large zone."""
-    show, threads = events.event_row, []
-
-    def record(event: Event) -> dict[str, Any]:
-        threads.append(threading.get_ident())
-        return show(event)
-
-    monkeypatch.setattr(events, "event_row", record)
-    for number in range(ROWS_IN_EVENT_LOOP_MAX // 4):
-        cluster.do(
-            ChangeZone(ZONE, (PutRRset(make_rrset(from_text("n.example.org"), A, 5 + number, [bytes(4)])),))
-        )
-    assert len(cluster.state.events) > ROWS_IN_EVENT_LOOP_MAX // 4
-    assert 100 == len(Api(cluster).get("/v1/events?limit=100").json()["items"])
+    assert {200} == set(api.run(ask_all))
+    assert len(threads) >= len(asked) > 100
     assert threading.get_ident() not in threads
 
 

@@ -4,7 +4,7 @@ import threading
 
 import msgspec
 
-from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX, NameOrder
+from node.api.name_order import LARGE_ZONE_RRSETS, NameOrder
 from node.zone.name import from_text, sort_key
 from node.zone.rrset import SOA, A, make_rrset
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
@@ -32,7 +32,7 @@ def test_order_follows_changes() -> None:
 def test_small_zones_do_not_wait_for_large_ones() -> None:
     """While the names of a large zone are sorted in a thread, small zones are listed."""
     order = NameOrder()
-    large = msgspec.structs.replace(zone(), name=from_text("large.org"), rrset_count=ROWS_IN_EVENT_LOOP_MAX + 1)
+    large = msgspec.structs.replace(zone(), name=from_text("large.org"), rrset_count=LARGE_ZONE_RRSETS + 1)
     with order._sorting:
         thread = threading.Thread(target=lambda: list(order.after(large, None)), daemon=True)
         thread.start()

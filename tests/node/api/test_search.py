@@ -84,7 +84,7 @@ def test_index_changes_no_result(filled: Api, monkeypatch: pytest.MonkeyPatch) -
 
     scanned = find_all()
     assert sum(map(bool, scanned.values())) > 100
-    monkeypatch.setattr(search, "ROWS_IN_EVENT_LOOP_MAX", 0)
+    monkeypatch.setattr(search, "LARGE_ZONE_RRSETS", 0)
     monkeypatch.setattr(RecordIndexes, "has_index", lambda *_: True)
     monkeypatch.delattr(search, "natural_key")  # only the scan sorts
     assert scanned == find_all()

@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -12,7 +13,7 @@ import httpx
 import pytest
 
 from node.api.http.names import default_settings
-from node.api.traffic import read_own_report
+from node.api.traffic import read_own_report, read_report
 from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.context import Token
 from node.state.apply.push_targets import TARGET
@@ -85,14 +86,21 @@ def test_nodes_are_added_up_and_silent_ones_named(make_api: MakeApi, store: Stor
         assert [{"node": "ns3", "reason": "refused by 10.0.0.9"}] == reply["missing"]
 
 
-def test_reads_beyond_the_limit_are_refused(make_api: MakeApi, store: Store) -> None:
+def test_reads_beyond_the_limit_are_refused(
+    make_api: MakeApi, store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    have_begun = threading.Event()
+    monkeypatch.setattr(
+        "node.api.traffic.read_report", lambda *words: have_begun.wait(60) and read_report(*words)
+    )
     add_traffic(store)
     context = replace(make_api().context, holder=Holder("shop"))
 
     async def read_at_once() -> list[Report]:
-        return await asyncio.gather(
-            *(read_own_report(context, TrafficQuestion(NOW_S, 3_600)) for _ in range(20))
-        )
+        reads = asyncio.gather(*(read_own_report(context, TrafficQuestion(NOW_S, 3_600)) for _ in range(20)))
+        await asyncio.sleep(0)
+        have_begun.set()
+        return await reads
 
     errors = [report.error for report in asyncio.run(read_at_once())]
     assert [""] * 16 + ["it is busy with other requests for statistics"] * 4 == errors

@@ -10,7 +10,8 @@ from starlette.responses import Response
 
 from node.api import dispatch
 from node.api.http.problem_details import Problem
-from node.api.http.worker_pool import WorkerPool, wait_forever
+from node.api.http.worker_pool import WorkerPool
+from node.api.http.worker_threads import wait_forever
 from node.compat.etcd import reads
 from node.responses.builders.entry_details import entry_details
 from node.state.model.command import ChangeZone

@@ -6,7 +6,6 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.http.http_types import Compute
 from node.monitoring.zone_problems import ZoneChecks, find_record_faults
 from node.state.apply.catalogs import CATALOG
 from node.state.model.command import ChangeZone, SetZoneMetadata
@@ -86,18 +85,6 @@ def test_metadata_ends_with_a_catalog(api: Api) -> None:
 def test_comments_of_an_rrset_have_a_limit(api: Api) -> None:
     refused = patch(api, change("REPLACE", NAME, "TXT", '"a"', comments=[{"content": "c" * 60_000}] * 5))
     assert (422, True) == (refused.status_code, "comments" in refused.text)
-
-
-@pytest.mark.parametrize("path", [ZONE_PATH, f"{ZONE_PATH}/export", f"{SERVER}/search-data?q=x"])
-def test_few_large_rrsets_are_read_in_a_thread(api: Api, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
-    servers = [f"{number} mail.example.net." for number in range(1_000)]
-    assert (
-        204
-        == patch(api, *(change("REPLACE", f"{label}.{APEX}", "MX", *servers) for label in "abc")).status_code
-    )
-    works = []
-    monkeypatch.setattr("node.api.http.http_types.Compute", lambda work: works.append(work) or Compute(work))  # type: ignore[func-returns-value]
-    assert (200, 1) == (api.get(path).status_code, len(works))
 
 
 def with_comment(**comment: Any) -> dict[str, Any]:

@@ -14,18 +14,13 @@ import math
 import sys
 import time
 import tracemalloc
-from collections.abc import AsyncIterator
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 import pytest
 
-from node.api.context import ApiContext
-from node.daemon import run
+from node.api.http import worker_threads
 from node.daemon.api_component import ApiComponent
-from node.daemon.lifetime import Lifetime
-from node.daemon.self_restart import SelfRestart
-from node.daemon.settings import DevSettings, dev_settings
-from node.daemon.systemd import SystemdNotifier
 from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.probe.prober import Prober
@@ -44,6 +39,7 @@ from node.zone.name import from_text
 from node.zone.rrset import TXT, RRset
 from raft.proposal import Committed
 from scripts.bench.support.http_client import HttpConnection
+from tests.support.running_node import running_node
 
 ENTRIES, ZONES = 4_000, 1_000
 LINES_TOLERANCE, BYTES_TOLERANCE = 900, 25_000
@@ -67,7 +63,9 @@ class Work(NamedTuple):
 class CountedNode:
     """A running node, and the operations whose work is counted."""
 
-    def __init__(self, context: ApiContext, api_port: int) -> None:
+    def __init__(self, api: ApiComponent, api_port: int) -> None:
+        self._api, context = api, api._context
+        self._tracer = None
         self.cluster = context.cluster
         self._name = context.node
         self._api_port = api_port
@@ -139,43 +137,36 @@ class CountedNode:
             await client.request("GET", f"/v1/status?scope={STATUS_SCOPES[operation]}", b"")
 
     async def _trace(self, function: Any) -> None:
+        self._tracer = function
         sys.settrace(function)
+        await self._api._thread.run(_set_trace(function))
         self.cluster._raft._call(lambda _driver: sys.settrace(function))
         await self.cluster.read_index(60)  # the Raft thread takes its calls in order
+
+    def call_traced(self, work: Callable[[], Any]) -> Any:
+        """Do a job in a worker thread of the API."""
+        sys.settrace(self._tracer)
+        try:
+            return work()
+        finally:
+            sys.settrace(None)
 
     def _count_line(self, _frame: object, event: str, _argument: object) -> Any:
         self._lines += event == "line"
         return self._count_line
 
 
-@contextlib.asynccontextmanager
-async def running_node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[CountedNode]:
-    contexts = []
-
-    def make_api(config: Any, secrets: Any, context: ApiContext, sockets: Any) -> ApiComponent:
-        contexts.append(context)
-        return ApiComponent(config, secrets, context, sockets)
-
-    monkeypatch.setattr(run, "ApiComponent", make_api)
-    monkeypatch.setattr(run, "tune_interpreter", lambda: None)  # it would outlast the test
-    monkeypatch.setattr(Prober, "_run_due", lambda _self: 1.0)  # only the test votes
-    settings = dev_settings(DevSettings(None, dns_port=0, api_port=0, with_demo=False))
-    async with contextlib.AsyncExitStack() as stack:
-        lifetime = Lifetime(SelfRestart(None, runs_again=False))
-        info = await run._start_all(stack, settings, None, SystemdNotifier(), lifetime)
-        node = CountedNode(contexts[0], int(info.api.rpartition(":")[2]))
-        async with asyncio.timeout(60):
-            while not node.cluster.status().ready:  # noqa: ASYNC110 - no event tells
-                await asyncio.sleep(0.01)
-        yield node
+async def _set_trace(function: Any) -> None:
+    sys.settrace(function)
 
 
 async def count_while_growing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Count on a new node, then with a full audit log, then also with many zones."""
     monkeypatch.setattr(audit_log, "ACTOR_ENTRIES_MAX", ENTRIES)
-    # Large status documents are built in other threads, where nothing is counted.
-    monkeypatch.setattr("node.api.v1.status.compute_if_large", lambda _rows, work: work())
-    async with running_node(monkeypatch) as node:
+    monkeypatch.setattr(Prober, "_run_due", lambda _self: 1.0)  # only the test votes
+    async with running_node(monkeypatch) as api:
+        node = CountedNode(api, int(api.url.rpartition(":")[2]))
+        monkeypatch.setattr(worker_threads, "call_charged", node.call_traced)
         await node.commit(PutZone(ZONE, SETTINGS))
         endpoints = (Endpoint("127.0.0.1"),)
         await node.commit(PutService(Service(fqdn=WWW, zone=ZONE, check=Check("tcp", 1), endpoints=endpoints)))

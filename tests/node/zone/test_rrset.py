@@ -233,3 +233,12 @@ def test_valid_rrsets() -> None:
 @pytest.mark.parametrize(("type_", "rdata"), [(52, b"\3\1\0"), (48, b"\1\1\3\15"), (61, b""), (42, b"")])
 def test_records_with_an_empty_last_field_can_be_read_back(type_: int, rdata: bytes) -> None:
     assert rdata_from_text(type_, rdata_to_text(type_, rdata), from_text("example.org")) == rdata
+
+
+@pytest.mark.parametrize(("type_", "fields"), [(47, b"\0"), (50, b"\1\0\0\0\0\1a"), (62, bytes(6))])
+def test_long_lists_of_types_are_written_in_hexadecimal(type_: int, fields: bytes) -> None:
+    all_types = fields + b"".join(bytes((window, 32)) + b"\xff" * 32 for window in range(1, 256))
+    text = rdata_to_text(type_, all_types)
+    assert len(text) < 3 * len(all_types)
+    assert all_types == rdata_from_text(type_, text, from_text("example.org"))
+    assert rdata_to_text(type_, fields + b"\0\1\x60").endswith(" A NS")

@@ -1,0 +1,105 @@
+"""Divides the threads and the processor time of the API, so that one client cannot starve the others."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from math import ceil
+from weakref import WeakKeyDictionary
+
+from node.api.auth.authentication import OTHER_NODE
+from node.api.http.http_types import Request
+from node.api.http.problem_details import Problem
+from node.api.http.worker_threads import JobQueue
+from node.state.apply.write_rates import BURST_S, processor_share
+from node.state.shares import client_of, owner_of
+from node.state.state import State
+from node.util.processor_time import TimeAccount, current_account
+
+THREADS = 16
+"""Only one thread runs Python at a time. There are more so that a short request need not wait for the long ones."""
+THREADS_PER_CLIENT = 4
+"""For its reads, and as many for its writes. A client that may not write everything has one for each."""
+WAIT_S_MAX = 5.0
+"""A client whose debt takes longer to pay is refused. Otherwise its request waits."""
+ENTRIES_PER_CLIENT = 3
+"""Log entries at once of a client that may not write everything. Each can take 0.25 s, and votes wait behind them."""
+_ACCOUNTS_MIN = 1_000
+
+
+class ClientTime:
+    """The accounts of the clients that have a quota. Use it in one event loop."""
+
+    def __init__(self) -> None:
+        self._accounts: dict[str, TimeAccount] = {}
+        self._accounts_max = _ACCOUNTS_MIN
+        self._entry_slots: WeakKeyDictionary[TimeAccount, asyncio.Semaphore] = WeakKeyDictionary()
+
+    def admit(self, state: State, request: Request) -> None:
+        """Charge the rest of the running task to the client of an authenticated request. Raises ``Problem``.
+
+        Heartbeats and the requests of other nodes are free: without them, endpoints and nodes would seem to be down.
+        """
+        identity = request.identity
+        if request.route.scope in (None, "heartbeat") or not identity.has_quota or identity == OTHER_NODE:
+            return
+        share = processor_share(state, identity.name)
+        account = self._account_of(owner_of(identity.name), share)
+        wait_s = account.wait_s()
+        if wait_s > WAIT_S_MAX:
+            client = client_of(identity.name)
+            raise Problem(
+                "too_many",
+                f"the requests of {client} have used more than its {share:.0%} of a processor: "
+                f"try again in {ceil(wait_s)} s, or ask an administrator to raise its quota",
+                f"qdns quota set --client {client} --writes-per-s NUMBER",
+                headers={"Retry-After": str(ceil(wait_s))},
+            )
+        current_account.set(account)
+
+    @asynccontextmanager
+    async def entry_slot(self, request: Request) -> AsyncIterator[None]:
+        """Wait until the client of an admitted request may add an entry to the log. Raises ``Problem``.
+
+        A write that has begun, such as an import in parts, is neither refused nor slowed down.
+        """
+        account = current_account.get()
+        if account is None or not request.identity.has_small_budget:
+            yield
+            return
+        if account not in self._entry_slots:
+            self._entry_slots[account] = asyncio.Semaphore(ENTRIES_PER_CLIENT)
+        slots, ends_s = self._entry_slots[account], time.monotonic() + WAIT_S_MAX
+        try:
+            async with asyncio.timeout(WAIT_S_MAX if slots.locked() and not request.commands else None):
+                await slots.acquire()
+        except TimeoutError:
+            detail = f"too many earlier writes of {request.identity.name} are still waiting"
+            raise Problem("too_many", detail, "send fewer at once", headers={"Retry-After": "1"}) from None
+        try:
+            if not request.commands and (wait_s := account.wait_s()):
+                await asyncio.sleep(min(wait_s, ends_s - time.monotonic()))
+            yield
+        finally:
+            slots.release()
+
+    def _account_of(self, owner: str, share: float) -> TimeAccount:
+        if (
+            len(self._accounts) > self._accounts_max
+        ):  # forget the full accounts, such as those of revoked tokens
+            self._accounts = {name: kept for name, kept in self._accounts.items() if not kept.is_full()}
+            self._accounts_max = _ACCOUNTS_MIN + 2 * len(self._accounts)
+        if owner not in self._accounts:
+            self._accounts[owner] = TimeAccount(share, BURST_S)
+        self._accounts[owner].set_share(share)
+        return self._accounts[owner]
+
+
+def queue_of(request: Request) -> JobQueue:
+    """Return the queue for the work of an admitted request. Writes and heartbeats never wait behind reads."""
+    if request.route.scope is None:
+        return JobQueue(request.holder, 1)
+    identity = request.identity
+    kind = "heartbeat" if request.route.scope == "heartbeat" else "write" if request.is_write else "read"
+    threads = 1 if identity.has_small_budget and identity != OTHER_NODE else THREADS_PER_CLIENT
+    return JobQueue((request.holder, kind), threads, current_account.get())

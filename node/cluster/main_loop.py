@@ -1,0 +1,91 @@
+"""Calls from the API's threads into the main event loop, to which the components belong."""
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from contextvars import copy_context
+from functools import partial
+from typing import Any, ParamSpec, TypeVar
+
+from node.cluster.proposal_batch import ProposalBatch
+from node.util.processor_time import call_charged
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_CALL_S_MAX = 60.0
+"""A thread must not wait for ever for a loop that has stopped: the process could not end."""
+
+
+class MainLoop:
+    """Create it in the thread of ``loop``. Without a loop, as for an API that has no thread, calls are direct.
+
+    Probes wait while the main loop works. So pass only work that is short whatever the client has sent.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        self._loop = loop
+        self._thread_id = threading.get_ident()
+        self._batch = ProposalBatch()
+
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Return the result of a coroutine that runs in the main loop. Cancelling the caller cancels it, too."""
+        if self._loop is None or threading.get_ident() == self._thread_id:
+            return await work
+        call = _Call(work, self._loop)
+        # Proposals that arrive together must reach the main loop together, or each would get a turn of Raft.
+        self._batch.add(call.send)
+        try:
+            result: T = await call.outcome
+        except asyncio.CancelledError:
+            self._batch.add(call.cancel)
+            raise
+        return result
+
+    def call(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Return the result of a function that runs in the main loop. It blocks; any thread may call it."""
+        if self._loop is None or threading.get_ident() == self._thread_id:
+            return work(*args, **kwargs)
+        outcome: Future[T] = Future()
+
+        def run() -> None:
+            try:
+                outcome.set_result(call_charged(work, *args, **kwargs))
+            except Exception as error:
+                outcome.set_exception(error)
+
+        self._loop.call_soon_threadsafe(run)
+        return outcome.result(_CALL_S_MAX)
+
+
+class _Call:
+    """A coroutine in the main loop, and the future of its caller in another loop."""
+
+    def __init__(self, work: Coroutine[Any, Any, Any], main_loop: asyncio.AbstractEventLoop) -> None:
+        self._work = work
+        self._main_loop = main_loop
+        self._context = copy_context()
+        self._task: asyncio.Task[Any] | None = None
+        self.outcome: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+
+    def send(self) -> None:
+        self._main_loop.call_soon_threadsafe(self._start)
+
+    def cancel(self) -> None:
+        self._main_loop.call_soon_threadsafe(lambda: self._task is not None and self._task.cancel())
+
+    def _start(self) -> None:
+        self._task = self._main_loop.create_task(self._work, context=self._context)
+        self._task.add_done_callback(self._send_back)
+
+    def _send_back(self, task: "asyncio.Task[Any]") -> None:
+        self._task, callers_loop = None, self.outcome.get_loop()
+        if task.cancelled():
+            finish: Callable[[], object] = self.outcome.cancel
+        elif (error := task.exception()) is not None:
+            finish = partial(self.outcome.set_exception, error)
+        else:
+            finish = partial(self.outcome.set_result, task.result())
+        if not callers_loop.is_closed():
+            callers_loop.call_soon_threadsafe(lambda: self.outcome.done() or finish())

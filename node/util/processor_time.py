@@ -1,0 +1,96 @@
+"""Charges processor time to the account of the client for whom it is used.
+
+The account is a context variable. So the tasks and threads that a request starts use the same one.
+"""
+
+import asyncio
+import threading
+import time
+from collections.abc import Callable, Coroutine, Generator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import ContextVar, copy_context
+from typing import Any, ParamSpec, TypeVar
+
+from node.util.token_bucket import TokenBucket
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class TimeAccount:
+    """Seconds of processor time that grow back at the rate ``share``, for at most ``burst_s``. Any thread may use it."""
+
+    def __init__(self, share: float, burst_s: float) -> None:
+        self._burst_s = burst_s
+        self._bucket = TokenBucket(share, burst_s * share)
+        self._lock = threading.Lock()
+
+    def set_share(self, share: float) -> None:
+        """Change the rate; a higher one shortens a wait at once."""
+        self._bucket.rate, self._bucket.capacity = share, self._burst_s * share
+
+    def charge(self, used_s: float) -> None:
+        """Count work that has ended. It may leave a debt."""
+        with self._lock:
+            self._bucket.spend(used_s, time.monotonic())
+
+    def wait_s(self) -> float:
+        """Return the seconds until it has no debt."""
+        with self._lock:
+            return self._bucket.wait_s(time.monotonic())
+
+    def is_full(self) -> bool:
+        """Return whether it is like a new account."""
+        with self._lock:
+            return self._bucket.is_full(time.monotonic())
+
+
+current_account: ContextVar[TimeAccount | None] = ContextVar("account", default=None)
+
+
+def call_charged(work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    """Return the result of a call, and charge its time to the account that is current when it ends."""
+    began_s = time.thread_time()
+    try:
+        return work(*args, **kwargs)
+    finally:
+        account = current_account.get()
+        if account is not None:
+            account.charge(time.thread_time() - began_s)
+
+
+def charge_all_work(loop: asyncio.AbstractEventLoop) -> None:
+    """Charge each step of the future tasks of an event loop, and what they pass to ``asyncio.to_thread``."""
+    loop.set_task_factory(_create_task)
+    loop.set_default_executor(_ChargedThreads(thread_name_prefix="api-work"))
+
+
+def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> "asyncio.Task[Any]":
+    return asyncio.Task(_ChargedCoroutine(coroutine), loop=loop, **options)
+
+
+class _ChargedCoroutine(Coroutine[Any, Any, Any]):
+    def __init__(self, coroutine: Coroutine[Any, Any, Any]) -> None:
+        self._coroutine = coroutine
+
+    def send(self, value: Any) -> Any:
+        return call_charged(self._coroutine.send, value)
+
+    def throw(self, *error: Any) -> Any:
+        return call_charged(self._coroutine.throw, *error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self._coroutine.__await__()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(
+            self._coroutine, name
+        )  # such as ``cr_frame``, by which anyio tells whether a task has started
+
+
+class _ChargedThreads(ThreadPoolExecutor):
+    def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        return super().submit(copy_context().run, lambda: call_charged(work, *args, **kwargs))

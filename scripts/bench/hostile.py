@@ -1,0 +1,177 @@
+"""Failover while a client of another zone sends its worst reads and writes to all three nodes, and without it.
+
+Rounds with and without the client alternate. The exit code is 1 if it delays the slowest failover by more than a second.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import hashlib
+import json
+import os
+import random
+import resource
+import statistics
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import requests
+
+from scripts.bench.failover import ADDRESSES, Poller, measure_round, wait_all_present
+from scripts.bench.support import failover_systems as systems
+from scripts.bench.support.http_client import HttpConnection, RequestFailed
+
+DELAY_S_MAX = 1.0
+_ADMIN, _CLIENT = "qdns_admin_" + "1" * 64, "qdns_hostile_" + "2" * 64
+_ZONE = "/v1/zones/hostile.test"
+_FULL_RRSET = f"{_ZONE}/rrsets/full.hostile.test/MX"
+_SERVICES = 200
+_RETRY_S = 1.0
+"""Seconds before a refused request is repeated. Without them, the client would take the processors of the nodes."""
+
+
+class Attack(NamedTuple):
+    """A request that some connections to each node send again and again."""
+
+    title: str
+    connections: int
+    method: str
+    path: str
+    body: object = None
+
+
+_CHANGES = [
+    {"method": "PATCH", "path": _FULL_RRSET, "body": {action: ["999 mail.example."]}}
+    for action in ("add", "remove")
+]
+_PATTERNS = {"endpoints": [f"s*/192.0.2.{number}*" for number in range(1, 9)], "action": "drain"}
+ATTACKS = (
+    Attack("waits for a change", 390, "GET", f"{_ZONE}/rrsets?limit=1&index=999999999&wait=10m"),
+    Attack("lists 70 CSYNC records with all types", 4, "GET", f"{_ZONE}/rrsets"),
+    Attack("dry run with 8 patterns", 4, "POST", "/v1/overrides?dry_run=true&allow_empty=true", _PATTERNS),
+    Attack("searches the dashboard", 4, "GET", "/search?q=*a*"),
+    Attack("reads the status", 4, "GET", "/v1/status"),
+    Attack("changes a full RRset 41 times", 16, "POST", "/v1/batch", {"operations": (_CHANGES * 21)[:41]}),
+    Attack("writes a wildcard", 4, "PUT", f"{_ZONE}/rrsets/*.hostile.test/A", {"rdatas": ["192.0.2.1"]}),
+)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--rounds", type=int, default=10, help="failovers of each kind (default %(default)s)")
+    parser.add_argument("--seed", type=int, default=1, help="of the pauses (default %(default)s)")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Measure and print."""
+    _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(descriptors_max, 8_192), descriptors_max))
+    chance = random.Random(arguments.seed)
+    quiet: dict[str, list[list[float]]] = {"ours": []}
+    attacked: dict[str, list[list[float]]] = {"ours": []}
+    outcomes: Counter[tuple[str, bool]] = Counter()
+    with tempfile.TemporaryDirectory(prefix="bench-hostile-") as home, contextlib.ExitStack() as stack:
+        port = systems.free_port()
+        endpoints = [systems.Endpoint(address, port) for address in ADDRESSES]
+        cluster = systems.ours(Path(home) / "ours", list(ADDRESSES), port)
+        for endpoint in endpoints:
+            stack.callback(endpoint.stop)
+            endpoint.start()
+        stack.callback(cluster.stop)
+        cluster.start()
+        systems.wait_until(lambda: systems.is_serving(cluster), "the cluster", 120)
+        _prepare(cluster.api)
+        pollers = {"ours": [Poller(server) for server in cluster.servers]}
+        for poller in pollers["ours"]:
+            stack.callback(poller.stop)
+        wait_all_present(pollers, 120)
+        for number in range(arguments.rounds):
+            # Both rounds have the same pause. It lets the attack begin, and varies the time since the last probe.
+            endpoint, pause_s = endpoints[number % len(endpoints)], chance.uniform(1.0, 3.0)
+            time.sleep(pause_s)
+            measure_round(endpoint, pollers, quiet, is_hung=False)
+            with _attacking(cluster, outcomes):
+                time.sleep(pause_s)
+                measure_round(endpoint, pollers, attacked, is_hung=False)
+    return _show(list(map(max, quiet["ours"])), list(map(max, attacked["ours"])), outcomes)
+
+
+def _prepare(api: str) -> None:
+    """Create the client with its zone and its data."""
+
+    def call(token: str, method: str, path: str, body: object) -> None:
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        response = requests.request(method, api + path, json=body, headers=headers, timeout=120)
+        if not response.ok:
+            raise RuntimeError(f"{method} {path}: {response.text}")
+
+    def token(secret: str, scope: str) -> object:
+        return {"sha256": hashlib.sha256(secret.encode()).hexdigest(), "scopes": [scope]}
+
+    call("", "PUT", "/v1/tokens/admin", token(_ADMIN, "admin"))
+    call(_ADMIN, "PUT", "/v1/tokens/hostile", token(_CLIENT, "write zone=hostile.test"))
+    call(_CLIENT, "PUT", _ZONE, {"nameservers": ["ns.example."]})
+    call(_CLIENT, "PUT", _FULL_RRSET, {"rdatas": [f"{number} mail.example." for number in range(999)]})
+    all_types = bytes(6) + b"".join(bytes((window, 32)) + b"\xff" * 32 for window in range(1, 256))
+    for number in range(70):
+        body = {"rdatas": [f"\\# {len(all_types)} {all_types.hex()}"]}
+        call(_CLIENT, "PUT", f"{_ZONE}/rrsets/c{number}.hostile.test/CSYNC", body)
+    service = {"healthcheck": "none", "endpoints": [f"192.0.2.{number}" for number in range(1, 10)]}
+    for number in range(_SERVICES):
+        call(_ADMIN, "PUT", f"/v1/services/s{number}.hostile.test", service)
+
+
+@contextlib.contextmanager
+def _attacking(cluster: systems.System, outcomes: Counter[tuple[str, bool]]) -> Iterator[None]:
+    """Send all attacks during the block, and count the responses by title and success."""
+    has_ended, port = threading.Event(), int(cluster.api.rpartition(":")[2])
+
+    async def repeat(address: str, attack: Attack, delay_s: float) -> None:
+        body = b"" if attack.body is None else json.dumps(attack.body).encode()
+        await asyncio.sleep(delay_s)
+        while True:
+            with contextlib.closing(HttpConnection(address, port, _CLIENT)) as connection:
+                try:
+                    while True:
+                        await connection.request(attack.method, attack.path, body)
+                        outcomes[attack.title, True] += 1
+                except (RequestFailed, OSError, asyncio.IncompleteReadError):
+                    outcomes[attack.title, False] += 1
+            await asyncio.sleep(_RETRY_S)
+
+    async def attack_all() -> None:
+        # Connections that arrive at the same moment would be closed before they could show their token.
+        tasks = [
+            asyncio.create_task(repeat(address, attack, number / attack.connections))
+            for address, _ in cluster.servers
+            for attack in ATTACKS
+            for number in range(attack.connections)
+        ]
+        await asyncio.to_thread(has_ended.wait)
+        for task in tasks:
+            task.cancel()
+
+    thread = threading.Thread(target=lambda: asyncio.run(attack_all()), daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join()
+
+
+def _show(quiet_s: list[float], attacked_s: list[float], outcomes: Counter[tuple[str, bool]]) -> int:
+    print("| | rounds | median s | max s |\n|---|---|---|---|")
+    for title, times_s in (("without the client", quiet_s), ("with the client", attacked_s)):
+        print(f"| {title} | {len(times_s)} | {statistics.median(times_s):.2f} | {max(times_s):.2f} |")
+    print("\n| request | connections to each node | answered | refused |\n|---|---|---|---|")
+    for title, connections, *_ in ATTACKS:
+        print(f"| {title} | {connections} | {outcomes[title, True]} | {outcomes[title, False]} |")
+    delay_s = max(attacked_s) - max(quiet_s)
+    print(f"\nthe slowest failover took {delay_s:.2f} s more; the goal is at most {DELAY_S_MAX:g} s")
+    print(f"load of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
+    return int(delay_s > DELAY_S_MAX)

@@ -1,0 +1,170 @@
+"""A client that uses much processor time waits or is refused, and the others are served."""
+
+import asyncio
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+import httpx
+import pytest
+from starlette.responses import Response
+
+from node.api import client_time
+from node.api.http.routes import find_route
+from node.api.loop_thread import LoopThread
+from node.cluster.main_loop import MainLoop
+from node.state.apply import write_rates
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
+from node.util.processor_time import TimeAccount, current_account
+from tests.node.api.conftest import Api
+from tests.support.api.server import until
+from tests.support.api.tokens import ADMIN, bearer, digest_of
+
+SHOP, BLOG = bearer("qdns_shop_1"), bearer("qdns_blog_1")
+RRSETS = "/v1/zones/example.org/rrsets"
+
+
+@pytest.fixture(autouse=True)
+def _tokens(api: Api) -> None:
+    for name, secret, scope in (
+        ("admin", ADMIN, "admin"),
+        ("shop", "qdns_shop_1", "write zone=example.org"),
+        ("blog", "qdns_blog_1", "write zone=example.org"),
+    ):
+        api.cluster.do(TOKEN.put(ApiToken(name, bytes.fromhex(digest_of(secret)), (scope,)), force=True))
+
+
+def use_processor(seconds: float = 0.02) -> Response:
+    until_s = time.thread_time() + seconds
+    while time.thread_time() < until_s:
+        pass
+    return Response()
+
+
+def replace_listing(monkeypatch: pytest.MonkeyPatch, work: Callable[[], Response]) -> None:
+    monkeypatch.setattr(find_route("GET", RRSETS)[0], "handler", lambda _context, _request: work())
+
+
+def test_expensive_reads_end_in_a_refusal(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_time, "processor_share", lambda *_: 0.0001)
+    replace_listing(monkeypatch, use_processor)
+
+    async def ask(client: httpx.AsyncClient) -> list[httpx.Response]:
+        return [await client.get(RRSETS, headers=who) for who in (SHOP, SHOP, BLOG, *[bearer(ADMIN)] * 2)]
+
+    responses = api.run(ask)
+    assert [200, 429, 200, 200, 200] == [response.status_code for response in responses]
+    assert "qdns quota set --client shop" in responses[1].text
+    assert int(responses[1].headers["Retry-After"]) > 60
+
+
+def test_the_share_grows_with_the_quota(api: Api) -> None:
+    shares = []
+    for rate in (1, 200, 400):
+        quota = {"writes_per_s": rate}
+        assert api.put("/v1/quotas/clients/shop", json=quota, headers=bearer(ADMIN)).is_success
+        shares.append(write_rates.processor_share(api.cluster.state, "shop/deploy"))
+    assert [0.25, 0.25, 0.5] == shares
+
+
+def test_reads_of_one_client_take_one_thread(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    started, may_end = [], threading.Event()
+    replace_listing(monkeypatch, lambda: (started.append(1), may_end.wait(60), Response())[-1])
+
+    async def ask(client: httpx.AsyncClient) -> None:
+        reads = asyncio.gather(*(client.get(RRSETS, headers=SHOP) for _ in range(2 * client_time.THREADS)))
+        await until(lambda: bool(started))
+        assert (await client.get("/v1/zones", headers=BLOG)).is_success
+        written = await client.put(f"{RRSETS}/a.example.org/A", json={"rdatas": ["192.0.2.1"]}, headers=SHOP)
+        assert (200, 1) == (written.status_code, len(started))
+        may_end.set()
+        assert all(response.is_success for response in await reads)
+
+    api.run(ask)
+
+
+def test_few_entries_of_one_client_are_in_the_log_at_once(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_time, "WAIT_S_MAX", 0.05)
+    propose, may_commit = api.context.cluster.propose, asyncio.Event()
+
+    async def propose_later(*words: Any, **options: Any) -> Any:
+        await may_commit.wait()
+        return await propose(*words, **options)
+
+    api.context.cluster.propose = propose_later
+
+    async def ask(client: httpx.AsyncClient) -> list[int]:
+        paths = [f"{RRSETS}/n{number}.example.org/A" for number in range(5)]
+        writes = [
+            asyncio.create_task(client.put(path, json={"rdatas": ["192.0.2.1"]}, headers=SHOP))
+            for path in paths
+        ]
+        await until(lambda: sum(write.done() for write in writes) == 2)
+        may_commit.set()
+        return sorted(response.status_code for response in await asyncio.gather(*writes))
+
+    assert [200, 200, 200, 429, 429] == api.run(ask)
+
+
+@pytest.mark.parametrize("place", ["task", "thread", "main loop"])
+def test_work_for_a_request_is_charged_wherever_it_runs(place: str) -> None:
+    account = TimeAccount(0.0001, 0)
+
+    async def in_task() -> None:
+        use_processor()
+
+    async def serve(main_loop: MainLoop) -> None:
+        current_account.set(account)
+        if place == "task":
+            await asyncio.create_task(in_task())
+        elif place == "thread":
+            await asyncio.to_thread(use_processor)
+        else:
+            main_loop.call(use_processor)
+
+    async def run() -> None:
+        thread = LoopThread()
+        await thread.run(serve(MainLoop(asyncio.get_running_loop())))
+        await thread.stop()
+
+    asyncio.run(run())
+    assert account.wait_s() > 100
+
+
+def test_calls_into_the_main_loop_return_raise_and_end_with_their_caller() -> None:
+    started, cancelled = threading.Event(), threading.Event()
+
+    async def name_thread() -> int:
+        return threading.get_ident()
+
+    async def fail() -> None:
+        raise KeyError
+
+    async def hang() -> None:
+        started.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            cancelled.set()
+
+    async def serve(main_loop: MainLoop, main_thread: int) -> None:
+        assert threading.get_ident() != main_thread
+        assert (main_thread, main_thread) == (
+            await main_loop.run(name_thread()),
+            main_loop.call(threading.get_ident),
+        )
+        with pytest.raises(KeyError):
+            await main_loop.run(fail())
+        hanging = asyncio.create_task(main_loop.run(hang()))
+        await until(started.is_set)
+        hanging.cancel()
+        await until(cancelled.is_set)
+
+    async def run() -> None:
+        thread = LoopThread()
+        await thread.run(serve(MainLoop(asyncio.get_running_loop()), threading.get_ident()))
+        await thread.stop()
+
+    asyncio.run(run())

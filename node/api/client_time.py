@@ -2,19 +2,24 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from math import ceil
+from typing import TypeVar
 from weakref import WeakKeyDictionary
 
 from node.api.auth.authentication import OTHER_NODE
 from node.api.http.http_types import Request
 from node.api.http.problem_details import Problem
+from node.api.http.routes import SHORT_BYTES_MAX
 from node.api.http.worker_threads import JobQueue
 from node.state.apply.write_rates import BURST_S, processor_share
 from node.state.shares import client_of, owner_of
 from node.state.state import State
+from node.util.cancellation import NeedsThread, run_briefly
 from node.util.processor_time import TimeAccount, current_account
+
+T = TypeVar("T")
 
 THREADS = 16
 """Only one thread runs Python at a time. There are more so that a short request need not wait for the long ones."""
@@ -24,6 +29,8 @@ WAIT_S_MAX = 5.0
 """A client whose debt takes longer to pay is refused. Otherwise its request waits."""
 ENTRIES_PER_CLIENT = 3
 """Log entries at once of a client that may not write everything. Each can take 0.25 s, and votes wait behind them."""
+QUICK_STEP_S = 0.01
+"""Processor time of a step that may stay in the event loop. After twice as much, it starts again in a thread."""
 _ACCOUNTS_MIN = 1_000
 
 
@@ -93,6 +100,47 @@ class ClientTime:
             self._accounts[owner] = TimeAccount(share, BURST_S)
         self._accounts[owner].set_share(share)
         return self._accounts[owner]
+
+
+class QuickSteps:
+    """Leaves a step of a route in the API's event loop while it is measured to be quick.
+
+    A change of threads costs as much as a small request. Only clients that may write everything are spared it: others
+    could make a route look quick, and then hold up the loop on purpose.
+    """
+
+    def __init__(self) -> None:
+        self._is_quick: dict[tuple[str, str, str], bool] = {}
+
+    async def run(
+        self,
+        request: Request,
+        step: str,
+        work: Callable[[], T],
+        in_thread: Callable[[Request, Callable[[], T]], Awaitable[T]],
+    ) -> T:
+        """Return the result of work that may be started twice. Raises what ``work`` and ``in_thread`` raise."""
+        route, account = request.route, current_account.get()
+        is_trusted = route.scope is not None and not request.identity.has_small_budget
+        # Forms show previews, which apply a command without any pause.
+        if not is_trusted or route.is_form or len(request.body) > SHORT_BYTES_MAX:
+            return await in_thread(request, work)
+        key = route.method, route.pattern, step
+
+        def measured() -> T:
+            began_s = time.thread_time()
+            try:
+                return work()
+            finally:
+                self._is_quick[key] = time.thread_time() - began_s < QUICK_STEP_S
+
+        if self._is_quick.get(key) and (account is None or not account.wait_s()):
+            warning_count = len(request.warnings)
+            try:
+                return run_briefly(measured, 2 * QUICK_STEP_S)
+            except NeedsThread:
+                del request.warnings[warning_count:]
+        return await in_thread(request, measured)
 
 
 def queue_of(request: Request) -> JobQueue:

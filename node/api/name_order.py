@@ -9,7 +9,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict
 from collections.abc import Iterator
 
-from node.util.cancellation import raise_if_cancelled, until_cancelled
+from node.util.cancellation import raise_if_cancelled, require_thread, until_cancelled
 from node.zone.name import Name, sort_key
 from node.zone.zone import Delta, Zone, sort_names
 
@@ -63,6 +63,7 @@ class NameOrder:
         """
         if zone.rrset_count <= LARGE_ZONE_RRSETS:
             return self._brought_up(zone)
+        require_thread()
         with self._sorting:
             return self._brought_up(zone)
 

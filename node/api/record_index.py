@@ -17,7 +17,7 @@ from msgspec import Struct
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import own_rrsets
 from node.state.state import State
-from node.util.cancellation import TimeLimitExceeded, start_work, until_cancelled
+from node.util.cancellation import TimeLimitExceeded, require_thread, start_work, until_cancelled
 from node.util.threads import start_thread
 from node.zone.name import Name, iter_labels, plain, relative_text, sort_key
 from node.zone.rrset import (
@@ -363,6 +363,7 @@ class RecordIndexes:
         with self._lock:
             slot = self._slots.setdefault(apex, _Slot())
             self._slots.move_to_end(apex)
+        require_thread()
         with slot.lock:
             # The State is read only now. An older one, of a request that had to wait, would need a new index.
             state = read_state()

@@ -6,7 +6,7 @@ Only one thread runs Python at a time, and no thread can be stopped from outside
 
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -27,13 +27,19 @@ class TimeLimitExceeded(Exception):
     """The work has used more processor time than one request may."""
 
 
+class NeedsThread(BaseException):
+    """Work in ``run_briefly`` takes long. It is no ``Exception``, so that handlers cannot mistake it for an error."""
+
+
 class _ThreadState(threading.local):
     cancelled: threading.Event | None = None
     slice_began_s = 0.0
     ends_s = 0.0
+    is_brief = False
 
 
 _thread = _ThreadState()
+_NEVER = threading.Event()
 
 
 def start_work(cancelled: threading.Event | None) -> None:
@@ -43,8 +49,24 @@ def start_work(cancelled: threading.Event | None) -> None:
     _thread.ends_s = time.thread_time() + WORK_S_MAX
 
 
+def run_briefly(work: Callable[[], T], limit_s: float) -> T:
+    """Do work in an event loop. Raises ``NeedsThread`` between two rows after ``limit_s`` of processor time."""
+    _thread.cancelled, _thread.is_brief = _NEVER, True
+    _thread.slice_began_s, _thread.ends_s = time.perf_counter(), time.thread_time() + limit_s
+    try:
+        return work()
+    finally:
+        _thread.cancelled, _thread.is_brief = None, False
+
+
+def require_thread() -> None:
+    """Raise ``NeedsThread`` in ``run_briefly``. Call it before waiting for another thread's work."""
+    if _thread.is_brief:
+        raise NeedsThread
+
+
 def raise_if_cancelled() -> None:
-    """Let other threads run if this one has worked for some time; does nothing in the event loop.
+    """Let other threads run if this one has worked for some time; does nothing outside the work of a request.
 
     Raises ``RequestCancelled`` and ``TimeLimitExceeded``.
     """
@@ -55,9 +77,10 @@ def raise_if_cancelled() -> None:
     if time.perf_counter() - _thread.slice_began_s < SLICE_S:
         return
     if time.thread_time() > _thread.ends_s:
-        raise TimeLimitExceeded
+        raise NeedsThread if _thread.is_brief else TimeLimitExceeded
     # Sleeping releases the GIL at once; a waiting thread would otherwise have to force a switch.
-    time.sleep(PAUSE_S)
+    if not _thread.is_brief:
+        time.sleep(PAUSE_S)
     _thread.slice_began_s = time.perf_counter()
 
 

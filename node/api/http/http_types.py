@@ -1,11 +1,12 @@
 """The request that a handler gets, and the replies that it can return.
 
-Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutines run in a worker thread. A write returns a
+Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutines may run in a worker thread, and may be started twice. A write returns a
 ``Proposal``, which ``node.api.dispatch`` proposes: so a batch can use the handlers of single writes.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, Literal
 
 from starlette.responses import Response
@@ -27,6 +28,10 @@ from node.zone.name import Name
 
 _STAGED = ("/v1/zones/{zone}/file", "/v1/zone-files")
 """The paths whose writes may take several log entries."""
+
+# Each request asks a dozen times.
+_includes = lru_cache(4096)(includes)
+_covers = lru_cache(4096)(covers)
 
 WRITE_SCOPES = ("records:write", "services:write", "endpoints:operate", "cluster:admin")
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
@@ -54,7 +59,7 @@ class Identity:
 
     def has_scope(self, scope: str) -> bool:
         """Return whether one of the scopes includes this one, under whatever conditions."""
-        return includes(self.scopes, scope)
+        return _includes(self.scopes, scope)
 
     def may_change(self, service: Service) -> bool:
         """Return whether it may change the service, and so read the secrets of its check."""
@@ -73,7 +78,7 @@ class Identity:
     @property
     def has_small_budget(self) -> bool:
         """Whether its writes have the smaller budget of work: it may not write all zones and services."""
-        return not covers(self.scopes, "write")
+        return not _covers(self.scopes, "write")
 
     @property
     def may_write(self) -> bool:

@@ -1,6 +1,7 @@
 """A client that uses much processor time waits or is refused, and the others are served."""
 
 import asyncio
+import gc
 import threading
 import time
 from collections.abc import Callable
@@ -17,6 +18,7 @@ from node.cluster.main_loop import MainLoop
 from node.state.apply import write_rates
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
+from node.util.cancellation import raise_if_cancelled
 from node.util.processor_time import TimeAccount, current_account
 from tests.node.api.conftest import Api
 from tests.support.api.server import until
@@ -83,6 +85,37 @@ def test_reads_of_one_client_take_one_thread(api: Api, monkeypatch: pytest.Monke
         assert all(response.is_success for response in await reads)
 
     api.run(ask)
+
+
+def test_quick_steps_of_administrators_stay_in_the_loop(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    in_loop, work_s = [], 0.0
+
+    def work() -> Response:
+        in_loop.append(threading.current_thread() is threading.main_thread())
+        use_processor(work_s)
+        raise_if_cancelled()
+        return Response()
+
+    replace_listing(monkeypatch, work)
+
+    async def ask(client: httpx.AsyncClient, who: dict[str, str], seconds: float) -> list[bool]:
+        nonlocal work_s
+        work_s = seconds
+        in_loop.clear()
+        assert (await client.get(RRSETS, headers=who)).is_success
+        return list(in_loop)
+
+    async def ask_all(client: httpx.AsyncClient) -> list[list[bool]]:
+        admin = bearer(ADMIN)
+        requests = ((admin, 0), (admin, 0), (SHOP, 0), (admin, 0.1), (admin, 0.1))
+        return [await ask(client, who, seconds) for who, seconds in requests]
+
+    monkeypatch.setattr(client_time, "QUICK_STEP_S", 0.04)
+    gc.disable()  # a collection would count as work
+    try:
+        assert [[False], [True], [False], [True, False], [False]] == api.run(ask_all)
+    finally:
+        gc.enable()
 
 
 def test_few_entries_of_one_client_are_in_the_log_at_once(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

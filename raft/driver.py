@@ -131,6 +131,8 @@ class Driver:
             lambda: self._surveyor.summarize(),  # noqa: PLW0108  # there is no surveyor yet
             now_s=lambda: self.core.clocks.compare().latest_ms() / 1000,
             clock_read=lambda *reading: self.core.clocks.on_handshake(*reading),  # noqa: PLW0108
+            refuses_key=lambda *key: self.core.members.refuses_key(*key),  # noqa: PLW0108
+            tags_for=settings.tags_for,
         )
         self._transport = make_transport(settings, peers, self._loop, local)
         own = peer_node(settings.node, settings.members[settings.node])
@@ -205,9 +207,10 @@ class Driver:
         if removed_at is not None:
             with suppress(DiskFault):
                 self._journal.onOneSecondTimer()  # the next start must find the commit index
+            new_key = f" Before that start, give it a new key: `qdns cert renew {self._settings.node}`."
             raise RaftError(
                 f"{self._settings.node} was removed from the cluster at index {removed_at}. To let it join again, "
-                f"{rejoin_advice(self._settings.node)}.",
+                f"{rejoin_advice(self._settings.node)}.{new_key if self._settings.tls else ''}",
                 exit_code=EXIT_WRONG_SETUP,
             )
 

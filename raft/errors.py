@@ -101,6 +101,7 @@ RefusalCode = Literal[
     "wrong-name",
     "not-a-member",
     "data-directory",
+    "removed-key",
     "cluster-id",
     "initial-members",
     "role",
@@ -120,7 +121,9 @@ RefusalCode = Literal[
     "unreachable",
 ]
 
-MEMBER_CODES: Final[frozenset[RefusalCode]] = frozenset({"not-a-member", "data-directory", "cluster-id"})
+MEMBER_CODES: Final[frozenset[RefusalCode]] = frozenset(
+    {"not-a-member", "data-directory", "removed-key", "cluster-id"}
+)
 """Refusals that only a node sends which knows the members of its cluster."""
 
 _MUTUAL_CODES: Final[frozenset[RefusalCode]] = frozenset({"secret", "version", "cluster-id"})
@@ -138,6 +141,8 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "node without data must list some of the current members",
     "data-directory": "lost its data. Check that its data directory is mounted, or run `qdns node replace` for it; "
     "do not restore an older copy",
+    "removed-key": "has the key of a machine that was removed or replaced. If it is the present node of this name, "
+    "give it a new key with qdns cert renew; otherwise stop it",
     "cluster-id": "has the data of another cluster with the same name; `qdns status` compares the two while both run",
     "initial-members": "lists different voters in its configuration than this node, so the cluster cannot be created. "
     "Correct the wrong configuration and restart that node",

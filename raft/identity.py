@@ -54,6 +54,10 @@ class LocalIdentity:
     """Gets the name and the wall clock of a member, if it or this node refuses the dates of a certificate."""
     instance: bytes = field(default_factory=lambda: secrets.token_bytes(16))
     """Random bytes of this process. They distinguish a restarted node from two nodes with one name."""
+    refuses_key: Callable[[str, str], bool] = lambda _name, _key_id: False
+    """Says whether a node must not connect with this key."""
+    tags_for: Callable[[str, str], Mapping[str, str]] = lambda _name, _key_id: {}
+    """See ``RaftSettings.tags_for``."""
 
 
 @dataclass(frozen=True, slots=True)

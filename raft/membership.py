@@ -2,12 +2,16 @@
 
 One change at a time, each entry with the full list: a majority of one list always overlaps a majority of
 the next (Raft thesis §4.1).
+
+With certificates, the list also has the keys with which each member has connected. They become removed keys when the
+member is removed, or replaced by a machine with another key. A certificate for such a key may be valid for years.
 """
 
 from functools import cached_property
 from typing import Final, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from raft.identity import parse_address
 
@@ -16,6 +20,12 @@ MEMBERSHIP: Final = b"\x02"
 NODES_MAX: Final = 99
 NOTE_BYTES_MAX: Final = 16 * 1024
 """The note stays in the log and in every snapshot."""
+MEMBER_KEYS_MAX: Final = 16
+"""Beyond this number, the oldest key of a member becomes a removed key."""
+REMOVED_KEYS_MAX: Final = 2000
+"""Beyond this number, the oldest removed key is forgotten."""
+JOINS_PER_NAME_MAX: Final = 50
+"""Each repeated join removes a key. Without this limit, one join token could push all others out of the list."""
 
 MemberRole = Literal["voter", "learner", "replica"]
 """A learner becomes a voter once it has caught up; a replica never does."""
@@ -37,6 +47,17 @@ class RaftMember(msgspec.Struct, frozen=True, array_like=True):
     role: MemberRole
     data_dir_id: str = ""
     """Identity of its data directory; empty until it first connects."""
+    key_ids: tuple[str, ...] = ()
+    """The keys of its certificates, oldest first: see ``raft.network.certificates.key_id``."""
+    is_key_pinned: bool = False
+    """It was admitted with its key, and has not connected yet. No other key may take its place."""
+
+    def is_pinned_to_other(self, key_id: str) -> bool:
+        return self.is_key_pinned and key_id not in self.key_ids
+
+
+NodeKey = tuple[str, str]
+"""The name of a node, and the ID of a key."""
 
 
 class Membership(msgspec.Struct, frozen=True, array_like=True, dict=True):
@@ -51,6 +72,13 @@ class Membership(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """The cluster's time, milliseconds since 1970 UTC; only for display."""
     created_ms: int = 0
     """``at_ms`` of the first membership of this log; ``force_new_cluster`` keeps it."""
+    removed_keys: tuple[NodeKey, ...] = ()
+    """The keys that never connect again, oldest first."""
+
+    def refuses_key(self, name: str, key_id: str) -> bool:
+        """Return whether a node must not connect with this key."""
+        member = self.member(name)
+        return (name, key_id) in self.removed_keys or (member is not None and member.is_pinned_to_other(key_id))
 
     def member(self, name: str) -> RaftMember | None:
         return self._by_name.get(name)
@@ -74,6 +102,8 @@ class MembershipChange(msgspec.Struct, frozen=True, array_like=True):
     role: MemberRole = "learner"
     data_dir_id: str = ""
     note: bytes = b""
+    key_id: str = ""
+    """The key of the node; empty if it is not known yet, or if there are no certificates."""
 
 
 def encode_membership(membership: Membership) -> bytes:
@@ -108,6 +138,8 @@ def apply_change(membership: Membership, change: MembershipChange) -> Membership
             f"the note has {len(change.note)} bytes, but the limit is {NOTE_BYTES_MAX}; give a shorter reason"
         )
         raise RefusedChange(text)
+    if change.key_id and change.kind in ("add", "replace"):
+        _check_new_key(membership, change)
     if change.kind == "add":
         return _added(membership, member, change)
     if member is None:
@@ -118,13 +150,28 @@ def apply_change(membership: Membership, change: MembershipChange) -> Membership
 
 
 def _changed_member(member: RaftMember, change: MembershipChange) -> RaftMember:
-    """Return the member after a change of role, address or data directory."""
+    """Return the member after a change of role, address, data directory or key."""
     if change.kind == "promote":
-        return RaftMember(member.name, member.address, "voter", member.data_dir_id)
+        return replace(member, role="voter")
     if change.kind == "record":
-        return RaftMember(member.name, member.address, member.role, change.data_dir_id)
+        key_ids = _keys_after_record(member, change.key_id)
+        return RaftMember(member.name, member.address, member.role, change.data_dir_id, key_ids)
     role: MemberRole = "replica" if member.role == "replica" else "learner"
-    return RaftMember(member.name, change.address or member.address, role)
+    # The keys stay for now: the same machine may come back with an empty data directory.
+    replaced = RaftMember(member.name, change.address or member.address, role, key_ids=member.key_ids)
+    return _pin_key(replaced, change.key_id)
+
+
+def _keys_after_record(member: RaftMember, key_id: str) -> tuple[str, ...]:
+    if not key_id or key_id in member.key_ids:
+        return member.key_ids
+    if not member.data_dir_id:  # another machine has taken its place
+        return (key_id,)
+    return (*member.key_ids, key_id)[-MEMBER_KEYS_MAX:]  # the operator has issued a new certificate
+
+
+def _pin_key(member: RaftMember, key_id: str) -> RaftMember:
+    return replace(member, key_ids=(key_id,), is_key_pinned=True) if key_id else member
 
 
 def _added(membership: Membership, member: RaftMember | None, change: MembershipChange) -> Membership:
@@ -133,14 +180,21 @@ def _added(membership: Membership, member: RaftMember | None, change: Membership
     if member is not None:
         if (member.role == "replica") != (change.role == "replica"):
             raise RefusedChange(f"{member.name} is already a {member.role}; remove it first")
-        return _put(
-            membership, RaftMember(member.name, change.address, member.role, member.data_dir_id), change.note
-        )
+        return _put(membership, replace(member, address=change.address), change.note)
     if len(membership.members) >= NODES_MAX:
         raise RefusedChange(f"the cluster has {NODES_MAX} nodes, which is the maximum")
     if change.role == "voter":
         raise RefusedChange("a new node is a learner; it becomes a voter once it has caught up")
-    return _put(membership, RaftMember(change.name, change.address, change.role), change.note)
+    added = _pin_key(RaftMember(change.name, change.address, change.role), change.key_id)
+    return _put(membership, added, change.note)
+
+
+def _check_new_key(membership: Membership, change: MembershipChange) -> None:
+    removed = [key_id for name, key_id in membership.removed_keys if name == change.name]
+    if change.key_id in removed:
+        raise RefusedChange(f"this key of {change.name} was removed from the cluster; create a new one")
+    if len(removed) >= JOINS_PER_NAME_MAX:
+        raise RefusedChange(f"{len(removed)} machines have had the name {change.name}; choose another name")
 
 
 def _check_address(membership: Membership, change: MembershipChange) -> None:
@@ -154,14 +208,25 @@ def _removed(membership: Membership, member: RaftMember, note: bytes) -> Members
     if membership.voters == (member.name,):
         raise RefusedChange(f"{member.name} is the only voter; a cluster needs at least one")
     kept = tuple(other for other in membership.members if other is not member)
-    return Membership(membership.cluster_id, kept, note)
+    return _next_membership(membership, kept, note)
 
 
 def _put(membership: Membership, member: RaftMember, note: bytes) -> Membership:
     if membership.member(member.name) == member and not note:
         return membership
     kept = [other for other in membership.members if other.name != member.name]
-    return Membership(membership.cluster_id, tuple(sorted([*kept, member], key=lambda other: other.name)), note)
+    return _next_membership(membership, tuple(sorted([*kept, member], key=lambda other: other.name)), note)
+
+
+def _next_membership(membership: Membership, members: tuple[RaftMember, ...], note: bytes) -> Membership:
+    """Return the membership with these members. The keys that they no longer have become removed keys."""
+    kept = set(_list_keys(members))
+    removed = (*membership.removed_keys, *(key for key in _list_keys(membership.members) if key not in kept))
+    return Membership(membership.cluster_id, members, note, removed_keys=removed[-REMOVED_KEYS_MAX:])
+
+
+def _list_keys(members: tuple[RaftMember, ...]) -> list[NodeKey]:
+    return [(member.name, key_id) for member in members for key_id in member.key_ids]
 
 
 class MembershipLog:

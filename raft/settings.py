@@ -66,6 +66,8 @@ class RaftSettings:
     """Number of applied entries after which a snapshot is taken."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """At most 16 facts about this process for ``PeerStatus.tags`` on other nodes."""
+    tags_for: Callable[[str, str], Mapping[str, str]] = field(default=lambda _name, _key_id: {}, repr=False)
+    """Returns tags for only the node with this name and key ID. It runs in the Raft thread, and only with ``tls``."""
     address_hints: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """IP addresses by host name, to try if the lookup of a member's name fails."""
     lookup: Lookup = field(default=system_lookup, repr=False)

@@ -11,7 +11,7 @@ from raft.consensus.halt import Halt
 from raft.consensus.member_tracker import by_name
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
 from raft.data_survey import DataSurvey
-from raft.membership import RaftMember
+from raft.membership import Membership, RaftMember
 from raft.network.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 from raft.settings import RaftSettings
 from raft.state_comparison import Divergence
@@ -74,6 +74,8 @@ class RaftStatus:
     """The other members that do not vote: learners and, except on a replica, replicas."""
     members: tuple[RaftMember, ...] = ()
     """All members in the current membership."""
+    committed: Membership | None = None
+    """The newest membership that is known to be committed."""
     refusals: tuple[tuple[str, str], ...] = ()
     """Name of another node, and why it and this one cannot connect."""
     stale_s: float | None = None
@@ -103,6 +105,10 @@ class RaftStatus:
     """Received and total size of the leader's snapshot; zeros if none is being received or restored."""
     stuck_s: float = 0.0
     """For how long this node has been behind a leader that it hears, without progress; 0 below ``STUCK_S``."""
+
+    def refuses_key(self, name: str, key_id: str) -> bool:
+        """Return whether a node must not connect with this key."""
+        return self.committed is not None and self.committed.refuses_key(name, key_id)
 
     @property
     def is_diverged(self) -> bool:
@@ -174,6 +180,7 @@ class StatusBuilder:
             peers=tuple(self._peer(node) for node in by_name(core.members.voters)),
             learners=tuple(self._peer(node) for node in by_name(core.members.learners)),
             members=core.members.log.current.members,
+            committed=core.members.newest_committed,
             stale_s=self._stale_s(),
             refusals=refusals,
             certificate=self._transport.certificate,

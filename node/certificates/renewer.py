@@ -175,9 +175,12 @@ class _Attempt:
 
     def _ask_voters(self, files: CertificateFiles) -> bytes:
         """Return the certificate from the first voter that issues one. Raises ``CertificateError`` and ``OSError``."""
+        raft = self._settings.raft
         body = {
             "certificate": files.cert.read_text(errors="replace"),
             "request": signing_request(_read_key(files.key), self._name).decode(),
+            "raft_certificate": raft.certificate.read_text(errors="replace"),
+            "raft_request": signing_request(_read_key(raft.key), self._name).decode(),
             "data_dir_id": self._data_dir_id,
         }
         tls = node_context(self._settings.raft.authority, self._latest_ms)

@@ -5,8 +5,6 @@ certificate. That certificate may have expired. The voter takes name, role and h
 present certificate, never from the request. The result is useless without the replica's key.
 """
 
-from collections.abc import Sequence
-
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 
@@ -15,9 +13,9 @@ from node.certificates.issuing import hosts_in
 from node.certificates.rules import ClusterTime, identity_in, issue_successor, member_hosts, next_hosts
 from node.state.state import State
 from raft.identity import NodeIdentity
-from raft.membership import RaftMember
-from raft.network.certificates import KeyPair, is_issued_by
+from raft.network.certificates import KeyPair, is_issued_by, key_id
 from raft.network.tls import fingerprint
+from raft.status import RaftStatus
 
 PATH = "/v1/nodes/{name}/renew-certificate"
 
@@ -46,13 +44,17 @@ def proven_certificate(
     return present
 
 
-def check_membership(members: Sequence[RaftMember], name: str, data_dir_id: str) -> None:
-    """Raise ``CertificateError`` unless this machine is a replica of the cluster."""
-    member = next((member for member in members if member.name == name), None)
+def check_membership(
+    status: RaftStatus, name: str, data_dir_id: str, raft_certificate: x509.Certificate
+) -> None:
+    """Raise ``CertificateError`` unless the machine with this proven certificate is a replica of the cluster."""
+    member = next((member for member in status.members if member.name == name), None)
     if member is None or member.role != "replica":
         raise CertificateError(f"{name} is not a replica of this cluster")
-    # A machine that was replaced still has a key for this name, but never learns the new ID.
-    if member.data_dir_id not in ("", data_dir_id):
+    if identity_in(raft_certificate) is None:
+        raise CertificateError(f"the request does not have the Raft certificate of {name}")
+    is_removed = status.refuses_key(name, key_id(raft_certificate.public_key()))
+    if is_removed or member.data_dir_id not in ("", data_dir_id):
         raise CertificateError(f"another machine has replaced {name}, or it has lost its data")
 
 

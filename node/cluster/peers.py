@@ -5,7 +5,9 @@ An answer is cached for a second. Concurrent clients share one request.
 
 import asyncio
 import contextlib
+import hmac
 import json
+import secrets
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
@@ -16,12 +18,12 @@ import requests
 
 from node.certificates.node_client import node_context
 from node.cluster.cluster import Cluster
-from node.state.node_tags import decode
+from node.state.node_tags import API_TOKEN_TAG, decode
 from node.util.addresses import parse_api_url
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.threads import start_thread
 from raft.consensus.clocks import wall_clock_ms
-from raft.status import PeerStatus
+from raft.status import PeerStatus, RaftStatus
 
 DEADLINE_S = 1.0
 CACHE_S = 1.0
@@ -29,6 +31,7 @@ THREADS_MAX = 64
 """A node that does not answer occupies a thread until the deadline, or until the resolver gives up."""
 ROW_BYTES_MAX = 256 * 1024
 STATUS_PATH = "/v1/status?scope=local"
+TOKEN_PREFIX = "qdns_node_"  # noqa: S105
 
 _Question = tuple[str, frozenset[str]]
 """A path, and the nodes that are asked."""
@@ -51,6 +54,33 @@ def announced_url(peer: PeerStatus) -> str:
         return ""
 
 
+class PeerTokens:
+    """The tokens with which nodes that have certificates read the status of this one.
+
+    Each node gets its own over Raft. It names the node and its key, so it ends when the cluster removes that key.
+    """
+
+    def __init__(self) -> None:
+        self._secret = secrets.token_bytes(32)
+
+    def issue(self, name: str, key_id: str) -> str:
+        """Return the token of a node; it is valid until this process ends."""
+        holder = f"{name}.{key_id}"
+        return f"{TOKEN_PREFIX}{holder}.{hmac.digest(self._secret, holder.encode(), 'sha256').hex()}"
+
+    def tags_for(self, name: str, key_id: str) -> dict[str, str]:
+        """Return the Raft tags that give a node its token."""
+        return {API_TOKEN_TAG: self.issue(name, key_id)}
+
+    def accepts(self, token: str, status: RaftStatus) -> bool:
+        """Return whether this process has issued the token, and its holder is still a member."""
+        name, _, key_id = token.removeprefix(TOKEN_PREFIX).rpartition(".")[0].rpartition(".")
+        if not hmac.compare_digest(token.encode(), self.issue(name, key_id).encode()):
+            return False
+        is_member = any(peer.name == name for peer in (*status.peers, *status.learners))
+        return is_member and not status.refuses_key(name, key_id)
+
+
 @dataclass(frozen=True, slots=True)
 class PeerDirectory:
     """Finds the API URLs of the other nodes, and the tokens for them."""
@@ -61,6 +91,8 @@ class PeerDirectory:
     """API URLs of the other nodes in the file of this node, by name."""
     shared_token: str | None = field(default=None, repr=False)
     """The token that all nodes derive from the [cluster] secret; None without a secret."""
+    has_certificates: bool = False
+    """With certificates, only voters have the shared token. A replica must not get it in a request."""
 
     def urls(self) -> dict[str, str]:
         """Return the API URLs of the other nodes: as they announce them, else from the file or the State."""
@@ -87,9 +119,16 @@ class PeerDirectory:
     def tokens(self) -> dict[str, str]:
         """Return the tokens for the APIs of the other nodes: their own, else the one from the shared secret."""
         status = self.cluster.status()
-        tokens = dict.fromkeys(status.replica_names - {self.node}, "")
-        tokens |= {peer.name: decode(peer.tags).api_token for peer in (*status.peers, *status.learners)}
-        return {name: token or self.shared_token or "" for name, token in tokens.items()}
+        peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
+        tokens = {}
+        for name in {*peers, *status.replica_names} - {self.node}:
+            shared = "" if self.has_certificates and name in status.replica_names else self.shared_token or ""
+            peer = peers.get(name)
+            if peer is None:
+                tokens[name] = shared
+            else:
+                tokens[name] = decode(peer.tags).api_token or shared or decode(peer.last_tags).api_token
+        return tokens
 
 
 class Peers:
@@ -200,6 +239,8 @@ class Peers:
             tls = node_context(self._ca, self._now_ms()) if parts.scheme == "https" else None
             limits = Limits(deadline_s, ROW_BYTES_MAX)
             response = fetch("GET", url.rstrip("/") + path, limits, headers=headers, tls=tls)
+            if response.status_code == 401 and not token:
+                return PeerAnswer(error="this node gets the token for its API when they connect over Raft")
             return PeerAnswer(row=_read_row(response))
         except HttpError as error:
             if error.kind == "host-name":

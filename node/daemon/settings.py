@@ -18,6 +18,7 @@ from node.certificates.files import BadCertificate, CertificateFiles
 from node.certificates.renewer import RenewalSettings
 from node.certificates.server import Certificate
 from node.cluster.cluster_tables import token_key
+from node.cluster.peers import TOKEN_PREFIX, PeerTokens
 from node.cluster.restore import BackupFile
 from node.config.model import Config
 from node.config.reader import loads
@@ -47,7 +48,6 @@ logger = structlog.get_logger()
 
 EXIT_CONFIGURATION = 3
 LOOPBACK, LOOPBACK6 = "127.0.0.1", "::1"
-_NODE_PREFIX = "qdns_node_"
 _DEV_FILE = """
 cluster = { name = "dev" }
 nodes = [{ name = "dev", raft = "127.0.0.1:7300" }]
@@ -92,6 +92,7 @@ class NodeSettings:
     """None unless the cluster has an online CA."""
     restore: BackupFile | None = None
     """Backup to start an empty cluster from, instead of the seed."""
+    peer_tokens: PeerTokens = field(default_factory=PeerTokens)
 
     @property
     def api_url(self) -> str:
@@ -102,8 +103,8 @@ class NodeSettings:
     def tags(self) -> NodeTags:
         """Data that Raft connections carry to the other nodes."""
         restore_format = 0 if self.restore is None else self.restore.header.state_format
-        # With a secret, every node derives the same token.
-        token = self.node_token if self.raft.secret is None else None
+        # With a secret, every node derives the same token. With certificates, each one gets its own from ``peer_tokens``.
+        token = self.node_token if self.raft.secret is None and self.raft.tls is None else None
         return NodeTags(
             version(),
             restore_format=restore_format,
@@ -205,8 +206,8 @@ def read_keyring(config: Config, environ: Mapping[str, str]) -> Keyring:
 def _node_token(cluster: str, secret: bytes | None) -> str:
     """Derive the API token of nodes; it is sent in requests, so it must not reveal the secret."""
     if secret is None:
-        return f"{_NODE_PREFIX}{secrets.token_hex(32)}"
-    return _NODE_PREFIX + derive_key(secret, f"node api token {cluster}").hex()
+        return f"{TOKEN_PREFIX}{secrets.token_hex(32)}"
+    return TOKEN_PREFIX + derive_key(secret, f"node api token {cluster}").hex()
 
 
 @_start_errors()

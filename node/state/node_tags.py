@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from raft.formats import FORMAT
 from raft.settings import PROGRAM_TAG
 
+API_TOKEN_TAG = "api_token"  # noqa: S105 - the name of a tag
 _TAG_CHARACTERS_MAX = 255
 """Other nodes refuse a connection with a longer tag."""
 
@@ -23,7 +24,7 @@ class NodeTags:
     restore_format: int = 0
     """Format of the backup that it was started with; 0 without one."""
     api_token: str = field(default="", repr=False)
-    """Token with which other nodes read its status; empty if there is a shared [cluster] secret."""
+    """Token with which other nodes read its status; empty if they use the one of the [cluster] secret."""
     secret_id: str = ""
     """ID of the [encryption] secret; empty if the node cannot sign zones."""
     api_url: str = ""
@@ -39,7 +40,7 @@ class NodeTags:
             "version": self.version,
             "format": str(self.reads_format),
             "restore": str(self.restore_format),
-            "api_token": self.api_token,
+            API_TOKEN_TAG: self.api_token,
             "secret_id": self.secret_id,
             "api_url": self.api_url if len(self.api_url) <= _TAG_CHARACTERS_MAX else "",
             PROGRAM_TAG: self.program,
@@ -57,7 +58,7 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
         tags.get("version", ""),
         _number(tags.get("format", "")),
         _number(tags.get("restore", "")),
-        tags.get("api_token", ""),
+        tags.get(API_TOKEN_TAG, ""),
         tags.get("secret_id", ""),
         tags.get("api_url", ""),
         tags.get(PROGRAM_TAG, ""),

@@ -61,6 +61,8 @@ class MemberTracker:
         self.learners: set[Node] = set()
         """The other nodes that this one connects to: learners, replicas, and nodes that may be members."""
         self.connected: set[Node] = set()
+        self.connection_count = 0
+        """The number of connections so far. Each may have another key."""
         self._configured = initial_membership(settings)
         self.log = MembershipLog(self._configured)
         self.data_dir_id: str = engine.log.data_dir_id
@@ -162,10 +164,29 @@ class MemberTracker:
         """Return whether a member may connect with this data directory.
 
         It may have been replaced while this node was down. Then a later membership than any known here records its
-        new directory, and it may be the only node left that can send this membership.
+        new directory, and it may be the only node left that can send this membership. Nobody can check that claim.
+        So it does not count for a replica, from which no node takes members anyway.
         """
-        is_later = members_index > max(self.log.index, self._learned[0])
+        member = self._other_members().get(name)
+        is_replica = member is not None and member.role == "replica"
+        is_later = not is_replica and members_index > max(self.log.index, self._learned[0])
         return is_later or self.recorded_data_dir_id(name) in ("", data_dir_id)
+
+    @property
+    def newest_committed(self) -> Membership | None:
+        """The newest membership that is known to be committed, from this log or from a peer."""
+        learned_index, learned = self._learned
+        if learned is None or self.cluster_id not in ("", learned.cluster_id):
+            return self.committed
+        return learned if learned_index > self._committed_index else self.committed
+
+    def refuses_key(self, name: str, key_id: str) -> bool:
+        """Return whether a node must not connect with this key.
+
+        Only a committed change counts: until then, the node that it removes may become the leader.
+        """
+        membership = self.newest_committed
+        return membership is not None and membership.refuses_key(name, key_id)
 
     @property
     def member(self) -> RaftMember | None:
@@ -187,17 +208,19 @@ class MemberTracker:
         return node in self.voters or (node in self.learners and getattr(node, "role", "voter") == "voter")
 
     def first_membership(self) -> Membership:
-        """Return the members of a new cluster: the configured ones, with the data directory IDs of the connected voters."""
-        data_dir_ids = {
-            str(node.id): self._transport.data_dir_id_of(node) for node in self.voters & self.connected
+        """Return the members of a new cluster: the configured ones, with data directories and keys of the connected voters."""
+        seen = {
+            str(node.id): (self._transport.data_dir_id_of(node), self._transport.key_id_of(node))
+            for node in self.voters & self.connected
         }
-        data_dir_ids[self._name] = self.data_dir_id
-        members = tuple(
-            RaftMember(member.name, member.address, member.role, data_dir_ids.get(member.name, ""))
-            for member in self.log.current.members
-        )
+        seen[self._name] = self.data_dir_id, self._transport.own_key_id
+        members = []
+        for member in self.log.current.members:
+            data_dir_id, key_id = seen.get(member.name, ("", ""))
+            key_ids = (key_id,) if key_id else ()
+            members.append(RaftMember(member.name, member.address, member.role, data_dir_id, key_ids))
         unique = f"{self.data_dir_id} {self._engine.term}"
-        return Membership(hashlib.blake2b(unique.encode(), digest_size=8).hexdigest(), members)
+        return Membership(hashlib.blake2b(unique.encode(), digest_size=8).hexdigest(), tuple(members))
 
     # --- members from peers ------------------------------------------------------------------------
 
@@ -265,7 +288,7 @@ class MemberTracker:
         return node
 
     def _is_same(self, node: Node, member: RaftMember) -> bool:
-        """Return whether the node's address, role and data directory are unchanged."""
+        """Return whether the node's address, role and data directory are unchanged, and its key is still accepted."""
         role = getattr(node, "role", "voter")
         recorded_before = self._recorded_data_dirs.get(member.name, "")
         connected_with = self._transport.data_dir_id_of(node)
@@ -273,11 +296,15 @@ class MemberTracker:
             return False  # the member was replaced
         if member.data_dir_id and connected_with not in ("", member.data_dir_id):
             return False  # the connection is to a node with another data directory
+        key_id = self._transport.key_id_of(node)
+        if key_id and self.refuses_key(member.name, key_id):
+            return False
         return str(node.address) == member.address and (role == "replica") == (member.role == "replica")
 
     def on_connected(self, node: Node) -> None:
         """Send the members to a node that has connected. If its data directory is new, its log is empty."""
         self.connected.add(node)
+        self.connection_count += 1
         name, directory = str(node.id), self._transport.data_dir_id_of(node)
         if self._connected_data_dirs.get(name, directory) != directory and self._engine.role == LEADER:
             self._engine.start_replication_to(node)

@@ -1,6 +1,6 @@
 """Adding, removing and replacing members on the leader.
 
-A new node starts as a learner. The leader records its data directory ID, and makes it a voter once it has
+A new node starts as a learner. The leader records its data directory ID and its key, and makes it a voter once it has
 caught up. A leader that is to be removed transfers leadership first, and the next leader removes it.
 """
 
@@ -9,7 +9,7 @@ from typing import Final
 from raft.consensus.core import Core
 from raft.consensus.member_tracker import by_name
 from raft.consensus.pysyncobj_adapter import Node
-from raft.membership import Membership, MembershipChange, RefusedChange, apply_change
+from raft.membership import Membership, MembershipChange, RaftMember, RefusedChange, apply_change
 
 BEHIND_MAX: Final = 100
 """A learner with at most this many missing entries becomes a voter, unless it needs a snapshot."""
@@ -23,8 +23,8 @@ class MembershipChanges:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._complete: Membership | None = None
-        """A membership without learners, in which all data directories are recorded."""
+        self._complete: tuple[Membership, int, str] | None = None
+        """A membership without learners in which all is recorded, with the number of connections and the own key then."""
 
     @property
     def is_pending(self) -> bool:
@@ -88,31 +88,29 @@ class MembershipChanges:
             )
 
     def run(self) -> None:
-        """Record data directories and promote learners that have caught up; one change at a time."""
+        """Record data directories and keys, and promote learners that have caught up; one change at a time."""
         core = self._core
         core.members.drop_removed()
         current = core.members.log.current
-        if current is self._complete:
-            return
-        if all(member.data_dir_id and member.role != "learner" for member in current.members):
-            self._complete = current
+        checked = current, core.members.connection_count, core.transport.own_key_id
+        if checked == self._complete:
             return
         if self.is_pending or core.leadership.is_transferring or not core.members.data_dir_id:
             return
-        for node in by_name(core.members.connected):
-            change = self._due(node)
+        own = _due_record(core.members.member, core.members.data_dir_id, core.transport.own_key_id)
+        for change in (*map(self._due, by_name(core.members.connected)), own):
             if change is not None:
                 core.leadership.append_membership(apply_change(current, change))
                 return
+        if all(member.data_dir_id and member.role != "learner" for member in current.members):
+            self._complete = checked
 
     def _due(self, node: Node) -> MembershipChange | None:
         core, name = self._core, str(node.id)
         member = core.members.log.current.member(name)
-        if member is None:
-            return None
-        if not member.data_dir_id:
-            directory = core.transport.data_dir_id_of(node)
-            return MembershipChange("record", name, data_dir_id=directory) if directory else None
+        record = _due_record(member, core.transport.data_dir_id_of(node), core.transport.key_id_of(node))
+        if record is not None or member is None or not member.data_dir_id:
+            return record
         matched = core.engine.match_index.get(node, 0)
         needed = max(core.engine.base_index, core.engine.commit_index - BEHIND_MAX)
         # A halted node confirms nothing. As the second voter, it would take the majority from the first.
@@ -121,3 +119,12 @@ class MembershipChanges:
         if member.role == "learner" and matched >= needed and is_working:
             return MembershipChange("promote", name)
         return None
+
+
+def _due_record(member: RaftMember | None, data_dir_id: str, key_id: str) -> MembershipChange | None:
+    """Return the change that records what a member is connected with; None if there is nothing new."""
+    if member is None or not data_dir_id or member.data_dir_id not in ("", data_dir_id):
+        return None
+    if member.data_dir_id and key_id in ("", *member.key_ids):
+        return None
+    return MembershipChange("record", member.name, data_dir_id=data_dir_id, key_id=key_id)

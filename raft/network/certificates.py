@@ -5,6 +5,7 @@ certificate in another cluster or role.
 """
 
 import datetime as dt
+import hashlib
 from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote, unquote
@@ -13,6 +14,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import NameOID
 
 from raft.identity import ROLES, NodeIdentity
@@ -36,6 +38,12 @@ def key_pem(key: ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> byte
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
+
+
+def key_id(key: CertificatePublicKeyTypes) -> str:
+    """Return 32 hexadecimal digits that identify a public key in all its certificates (RFC 7093 section 2)."""
+    encoded = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
+    return hashlib.sha256(encoded).hexdigest()[:32]
 
 
 def derive_certificate(secret: bytes) -> KeyPair:

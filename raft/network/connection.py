@@ -73,6 +73,8 @@ class Connection(asyncio.Protocol):
         self.address = address
         self.hello: Hello | None = None
         """The peer's hello, once both sides have accepted the other's."""
+        self.key_id = ""
+        """The key in the peer's certificate; empty with a shared secret."""
         self.chosen = False
         self.closed = False
         self.begun_at = self.heard_at = time.monotonic()

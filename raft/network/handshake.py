@@ -66,7 +66,8 @@ class Handshake:
     """One side of a handshake, without a socket.
 
     ``dialled`` is the name of the node dialled, None on the accepting side. ``role_of`` returns the configured role
-    of a name, None for an unknown node. ``certified`` is the identity in the peer's certificate, if it has one.
+    of a name, None for an unknown node. ``certified`` is the identity in the peer's certificate, if it has one,
+    and ``key_id`` is its key.
     ``date_refusal`` says that this certificate is not valid now; the handshake then never completes.
     """
 
@@ -77,12 +78,14 @@ class Handshake:
         dialled: str | None,
         role_of: Callable[[str], Role | None],
         certified: NodeIdentity | None = None,
+        key_id: str = "",
         date_refusal: Refusal | None = None,
     ) -> None:
         self._local = local
         self._dialled = dialled
         self._role_of = role_of
         self._certified = certified
+        self._key_id = key_id
         self._date_refusal = date_refusal
         self._has_sent_clock = False
         self._peer: Hello | None = None
@@ -114,6 +117,7 @@ class Handshake:
         peer = self._certified
         if peer is None or peer.cluster != self._local.cluster or peer.role != self._role_of(peer.node):
             raise refusal
+        self._check_key(peer.node)
         if payload.startswith(_CLOCK) and len(payload) == 1 + _CLOCK_BYTES:
             self._local.clock_read(peer.node, min(int.from_bytes(payload[1:], "big"), _CLOCK_MS_MAX))
         if self._has_sent_clock:
@@ -126,6 +130,7 @@ class Handshake:
 
     def _hello(self, target: str) -> bytes:
         local = self._local
+        own_tags = local.tags_for(target, self._key_id) if self._key_id else {}
         hello = Hello(
             local.cluster,
             local.node,
@@ -136,7 +141,7 @@ class Handshake:
             local.members_index(),
             local.cluster_id(),
             local.initial_members(),
-            dict(local.tags),
+            {**local.tags, **own_tags},
             local.cluster_summary(),
         )
         return _HELLO + _MAGIC + bytes((OLDEST_FORMAT, FORMAT)) + msgspec.msgpack.encode(hello)
@@ -167,8 +172,9 @@ class Handshake:
         self._check_claims(hello)
 
     def _check_claims(self, hello: Hello) -> None:
-        """Refuse a node of another cluster, or one that has lost its data directory."""
+        """Refuse a node of another cluster, one that was replaced, or one that has lost its data directory."""
         self._check_cluster_id(hello)
+        self._check_key(hello.node)
         if not self._local.accepts_data_dir(hello.node, hello.data_dir_id, hello.members_index):
             raise Refusal("data-directory", hello.node, is_peer_empty=not hello.cluster_id)
 
@@ -187,6 +193,11 @@ class Handshake:
             raise Refusal("wrong-name", certified.node)
         if certified.role != self._role_of(certified.node):
             raise Refusal("role", f"{certified.node} as {certified.role}")
+        self._check_key(certified.node)
+
+    def _check_key(self, name: str) -> None:
+        if self._key_id and self._local.refuses_key(name, self._key_id):
+            raise Refusal("removed-key", name)
 
     def _check_certificate(self, hello: Hello) -> None:
         if self._certified is None:

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal, RefusalCode
 from raft.identity import NodeIdentity
-from raft.network.certificates import derive_certificate, is_issued_by, read_identity
+from raft.network.certificates import derive_certificate, is_issued_by, key_id, read_identity
 from raft.settings import TlsFiles
 
 NO_CHECK_TIME: Final = 0x200000
@@ -119,6 +119,7 @@ class FileCredentials:
 
     def __init__(self, files: TlsFiles, own: NodeIdentity) -> None:
         self.certificate = self._check_own(files, own)
+        self.key_id = key_id(self.certificate.public_key())
         self.authorities = _read_authorities(files.authority)
         self.issuer = self._find_issuer(files)
         self.revoked = read_revoked(files.revoked) if files.revoked is not None else frozenset()

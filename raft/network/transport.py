@@ -12,11 +12,13 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, Final
 
+from cryptography import x509
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal, RefusalLog
 from raft.identity import LocalIdentity, NodeIdentity, Role
+from raft.network.certificates import key_id
 from raft.network.connection import Connection
 from raft.network.connection_manager import ConnectionManager, is_assigned
 from raft.network.frames import FRAME_BYTES_MAX, encode_message
@@ -171,6 +173,16 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         hello = self._hello(node)
         return "" if hello is None else hello.data_dir_id
 
+    def key_id_of(self, node: Node) -> str:
+        """Return the key with which the node is connected; empty without a connection or without certificates."""
+        peer = self._peers.get(node.id)
+        return "" if peer is None or peer.current is None else peer.current.key_id
+
+    @property
+    def own_key_id(self) -> str:
+        """The key of this node; empty without certificates."""
+        return "" if self._trust is None else self._trust.credentials.key_id
+
     def tags_of(self, node: Node) -> Mapping[str, str]:
         """Return the node's tags; empty without a connection."""
         hello = self._hello(node)
@@ -230,11 +242,15 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         credentials = (
             self.credentials
         )  # another thread may replace them, and drop the CA between the two checks
+        certified = credentials.certified(der)
+        if certified is not None:
+            connection.key_id = key_id(x509.load_der_x509_certificate(der).public_key())
         return Handshake(
             self._local,
             dialled=connection.dialled,
             role_of=self._role_of,
-            certified=credentials.certified(der),
+            certified=certified,
+            key_id=connection.key_id,
             date_refusal=credentials.date_refusal(der, self._local.now_s()),
         )
 
@@ -298,6 +314,8 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
             self._notify_disconnected(peer.node)
 
     def _use(self, peer: Peer, connection: Connection) -> None:
+        if connection.key_id and self._local.refuses_key(peer.node.id, connection.key_id):
+            raise Refusal("removed-key", peer.node.id)  # the peer has delayed the end of its handshake
         self._connections.pending.pop(connection, None)
         was_connected = peer.current is not None
         peer.use(connection)

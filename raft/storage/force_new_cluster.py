@@ -55,11 +55,17 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
             set_aside(settings.data_dir, "force-new-cluster")
         except OSError as error:
             raise DiskFault(f"The data in {settings.data_dir} could not be set aside", error) from error
-        member = RaftMember(settings.node, settings.members[settings.node], "voter", journal.data_dir_id)
+        former = membership.member(settings.node)
+        key_ids = () if former is None else former.key_ids
+        member = RaftMember(
+            settings.node, settings.members[settings.node], "voter", journal.data_dir_id, key_ids
+        )
         term = recovered.term + 1
         cluster_id = secrets.token_hex(8)  # random: another node may be forced, too
         journal.setCurrentTerm(term, None)
-        alone = Membership(cluster_id, (member,), created_ms=membership.created_ms)
+        alone = Membership(
+            cluster_id, (member,), created_ms=membership.created_ms, removed_keys=membership.removed_keys
+        )
         journal.add(encode_membership(alone), recovered.last_index + 1, term)
         journal.sync()
         return recovered

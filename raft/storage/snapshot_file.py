@@ -37,7 +37,8 @@ _START: Final = struct.Struct("<8sII")
 _CRC: Final = struct.Struct("<I")
 _PIECE: Final = struct.Struct("<II")
 _DIGEST_BYTES: Final = 16
-_HEADER_BYTES_MAX: Final = 64 * 1024
+_HEADER_BYTES_MAX: Final = 512 * 1024
+"""The header has the membership, with its removed keys."""
 
 
 class SnapshotDamaged(Exception):

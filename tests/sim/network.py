@@ -91,6 +91,11 @@ class SimTransport(Transport):
         wire = self.current.get(str(node.id))
         return "" if wire is None else wire.directories[str(node.id)]
 
+    own_key_id = ""
+
+    def key_id_of(self, _node: Node) -> str:
+        return ""
+
     def tags_of(self, node: Node) -> Mapping[str, str]:
         other = self._network.transports.get(str(node.id))
         return other.local.tags if other is not None and str(node.id) in self.current else {}

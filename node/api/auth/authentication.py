@@ -37,6 +37,7 @@ from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.http.http_types import LOCAL, Identity, Request
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.sockets import UNIX
+from node.cluster.peers import TOKEN_PREFIX
 from node.responses.times import DAY_MS
 from node.state.apply.tokens import DAYS_APART_MAX, find_token
 from node.state.apply.users import token_rights
@@ -98,8 +99,14 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
     )
 
 
-def _identify_token(context: ApiContext, request: Request, secret: str) -> Identity:
+def _is_node_token(context: ApiContext, secret: str) -> bool:
     if context.node_token and hmac.compare_digest(secret.encode(), context.node_token.encode()):
+        return True
+    return secret.startswith(TOKEN_PREFIX) and context.peer_tokens.accepts(secret, context.cluster.status())
+
+
+def _identify_token(context: ApiContext, request: Request, secret: str) -> Identity:
+    if _is_node_token(context, secret):
         # The status of the whole cluster is not included: it names zones and services.
         is_local_scope = request.query.get("scope") in ("local", "monitor")
         is_own_status = request.route.pattern == "/v1/status" and is_local_scope

@@ -31,6 +31,8 @@ class RenewalBody(Body, forbid_unknown_fields=False):
 
     certificate: Annotated[str, doc("its present Raft or API certificate in PEM; it may have expired")]
     request: Annotated[str, doc("certificate signing request for the same key, in PEM")]
+    raft_certificate: Annotated[str, doc("its Raft certificate in PEM, whose key the cluster knows")]
+    raft_request: Annotated[str, doc("certificate signing request for that key, in PEM")]
     data_dir_id: Annotated[str, doc("identity of its data directory")]
 
 
@@ -57,7 +59,10 @@ async def renew_certificate(context: ApiContext, request: Request) -> Response:
         present = replicas.proven_certificate(
             authority, replica, body.certificate.encode(), body.request.encode(), revoked
         )
-        replicas.check_membership(status.members, name, body.data_dir_id)
+        raft_certificate = replicas.proven_certificate(
+            authority, replica, body.raft_certificate.encode(), body.raft_request.encode(), revoked
+        )
+        replicas.check_membership(status, name, body.data_dir_id, raft_certificate)
         certificate = replicas.renew_for_replica(
             authority, present, name, context.state(), ClusterTime.of(status)
         )

@@ -42,6 +42,7 @@ from node.state.state import JoinTokenState, Refused
 from node.util.addresses import host_of, is_loopback, node_hosts, parse_api_url, port_of
 from node.util.text import is_printable
 from raft.identity import NodeIdentity
+from raft.network.certificates import key_id
 from raft.proposal import Committed
 
 CLOCK_OFFSET_S_MAX = 60
@@ -123,6 +124,7 @@ async def join_cluster(context: ApiContext, request: Request) -> Response:
             role="replica" if token.role == "replica" else "learner",
             member=member,
             actor=actor,
+            key_id=key_id(requested_key(body.raft_request.encode())),
         )
     )
     try:

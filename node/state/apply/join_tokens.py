@@ -204,11 +204,12 @@ def _refuse_shared_host(draft: Draft, row: JoinTokenState, command: UseJoinToken
     return None
 
 
-def forget_tokens_of(draft: Draft, node: str) -> None:
-    """Delete the tokens of a removed node, which could otherwise repeat its join.
+def forget_tokens_of(draft: Draft, node: str, *, keeps_unused: bool = False) -> None:
+    """Delete the tokens of a removed or replaced node, which could otherwise repeat its join.
 
-    A machine that cancels its own failed join keeps its token.
+    A machine that repeats or cancels its own join keeps its token.
     """
     for name, row in sorted(draft.state.join_tokens.items()):
-        if node in (row.node, row.spec.replaces) and draft.entry.actor != join_actor(name):
+        is_for_node = node == row.node or (node == row.spec.replaces and not keeps_unused)
+        if is_for_node and draft.entry.actor != join_actor(name):
             draft.put_row("join_tokens", name, None)

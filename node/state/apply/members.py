@@ -29,6 +29,8 @@ class MemberNote(msgspec.Struct, frozen=True):
     actor: str = ""
     reason: str = ""
     member: Member | None = None
+    replaced: str = ""
+    """The node whose machine or data directory is replaced."""
 
 
 def encode_note(note: MemberNote) -> bytes:
@@ -63,7 +65,9 @@ def change_members(
         by_name[details.member.name] = details.member
     members = tuple(_member(by_name, node) for node in nodes if node.role == "voter")
     learners = tuple(Learner(_member(by_name, node), node.role) for node in nodes if node.role != "voter")
-    if (members, learners) == (state.members, state.learners):
+    if details.replaced:
+        join_tokens.forget_tokens_of(draft, details.replaced, keeps_unused=True)
+    if (members, learners) == (state.members, state.learners) and draft.state.join_tokens is state.join_tokens:
         return draft.finish(draft.accepted())
     draft.update(members=members, learners=learners)
     _report_changes(draft, state, nodes)

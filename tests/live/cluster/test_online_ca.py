@@ -178,10 +178,10 @@ class Machines:
 
     def ask_for_renewal(self, name: str, pair: KeyPair) -> requests.Response:
         key: Any = load_pem_private_key(pair.key, password=None)
-        request = signing_request(key, name).decode()
+        proof = {"certificate": pair.certificate.decode(), "request": signing_request(key, name).decode()}
         return requests.post(
             f"{self.url('ns1')}/v1/nodes/{name}/renew-certificate",
-            json={"certificate": pair.certificate.decode(), "request": request, "data_dir_id": "another"},
+            json=proof | {f"raft_{key}": value for key, value in proof.items()} | {"data_dir_id": "another"},
             verify=str(self.tls("ns1") / "ca.pem"),
             timeout=30,
         )

@@ -10,8 +10,10 @@ from node.api.auth.authentication import is_local_host, is_loopback
 from node.api.context import ADDRESSES_MAX, ATTEMPTS_MAX, WINDOW_S, LoginAttempts
 from node.api.http.http_types import Identity, Request
 from node.api.http.routes import find_route
+from node.cluster.peers import PeerTokens
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
+from raft.membership import Membership
 from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.authentication import SECRET, bearer, with_token
 
@@ -66,6 +68,26 @@ def test_scopes(cluster: FakeCluster, scopes: tuple[str, ...], records: int, ser
     if records == 403:
         detail = api.put(PATH, json=BODY, headers=bearer()).json()["detail"]
         assert detail.startswith("the token ci lacks the scope records:write")
+
+
+def test_token_of_a_node_ends_with_its_key(cluster: FakeCluster) -> None:
+    tokens = PeerTokens()
+    api = with_token(cluster, "admin", peer_tokens=tokens)
+
+    def status_with(token: str) -> int:
+        return api.get("/v1/status?scope=local", headers=bearer(token)).status_code
+
+    old = tokens.issue("ns2", "old")
+    assert (200, 403) == (status_with(old), api.get("/v1/audit", headers=bearer(old)).status_code)
+    cluster.replica = replace(cluster.replica, committed=Membership("c", (), removed_keys=(("ns2", "old"),)))
+    assert 200 == status_with(tokens.issue("ns2", "new"))
+    for token in (
+        old,
+        old.replace("old", "new"),
+        tokens.issue("gone", "new"),
+        PeerTokens().issue("ns2", "new"),
+    ):
+        assert 401 == status_with(token)
 
 
 def test_node_token_reads_only_what_nodes_ask(cluster: FakeCluster) -> None:

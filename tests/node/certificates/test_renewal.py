@@ -22,14 +22,14 @@ from node.certificates.issuing import (
     signing_request,
 )
 from node.certificates.renewer import RenewalSettings, Renewer
-from node.certificates.replicas import proven_certificate, renew_for_replica
+from node.certificates.replicas import check_membership, proven_certificate, renew_for_replica
 from node.certificates.rules import ClusterTime, is_due, issue_successor
 from node.state.model.command import Member
 from node.state.state import Learner, State
 from raft.consensus.clocks import ClockStatus
 from raft.identity import NodeIdentity
-from raft.membership import RaftMember
-from raft.network.certificates import KeyPair
+from raft.membership import Membership, MembershipChange, RaftMember, apply_change
+from raft.network.certificates import KeyPair, key_id
 from raft.network.tls import fingerprint
 from raft.settings import TlsFiles
 from raft.status import RaftStatus
@@ -173,3 +173,14 @@ def test_voter_adds_its_role(tmp_path: Path) -> None:
 def test_certificate_of_another_ca_stays(tmp_path: Path) -> None:
     api = issue_server_certificate(create_ca("public"), "ns1", ["ns1.example.net"], days=5)
     assert parse(api.certificate) == renew_voter(tmp_path, CA, api)
+
+
+def test_replaced_replica_renews_nothing_before_the_new_one_connects() -> None:
+    old, new = (parse(issue(CA, REPLICA).certificate) for _ in range(2))
+    members = (RaftMember("r1", "192.0.2.9:7300", "replica", "known", (key_id(old.public_key()),)),)
+    change = MembershipChange("replace", "r1", key_id=key_id(new.public_key()))
+    membership = apply_change(Membership("c", members), change)
+    status = replace(STATUS, members=membership.members, committed=membership)
+    check_membership(status, "r1", "", new)
+    with pytest.raises(CertificateError, match="another machine has replaced r1"):
+        check_membership(status, "r1", "known", old)

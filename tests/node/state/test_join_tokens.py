@@ -41,9 +41,9 @@ class Log:
     def use(self, token: str, machine: str, node: str = "ns2", raft: str = SECOND.raft, at_ms: int = 1) -> str:
         return self.apply(UseJoinToken(digest(token), digest(machine), node, raft), at_ms)
 
-    def set_members(self, *nodes: ClusterNode, actor: str = "admin") -> None:
+    def set_members(self, *nodes: ClusterNode, actor: str = "admin", replaced: str = "") -> None:
         self.state = change_members(
-            self.state, self.state.index + 1, nodes, encode_note(MemberNote(actor)), 1
+            self.state, self.state.index + 1, nodes, encode_note(MemberNote(actor, replaced=replaced)), 1
         ).state
 
 
@@ -150,3 +150,16 @@ def test_replica_token_does_not_replace_a_voter_that_got_its_name() -> None:
     assert "" == log.use("a", "machine")
     log.set_members(FIRST, ClusterNode("ns2", "192.0.2.3:7300", "voter"))
     assert "already has a node named ns2" in log.use("a", "machine")
+
+
+def test_replaced_machine_cannot_repeat_its_join() -> None:
+    log, edge = Log(), ClusterNode("edge", "192.0.2.9:7300", "replica")
+    log.create("old", role="replica")
+    assert "" == log.use("old", "machine", edge.name, edge.raft)
+    log.set_members(FIRST, edge)
+    for name in ("new", "spare"):
+        log.create(name, replaces="edge", role="replica")
+    assert "" == log.use("new", "other", edge.name, edge.raft)
+    log.set_members(FIRST, edge, actor=join_actor("new"), replaced="edge")
+    assert "does not know the join token" in log.use("old", "machine", edge.name, edge.raft)
+    assert {"new", "spare"} == set(log.state.join_tokens)

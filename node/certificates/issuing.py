@@ -21,6 +21,8 @@ NODE_DAYS: Final = 825
 _BACKDATED: Final = dt.timedelta(hours=1)
 """Certificates are valid from a little earlier, because the nodes' clocks differ."""
 _COMMON_NAME_LENGTH_MAX: Final = 64
+_NO_HOST: Final = "node.invalid"
+"""For certificates without a host name (RFC 6761 section 6.4). OpenSSL would take their common name as one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +128,8 @@ def hosts_in(certificate: x509.Certificate | x509.CertificateSigningRequest) -> 
     except (x509.ExtensionNotFound, ValueError):
         return ()
     addresses = names.get_values_for_type(x509.IPAddress)
-    return (*map(str, addresses), *names.get_values_for_type(x509.DNSName))
+    host_names = (name for name in names.get_values_for_type(x509.DNSName) if name != _NO_HOST)
+    return (*map(str, addresses), *host_names)
 
 
 def role_in(certificate: x509.Certificate) -> str:
@@ -155,6 +158,8 @@ def _certify(
         "ec.EllipticCurvePrivateKey", serialization.load_pem_private_key(authority.key, password=None)
     )
     builder = _begin(subject, issuer.subject, key, validity)
+    if not any(isinstance(name, x509.DNSName) for name in names):
+        names = [*names, x509.DNSName(_NO_HOST)]
     for extension, critical in (
         (x509.BasicConstraints(ca=False, path_length=None), True),
         (_usage(signs=False), True),

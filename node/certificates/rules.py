@@ -13,7 +13,7 @@ from cryptography import x509
 from node.certificates.authority import LIFETIME_DAYS, CertificateError
 from node.certificates.issuing import Validity, certify_node, certify_server
 from node.state.state import State
-from node.util.addresses import node_hosts
+from node.util.addresses import certified_hosts
 from raft.consensus.clocks import AGREEMENT_S
 from raft.identity import NodeIdentity, Role
 from raft.network.certificates import KeyPair, read_identity
@@ -90,8 +90,11 @@ def next_validity(certificate: x509.Certificate, time: ClusterTime) -> Validity:
 
 def member_hosts(state: State) -> dict[str, list[str]]:
     """Return the hosts that administrators gave to each member. Addresses that a node announces do not count."""
-    members = (*state.members, *(learner.member for learner in state.learners))
-    return {member.name: node_hosts(member.name, member.raft, member.api) for member in members}
+    members = [(member, "voter") for member in state.members]
+    members += [(learner.member, learner.role) for learner in state.learners]
+    return {
+        member.name: certified_hosts(member.name, role, member.raft, member.api) for member, role in members
+    }
 
 
 def next_hosts(

@@ -87,7 +87,7 @@ class UnixAdapter(HTTPAdapter):
 class _TokenConnection(HTTPSConnection):
     """A connection that may carry a token, so it must not end at a replica.
 
-    A replica that has joined chose the host in its certificate, which may be that of a voter. With the token of an
+    The host in the certificate of a replica may be that of a voter by now. With the token of an
     administrator, it could join a voter and get the key of the CA.
     """
 

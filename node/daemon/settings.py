@@ -35,7 +35,7 @@ from node.notify.settings import (
 )
 from node.push.settings import PusherSettings
 from node.state.node_tags import NodeTags
-from node.util.addresses import is_assigned, node_hosts
+from node.util.addresses import certified_hosts, is_assigned
 from node.util.faults import Fault, faults
 from node.util.version import program_id, version
 from node.zone.dnssec.keys import Keyring
@@ -191,7 +191,8 @@ def _renewal_settings(
     if api_ca is None or api_ca.resolve() != tls.ca.resolve():
         api = None
     identity = NodeIdentity(config.cluster.name, node.name, node.role)
-    return RenewalSettings(identity, raft, tls.ca_key, api, tuple(node_hosts(node.name, node.raft, node.api)))
+    hosts = certified_hosts(node.name, node.role, node.raft, node.api)
+    return RenewalSettings(identity, raft, tls.ca_key, api, tuple(hosts))
 
 
 def read_keyring(config: Config, environ: Mapping[str, str]) -> Keyring:

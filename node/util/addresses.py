@@ -88,9 +88,17 @@ def port_of(endpoint: str) -> int:
 
 
 def node_hosts(name: str, raft_address: str, api_url: str) -> list[str]:
-    """Return the hosts that the API certificate of a node needs; ``api_url`` may be empty."""
+    """Return the hosts of a node, and its name; ``api_url`` may be empty."""
     hosts = [host_of(raft_address), host_of(api_url.partition("://")[2]) if api_url else "", name]
     return list(dict.fromkeys(host.removesuffix(".") for host in hosts if host))
+
+
+def certified_hosts(name: str, role: str, raft_address: str, api_url: str) -> list[str]:
+    """Return the hosts for the API certificate of a node.
+
+    A replica chooses its name when it joins. That may be the name of a site, such as ``intranet``, so it is left out.
+    """
+    return node_hosts("" if role == "replica" else name, raft_address, api_url)
 
 
 def parse_url(text: str) -> str:

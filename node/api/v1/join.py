@@ -37,9 +37,9 @@ from node.responses.field_types import doc
 from node.responses.nodes import Admission, JoinInfo, NodesChanged
 from node.state.apply.join_tokens import NEW_TOKEN_HINT, find_join_token, join_actor, token_refusal
 from node.state.model.command import Member
-from node.state.model.command_types import UseJoinToken
+from node.state.model.command_types import JoinToken, UseJoinToken
 from node.state.state import JoinTokenState, Refused
-from node.util.addresses import host_of, is_loopback, node_hosts, parse_api_url, port_of
+from node.util.addresses import certified_hosts, host_of, is_loopback, node_hosts, parse_api_url, port_of
 from node.util.text import is_printable
 from raft.identity import NodeIdentity
 from raft.network.certificates import key_id
@@ -96,6 +96,7 @@ async def join_cluster(context: ApiContext, request: Request) -> Response:
     # Whatever can fail comes before the token is used up.
     member = _new_member(context, body)
     _require_compatible(context, config, body, member)
+    _require_granted_host(context, request, token, host_of(member.raft))
     if token.replaces and _is_running(context, token.replaces):
         raise Problem(
             "conflict", f"{token.replaces} is still running, so it cannot be replaced", "stop it first"
@@ -235,6 +236,30 @@ def _new_member(context: ApiContext, body: JoinBody) -> Member:
     return Member(body.name, raft, api, body.site or former.site)
 
 
+def _require_granted_host(context: ApiContext, request: Request, token: JoinToken, host: str) -> None:
+    """Refuse a host that only the machine has chosen: it gets a certificate for it. Raises ``Problem``.
+
+    A voter gets the key of the CA anyway.
+    """
+    if token.host:
+        if host != token.host:
+            raise Problem(
+                "forbidden", f"the join token is for the address {token.host}", f"use --address {token.host}"
+            )
+        return
+    replaced = _members(context).get(token.replaces)
+    is_former_host = replaced is not None and host == host_of(replaced.raft)
+    # On loopback, a connection to 127.0.0.1 comes from 127.0.0.1, whichever address its node has.
+    is_own_host = host == request.client or (is_loopback(host) and is_loopback(request.client))
+    if token.role == "replica" and not is_former_host and not is_own_host:
+        kind = f"--replace {token.replaces}" if token.replaces else "--replica"
+        raise Problem(
+            "forbidden",
+            f"this machine connects from {request.client}, and its join token does not permit the address {host}",
+            f"if that is its address, get a token for it: qdns node join-token {kind} --address {host}",
+        )
+
+
 def _require_compatible(context: ApiContext, config: Config, body: JoinBody, member: Member) -> None:
     """Refuse a machine of another version, with a wrong clock, or that the nodes cannot reach. Raises ``Problem``."""
     format_ = context.state().format
@@ -266,7 +291,7 @@ def _issue(
         raise Problem("conflict", f"{config.node.name} {error}", "join through another voter") from None
     try:
         keys = requested_key(body.raft_request.encode()), requested_key(body.api_request.encode())
-        hosts = node_hosts(member.name, member.raft, member.api)
+        hosts = certified_hosts(member.name, identity.role, member.raft, member.api)
         return issue_certificates(authority, identity, hosts, *keys, now_ms)
     except CertificateError as error:
         raise Problem("invalid", str(error)) from None

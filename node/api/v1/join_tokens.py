@@ -17,6 +17,7 @@ from node.responses.times import format_time
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command_types import JoinToken
 from node.state.state import State
+from node.util.addresses import host_of, parse_node_address
 
 LIFETIME_S = 86_400
 LIFETIME_S_MAX = 30 * 86_400
@@ -38,6 +39,13 @@ class JoinTokenBody(Body):
     )
     role: Annotated[Literal["voter", "replica"], doc("of a new node")] = "voter"
     replaces: Annotated[str | None, doc("the lost node whose name and role the machine gets")] = None
+    address: Annotated[
+        str | None,
+        Meta(max_length=253, examples=["192.0.2.9"]),
+        doc(
+            "the IP address or host name of the machine; without it, a replica gets the address from which it joins"
+        ),
+    ] = None
 
 
 def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[JoinTokenStatus]:
@@ -69,8 +77,16 @@ def put_join_token(context: ApiContext, request: Request) -> Proposal:
     name, body = request.values["name"], read_model(JoinTokenBody, request)
     role = body.role if body.replaces is None else _role_of(context.state(), body.replaces)
     expires_ms = context.cluster.now_ms() + body.expires_in_s * 1000
-    token = JoinToken(name, bytes.fromhex(body.sha256), expires_ms, role, body.replaces or "")
+    host = "" if body.address is None else _read_host(body.address)
+    token = JoinToken(name, bytes.fromhex(body.sha256), expires_ms, role, body.replaces or "", host)
     return JOIN_TOKENS.propose(context, request, name, JOIN_TOKEN.put(token))
+
+
+def _read_host(address: str) -> str:
+    try:
+        return host_of(parse_node_address(address, default_port=1))  # only the host counts
+    except ValueError as error:
+        raise Problem("invalid", f"address: {error}") from None
 
 
 def _role_of(state: State, node: str) -> Literal["voter", "replica"]:

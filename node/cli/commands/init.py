@@ -14,6 +14,7 @@ import click
 import tomli
 
 from node.certificates.authority import issue_certificates
+from node.certificates.files import read_certificates
 from node.certificates.issuing import create_ca, create_key, issue, issue_server_certificate
 from node.cli import times
 from node.cli.errors import Failure, usage
@@ -53,6 +54,7 @@ from node.util.addresses import (
 from node.util.text import pluralize
 from raft.identity import NodeIdentity
 from raft.network.certificates import key_pem
+from raft.network.tls import fingerprint
 
 LOOPBACK_DNS_PORT = 9000
 API_FOLDER = "tls/api"
@@ -240,7 +242,7 @@ _SERVICE_EXAMPLE = """# A name that is answered with healthy endpoints only:
 # endpoints   = ["192.0.2.10", "192.0.2.11"]
 """
 _API_SECTION = f"""# The HTTP API of each node uses port 7380 and HTTPS, with certificates of the cluster's CA. The command line
-# reads the CA from this file; import tls/ca.pem into browsers. Clients need a token.
+# reads the CA from this file. Clients need a token.
 [api]
 tls = {{ cert = "{API_FOLDER}/{{node}}.pem", key = "file:{API_FOLDER}/{{node}}.key", ca = "tls/ca.pem" }}
 # Hash of the link that creates the first account. It works once within {_SETUP_LINK_DAYS} days, while there is no user.
@@ -389,7 +391,7 @@ def _create_first_node(
         for number, token in enumerate(tokens, 2):
             say(f"  {join_command(machine.api, token)}{_rehearsal_options(machine, installation, number)}")
     say("")
-    _show_setup_link(session, installation.directory, machine.api, setup_code)
+    _show_setup_link(session, installation.directory, machine.name, machine.api, setup_code)
     say(f"Keep a copy of {installation.directory / 'secrets/encryption'} with your backups.")
     _end_attempt(session, installation.directory)
 
@@ -432,11 +434,14 @@ def _first_node_files(config: Config) -> dict[Path, NewFile]:
     }
 
 
-def _show_setup_link(session: Session, out: Path, api_url: str, setup_code: str) -> None:
+def _show_setup_link(session: Session, out: Path, node: str, api_url: str, setup_code: str) -> None:
+    """Print the link, and how to verify the node. A browser must not import the CA: its key can vouch for any site."""
     say = session.out.line
-    say(f"Import {out / 'tls/ca.pem'} into your browser. Then create the first account with this link.")
+    say("Create the first account with this link.")
     say(f"Keep it secret. It works once within {_SETUP_LINK_DAYS} days, and is not shown again:")
     say(f"  {api_url}/setup#{setup_code}")
+    say("Your browser will warn of the certificate. Accept it only if it has this SHA-256 fingerprint:")
+    say(f"  {fingerprint(read_certificates(out / API_FOLDER / f'{node}.pem')[0])}")
 
 
 def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
@@ -489,7 +494,7 @@ def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[
         _show_next_local(session, new, out)
     else:
         _show_next_remote(session, new, out)
-    _show_setup_link(session, out, f"https://{new.nodes[0].api_authority}", setup_code)
+    _show_setup_link(session, out, new.nodes[0].name, f"https://{new.nodes[0].api_authority}", setup_code)
     say(f"Store {out / CA_KEY} offline: it can create certificates for new nodes.")
     say("You need it for qdns cert issue, renew and new-ca.")
 

@@ -70,7 +70,7 @@ class JoinRefused(Failure):
 class _VoterSocket(ssl.SSLSocket):
     """A connection whose handshake fails unless the server is a voter.
 
-    The host in a certificate does not prove that. A replica chooses its own, such as that of a future voter.
+    The host in a certificate does not prove that. A replica may have had the host before the voter.
     """
 
     def do_handshake(self, block: bool = False) -> None:

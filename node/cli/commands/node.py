@@ -1,6 +1,7 @@
 """The commands ``qdns node`` and ``qdns log``."""
 
 import os
+import shlex
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -171,6 +172,9 @@ JOIN_TOKEN_COLUMNS: Sequence[Column[JoinTokenStatus]] = (
 @node.command("join-token", example="qdns node join-token\nqdns node join-token --replace ns3 --for 1h")
 @click.option("--replica", is_flag=True, help="For a node that never votes.")
 @click.option("--replace", "replaces", metavar="NODE", help="For the machine that replaces a lost node.")
+@click.option(
+    "--address", metavar="HOST", help="Address of the machine (for a replica: the one it joins from)."
+)
 @click.option("--for", "for_s", type=Duration(), metavar="TIME", help="Time until it expires (24h).")
 @click.option("--list", "is_list", is_flag=True, help="List the tokens instead.")
 @click.option("--revoke", metavar="NAME", help="Revoke a token instead.")
@@ -181,6 +185,7 @@ def join_token(
     for_s: float | None,
     revoke: str | None,
     *,
+    address: str | None,
     replica: bool,
     is_list: bool,
 ) -> None:
@@ -192,8 +197,8 @@ def join_token(
 
     actions = {"--replica": replica, "--replace": replaces, "--list": is_list, "--revoke": revoke}
     given = [option for option, value in actions.items() if value]
-    if for_s is not None and (is_list or revoke):
-        given.append("--for")
+    if is_list or revoke:
+        given += [option for option, value in (("--for", for_s), ("--address", address)) if value is not None]
     if len(given) > 1:
         raise usage(f"{' and '.join(given)} cannot be combined")
     if is_list:
@@ -203,12 +208,14 @@ def join_token(
         reply = session.client.write("DELETE", f"/v1/join-tokens/{segment(revoke)}")
         report(session.out, "revoked", f"join token {revoke}", reply)
         return
-    options: Json = {"role": "replica" if replica else "voter", "replaces": replaces}
+    options: Json = {"role": "replica" if replica else "voter", "replaces": replaces, "address": address}
     if for_s is not None:
         options["expires_in_s"] = max(1, round(for_s))
     own_status = session.client.read(NodeStatus, "/v1/status", scope="local")
     token, reply = create_join_token(session.client, options)
     command = join_command(own_status.api, token) + (f" --name {replaces}" if replaces else "")
+    if address:
+        command += f" --address {shlex.quote(address)}"
     if not session.out.is_for_people:
         session.out.document({"name": token.name, "token": token.text, "command": command, **reply})
         return

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from node.certificates.files import BadCertificate, CertificateFiles, read_certificates
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.machine.atomic_files import PRIVATE, NewFile, as_folder_owner, keep_copy, replace, write_new
-from node.util.addresses import node_hosts
+from node.util.addresses import certified_hosts
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -51,7 +51,7 @@ class ApiCertificates:
         if files is None or not self._is_from_cluster(files):
             return None
         present = self._read(files.cert)[0] if files.cert.exists() else None
-        hosts = self._hosts(node, present, more_hosts)
+        hosts = self._hosts(node, role, present, more_hosts)
         if not hosts:
             return None
         pair = _issued(ca, node, role, hosts, days)
@@ -79,7 +79,9 @@ class ApiCertificates:
         present = self._read(files.cert)[0]
         return any(present.issuer == ca.subject for ca in self._read(self._ca))
 
-    def _hosts(self, node: str, present: "x509.Certificate | None", more: Sequence[str]) -> list[str]:
+    def _hosts(
+        self, node: str, role: "Role | None", present: "x509.Certificate | None", more: Sequence[str]
+    ) -> list[str]:
         """Return the names and addresses for an API certificate; empty if none is known."""
         from node.certificates.issuing import hosts_in
 
@@ -88,10 +90,10 @@ class ApiCertificates:
             hosts += hosts_in(present)
         member = next((member for member in self._config.nodes if member.name == node), None)
         if member is not None:
-            hosts += node_hosts(node, member.raft, member.api)
+            hosts += certified_hosts(node, role or "", member.raft, member.api)
         if not hosts:
             return []
-        return list(dict.fromkeys([*hosts, node]))
+        return list(dict.fromkeys(hosts if role == "replica" else [*hosts, node]))
 
 
 def _issued(ca: "KeyPair", node: str, role: "Role | None", hosts: Sequence[str], days: int) -> "KeyPair":

@@ -84,6 +84,8 @@ class JoinToken(msgspec.Struct, frozen=True, omit_defaults=True):
     role: Literal["voter", "replica"] = "voter"
     replaces: str = ""
     """The lost node whose place the machine takes."""
+    host: str = ""
+    """The IP address or host name that the machine must have; empty if the administrator has named none."""
 
 
 class UseJoinToken(BaseCommand, frozen=True):

@@ -1,6 +1,8 @@
 """/v1/join. The live tests have the joins of real machines."""
 
+import contextlib
 import hashlib
+import ssl
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -8,10 +10,12 @@ from unittest.mock import AsyncMock
 import pytest
 import tomli
 from click.testing import CliRunner
+from cryptography import x509
+from msgspec.structs import replace
 
 from node.api.context import ATTEMPTS_MAX
 from node.api.v1.join import JOINS_PER_MINUTE_MAX
-from node.certificates.issuing import create_key, signing_request
+from node.certificates.issuing import create_key, hosts_in, signing_request
 from node.cli.commands.init import init
 from node.cli.session import Session
 from node.config.machine import shared_files
@@ -21,8 +25,11 @@ from node.config.toml import toml_document
 from node.daemon.settings import node_settings
 from node.monitoring.context import FileSettings
 from node.state.apply.join_tokens import JOIN_TOKEN
+from node.state.model.command import Member
 from node.state.model.command_types import JoinToken
+from node.state.state import Learner
 from raft.formats import FORMAT
+from raft.network.certificates import key_pem
 from raft.proposal import Committed
 from tests.node.api.conftest import NOW_MS, Api
 from tests.node.api.described import Description
@@ -180,3 +187,80 @@ def test_replica_gets_no_file_that_makes_it_a_voter(api: Api, config: Config, se
     assert (409, True) == (refused.status_code, path.name in refused.json().get("detail", ""))
     assert not api.cluster.state.join_tokens["replica"].node
     assert str(path.relative_to(config.base)) in join(voter, token="voter").json()["files"]
+
+
+def public_voter(api: Api, config: Config, **token: Any) -> Api:
+    """Return a voter that is not on loopback, with the token "replica". The requests come from 192.0.2.9."""
+    config.path.write_text(config.path.read_text().replace("127.0.0.1", "192.0.2.1"))
+    body = {"sha256": hashlib.sha256(b"replica").hexdigest(), "role": "replica", **token}
+    assert api.put("/v1/join-tokens/replica", json=body).is_success
+    voter = Api(
+        api.cluster,
+        file=FileSettings(config=load(config.path, {})),
+        cluster__change_nodes=AsyncMock(return_value=Committed(77, None)),
+    )
+    voter.client_address = "192.0.2.9"
+    return voter
+
+
+def join_replica(voter: Api, host: str, **changes: Any) -> Any:
+    return join(voter, token="replica", raft=f"{host}:7300", api=f"https://{host}:7380", **changes)
+
+
+@pytest.mark.parametrize(
+    ("token", "granted"),
+    [
+        ({}, "192.0.2.9"),
+        ({"address": "Edge.example.net"}, "edge.example.net"),
+        ({"replaces": "ns9"}, "192.0.2.77"),
+    ],
+)
+def test_replica_cannot_choose_the_host_of_its_certificate(
+    api: Api, config: Config, token: dict[str, str], granted: str
+) -> None:
+    if "replaces" in token:
+        api.cluster.state = replace(
+            api.cluster.state, learners=(Learner(Member("ns9", "192.0.2.77:7300"), "replica"),)
+        )
+    voter = public_voter(api, config, **token)
+    for host in ("www.bank.example", "198.51.100.7"):
+        refused = join_replica(voter, host)
+        assert (403, True) == (refused.status_code, "--address" in refused.json().get("hint", ""))
+    certificate = join_replica(voter, granted).json()["api_certificate"]
+    assert (granted,) == hosts_in(x509.load_pem_x509_certificate(certificate.encode()))
+
+
+def is_valid_for(host: str, ca: Path, pair: Path) -> bool:
+    """Return whether OpenSSL accepts a server with this certificate and key as the host."""
+    serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    serving.load_cert_chain(pair)
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    server = serving.wrap_bio(to_server, to_client, server_side=True)
+    client = ssl.create_default_context(cafile=ca).wrap_bio(to_client, to_server, server_hostname=host)
+    try:
+        for side in (client, server, client):
+            with contextlib.suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except ssl.SSLCertVerificationError:
+        return False
+    return client.version() is not None
+
+
+def test_name_of_a_replica_is_no_host_of_its_certificates(api: Api, config: Config) -> None:
+    voter, key, pair = public_voter(api, config), create_key(), config.base / "pair"
+    request = signing_request(key, "intranet").decode()
+    admission = join_replica(
+        voter, "192.0.2.9", name="intranet", raft_request=request, api_request=request
+    ).json()
+    for certificate in ("raft_certificate", "api_certificate"):
+        pair.write_bytes(admission[certificate].encode() + key_pem(key))
+        assert not is_valid_for("intranet", config.base / "tls/ca.pem", pair)
+    assert is_valid_for("192.0.2.9", config.base / "tls/ca.pem", pair)
+
+
+def test_init_shows_a_fingerprint_and_does_not_advise_an_import(tmp_path: Path) -> None:
+    words = ["--name", "ns1", "--address", "127.0.0.1", "--no-start", "--out", str(tmp_path)]
+    output = CliRunner().invoke(init, words, obj=Session(environ={})).output
+    certificate = ssl.PEM_cert_to_DER_cert((tmp_path / "tls/api/ns1.pem").read_text())
+    assert hashlib.sha256(certificate).hexdigest() in output
+    assert "import " not in (output + (tmp_path / "cluster.toml").read_text()).lower()

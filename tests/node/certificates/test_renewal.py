@@ -117,7 +117,7 @@ def test_replica_gets_only_its_own_hosts() -> None:
     request = request_of(pair, ("ns1", "192.0.2.1", "bank.example"))
     present = proven_certificate(CA, REPLICA, pair.certificate, request, frozenset())
     renewed = parse(renew_for_replica(CA, present, "r1", STATE, ClusterTime(NOW, is_confirmed=True)))
-    assert {"r1", "192.0.2.9", "r1.example.net", "extra.example.net"} == set(hosts_in(renewed))
+    assert {"192.0.2.9", "r1.example.net", "extra.example.net"} == set(hosts_in(renewed))
     assert ("replica", present.public_key()) == (role_in(renewed), renewed.public_key())
 
 

@@ -16,6 +16,7 @@ from node.config.schema import LOCAL_TABLES
 from node.config.secret import NODE_PLACEHOLDER, Secret
 from node.config.toml import toml_document
 from node.util.addresses import host_of, join, port_of
+from node.util.replica_secret import replica_secret
 
 _HEAD = """\
 # The configuration of this machine. Check it with: qdns config check
@@ -97,11 +98,13 @@ def created_mark(config: Config) -> Path | None:
 def shared_files(config: Config, role: str) -> list[Path]:
     """Return the existing files below the configuration's directory that a new node with this role needs.
 
-    Files with ``{node}`` in their paths belong to one node. A replica never gets the key of the CA.
+    Files with ``{node}`` in their paths belong to one node. A replica gets only what it needs to answer: not the key of
+    the CA, and nothing of TSIG keys, receivers or checks. See also ``content_for_replica``.
     The certificates and keys of Raft and the API stay on this machine, whatever their paths are.
     """
     tables = config.tables_of(NODE_PLACEHOLDER)
-    paths = set(_iter_paths(tables))
+    for_answers = (tables.cluster, tables.dns, tables.encryption, tables.zones, tables.api)
+    paths = set(_iter_paths(tables if role == "voter" else for_answers))
     if role != "voter" and tables.cluster.tls is not None:
         paths -= {tables.cluster.tls.ca_key}
     for own in (tables.cluster.tls, tables.api.tls, tables.api.public_tls):
@@ -113,6 +116,14 @@ def shared_files(config: Config, role: str) -> list[Path]:
         if path.is_relative_to(config.base) and ".." not in path.relative_to(config.base).parts
     )
     return sorted(path for path in below if path.is_file())
+
+
+def content_for_replica(config: Config, path: Path) -> bytes:
+    """Return what a replica gets as one of the ``shared_files``. Raises ``OSError`` and ``SecretError``."""
+    for secret in (config.cluster.secret, *config.encryption.secret):
+        if secret is not None and secret.reference.startswith("file:") and secret.file().samefile(path):
+            return replica_secret(secret.read()) + b"\n"
+    return path.read_bytes()
 
 
 def files_in_data_dir(config: Config) -> list[Path]:

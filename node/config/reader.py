@@ -142,7 +142,7 @@ def _build_objects(
     rules.check_receivers(draft)
     rules.check_records(draft, zones, services)
     rules.check_pushed(draft, services, targets)
-    rules.check_files(draft, tokens, environ)
+    rules.check_files(draft, tokens, environ, is_replica=own.role == "replica")
     if not draft.has_errors:  # the state would refuse most of them again, with a less exact position
         seed.check_seed(draft, members, zones, services_with_paths)
     push_tokens = {target.name: tokens[path] for target, path in targets if path in tokens}

@@ -1,5 +1,6 @@
 """Rules between tables of the file, and checks of the secrets and files that it names."""
 
+import contextlib
 import functools
 import os
 import ssl
@@ -182,11 +183,14 @@ def check_receivers(draft: ConfigDraft) -> None:
             draft.warning((*path, "tls"), message, code="clear-mail")
 
 
-def check_files(draft: ConfigDraft, push_tokens: Mapping[KeyPath, Secret], environ: Mapping[str, str]) -> None:
+def check_files(
+    draft: ConfigDraft, push_tokens: Mapping[KeyPath, Secret], environ: Mapping[str, str], *, is_replica: bool
+) -> None:
     """Check all secrets, and the files of [dns] and [api].
 
     A missing one is only a warning: it may come later, or another user can read it.
     """
+    check = _check_secret_of_replica if is_replica else _check_secret
     for section in (
         ("cluster", "secret"),
         ("dns",),
@@ -197,9 +201,9 @@ def check_files(draft: ConfigDraft, push_tokens: Mapping[KeyPath, Secret], envir
         ("checks",),
     ):
         for path, table, secret in _secrets(draft, functools.reduce(getattr, section, draft.root), section):
-            _check_secret(draft, path, table, secret, environ)
+            check(draft, path, table, secret, environ)
     for path, secret in push_tokens.items():
-        _check_secret(draft, (*path, "token"), None, secret, environ)
+        check(draft, (*path, "token"), None, secret, environ)
     tls = draft.root.dns.tls
     if tls is not None:
         _check_certificate(draft, tls, environ)
@@ -231,6 +235,27 @@ def _secrets(
     elif isinstance(value, list):
         for number, item in enumerate(value):
             yield from _secrets(draft, item, (*path, number), table)
+
+
+def _check_secret_of_replica(
+    draft: ConfigDraft, path: KeyPath, table: Any, secret: Secret, environ: Mapping[str, str]
+) -> None:
+    """A replica needs only the secrets for answering. Without certificates, it needs the whole [cluster] secret."""
+    from node.util.replica_secret import is_replica_secret  # noqa: PLC0415  # slow to import
+
+    if path[0] in ("tsig", "notify", "checks", "push") and secret.is_absent(environ):
+        return
+    if path[0] in ("cluster", "encryption") and draft.root.cluster.tls is not None:
+        with contextlib.suppress(SecretError):  # ``_check_secret`` reports it
+            if is_replica_secret(secret.read(environ)):
+                return
+            draft.warning(
+                path,
+                "this replica has the secret of the voters, which gives it more than it needs",
+                code="voter-secret",
+                suggestion="replace it with the output of: qdns node replica-secret FILE",
+            )
+    _check_secret(draft, path, table, secret, environ)
 
 
 def _check_secret(

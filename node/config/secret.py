@@ -68,6 +68,16 @@ class Secret:
             raise SecretError(f"the secret {self} is empty")
         return value
 
+    def is_absent(self, environ: Mapping[str, str] = os.environ) -> bool:
+        """Return whether there is no such file, variable or credential."""
+        try:
+            path = self.path(environ)
+        except SecretError:
+            return True
+        if path is None:
+            return self.value is None and self.reference.removeprefix("env:") not in environ
+        return not os.path.lexists(path)
+
     def read_text(self, environ: Mapping[str, str] = os.environ) -> str:
         """Return the secret as text. Raises ``SecretError``."""
         try:

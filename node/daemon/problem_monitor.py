@@ -104,9 +104,15 @@ class ProblemMonitor:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False
         context.findings.counts = Counter((row.code, row.severity) for row in rows)
+        found = {(row.code, row.subject) for row in rows}
+        relayed = [
+            row
+            for row in chain.from_iterable(self._of_replicas.values())
+            if (row.code, row.subject) not in found
+        ]
         problems = [
             SeenProblem(row.code, row.subject, row.severity, row.text, " ".join(row.next))
-            for row in rows
+            for row in (*rows, *relayed)
             if row.severity != "note"
         ]
         self._tracker.update(problems, is_complete=is_complete)
@@ -121,11 +127,14 @@ class ProblemMonitor:
         return {name: url for name, url in self._context.directory.urls().items() if name in names}
 
     async def _ask_replicas(self) -> None:
-        """Fetch the problems of the next replicas for ``qdns status``, which does not ask them. They notify themselves."""
+        """Fetch the problems of the next replicas. ``qdns status`` does not ask them, and they lack the receivers."""
         raft = self._context.cluster.status()
         connected = {peer.name for peer in raft.learners if peer.connected} & raft.replica_names
         if raft.role != "leader":
-            connected = set()
+            # A former leader follows the alarms that it has raised until they end.
+            connected = {
+                name for name in connected if self._of_replicas.get(name) and self.alarms.is_raised(name)
+            }
         # The dictionary is a queue: new replicas go to its front, and one that was asked goes to its end.
         kept = {name: rows for name, rows in self._of_replicas.items() if name in connected}
         self._of_replicas = {name: [] for name in sorted(connected) if name not in kept} | kept
@@ -136,7 +145,9 @@ class ProblemMonitor:
         for name in names:
             former = self._of_replicas.pop(name)
             row = answers.get(name, PeerAnswer()).row
-            self._of_replicas[name] = former if row is None else read_replica_problems(row)
+            problems = former if row is None else read_replica_problems(row)
+            # A replica speaks only of itself.
+            self._of_replicas[name] = [each for each in problems if each.subject == name][:SHARED_PROBLEMS_MAX]
 
     def _find(self, context: NodeContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
         """Return the problems; this runs in a thread.

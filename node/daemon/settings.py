@@ -23,7 +23,7 @@ from node.cluster.restore import BackupFile
 from node.config.model import Config
 from node.config.reader import loads
 from node.config.schema import ClusterTlsTable, TokenTable
-from node.config.secret import SecretError
+from node.config.secret import Secret, SecretError
 from node.config.tsig import tsig_secret
 from node.daemon.demo import Demo
 from node.daemon.table_follower import FileTables
@@ -37,6 +37,7 @@ from node.push.settings import PusherSettings
 from node.state.node_tags import NodeTags
 from node.util.addresses import certified_hosts, is_assigned
 from node.util.faults import Fault, faults
+from node.util.replica_secret import is_replica_secret, replica_secret
 from node.util.version import program_id, version
 from node.zone.dnssec.keys import Keyring
 from raft.identity import NodeIdentity
@@ -145,6 +146,8 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
     tls = None if config.cluster.tls is None else tls_files(config.cluster.tls, environ)
     if tls is not None:
         check_files(tls, NodeIdentity(config.cluster.name, config.node.name, config.node.role))
+    # With certificates, only voters share a token for each other's API.
+    shared_secret = None if tls is not None and config.node.role == "replica" else node_secrets.cluster_secret
     raft = RaftSettings(
         node=config.node.name,
         members={node.name: node.raft for node in config.nodes},
@@ -152,13 +155,13 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
         bind=config.node.bind,
         cluster=config.cluster.name,
         data_dir=config.data_dir,
-        secret=node_secrets.cluster_secret,
+        secret=shared_secret,
         tls=tls,
         snapshot_entries=config.raft.snapshot_every,
         may_bootstrap=config.cluster.node is None or len(config.nodes) == 1,
         address_hints=config.node_addresses(),
     )
-    node_token = _node_token(config.cluster.name, node_secrets.cluster_secret)
+    node_token = _node_token(config.cluster.name, shared_secret)
     renewal = _renewal_settings(config, tls, node_secrets.api_certificate)
     return NodeSettings(config, node_secrets, raft, read_keyring(config, environ), node_token, renewal=renewal)
 
@@ -198,8 +201,13 @@ def _renewal_settings(
 def read_keyring(config: Config, environ: Mapping[str, str]) -> Keyring:
     """Return the keys of this node for signed zones. Raises ``SecretError``."""
     references = config.encryption.secret
+    values = [reference.read(environ) for reference in references]
+    if config.node.role == "replica":
+        values = [replica_secret(value) for value in values]
+    elif values and is_replica_secret(values[0]):
+        raise SecretError(f"the secret {references[0]} is for replicas; copy the file of another voter")
     try:
-        return Keyring(*(reference.read(environ) for reference in references))
+        return Keyring(*values)
     except ValueError as error:
         raise SecretError(f"the secret {' or '.join(map(str, references))} cannot be used: {error}") from None
 
@@ -234,10 +242,12 @@ def _pusher_settings(config: Config, environ: Mapping[str, str]) -> PusherSettin
         try:
             keys[key.name] = tsig_secret(key, environ)
         except SecretError as error:  # a push target that needs it reports an error
+            if _is_left_to_voters(config, key.secret, environ):
+                continue
             logger.warning("tsig.unreadable", key=key.name, detail=str(error))
             _report_secret(f"the TSIG key {key.name}", error)
     tokens = {}
-    for target in config.targets:
+    for target in config.targets if config.node.role == "voter" else ():
         try:
             if target.name in config.push_tokens:
                 tokens[token_key(target)] = config.push_tokens[target.name].read_text(environ)
@@ -254,9 +264,19 @@ def notifier_settings(config: Config, environ: Mapping[str, str]) -> NotifierSet
         try:
             receivers[table.name] = receiver_of(table, environ)
         except SecretError as error:
+            references = (table.url, table.secret, table.password)
+            if any(
+                isinstance(each, Secret) and _is_left_to_voters(config, each, environ) for each in references
+            ):
+                continue
             logger.warning("notification.secret_unreadable", receiver=table.name, detail=str(error))
             _report_secret(f"the receiver {table.name}", error)
     return NotifierSettings(config.cluster.name, receivers)
+
+
+def _is_left_to_voters(config: Config, secret: Secret, environ: Mapping[str, str]) -> bool:
+    """Return whether this node is a replica that was not given a secret, which it does not need to answer."""
+    return config.node.role == "replica" and secret.is_absent(environ)
 
 
 def _report_secret(owner: str, error: SecretError) -> None:

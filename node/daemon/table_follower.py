@@ -90,7 +90,8 @@ class TableFollower:
             except SecretError as error:
                 unreadable["receiver", table.name] = str(error)
         for (kind, name), detail in unreadable.items():
-            if (kind, name) not in self._tables.unreadable:  # log it once, not after every change
+            # Log it once, not after every change. A replica is not meant to read it.
+            if (kind, name) not in self._tables.unreadable and own.dns.node.role == "voter":
                 logger.warning("cluster_table.unreadable", kind=kind, name=name, detail=detail)
 
         tsig_secrets = {**decrypted.tsig_secrets, **own.push.tsig}

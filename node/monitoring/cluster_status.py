@@ -81,7 +81,7 @@ def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
         worker_problem=context.worker_problem() or None,
         certificate=_certificate_row(replica.certificate, context.cluster.now_ms()),
         refusals=dict(replica.refusals),
-        unreadable=[f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
+        unreadable=_list_unreadable(context, replica),
         secondary_warnings=list(context.dns.monitor.warnings),
         faults=list(faults.present()),
         replica_problems=list(context.findings.replica_problems),
@@ -123,6 +123,12 @@ def _own_state(context: NodeContext, status: RaftStatus) -> NodeState:
     if status.ready:
         return "ready"
     return "outdated" if context.dns.freshness.outdated_reason() else "starting"
+
+
+def _list_unreadable(context: NodeContext, status: RaftStatus) -> list[str]:
+    if status.node in status.replica_names:  # only voters can decrypt the tables
+        return []
+    return [f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())]
 
 
 def _own_error(context: NodeContext, status: RaftStatus) -> str:

@@ -62,7 +62,7 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
         text = f"{name} cannot use the {row.unreadable[0]}{more}"
         yield problem_row("table_unreadable", "warning", text, "qdns config show")
     if row.probes is not None:
-        yield from _probe_problems(name, row.probes)
+        yield from _probe_problems(name, row.probes, is_replica=row.member_role == "replica")
 
 
 def _answering_problems(row: NodeStatus) -> Iterator[StatusProblem]:
@@ -85,7 +85,7 @@ def find_fault_problems(row: NodeStatus) -> Iterator[StatusProblem]:
         yield replace(problem, subject=fault.subject or name)
 
 
-def _probe_problems(name: str, probes: ProberStatus) -> Iterator[StatusProblem]:
+def _probe_problems(name: str, probes: ProberStatus, *, is_replica: bool) -> Iterator[StatusProblem]:
     late, percent = probes.late, probes.late_percent
     if late or percent > LATE_PERCENT_MAX:
         text = f"{percent:g} % of the probes of {name} start late"
@@ -99,7 +99,7 @@ def _probe_problems(name: str, probes: ProberStatus) -> Iterator[StatusProblem]:
     if probes.isolated:
         text = f"{name} cannot reach any endpoint and does not vote; check its network"
         yield problem_row("probes_isolated", "warning", text, "qdns node show", name)
-    if probes.stale:
+    if probes.stale and not is_replica:  # a replica never votes, and lacks the credentials of checks
         why = f": {probes.why_stale}" if probes.why_stale else ""
         text = f"{name} cannot check {pluralize(probes.stale, 'endpoint')} and does not vote on them{why}"
         yield problem_row("probes_stale", "warning", text, "qdns node show", name)

@@ -30,9 +30,10 @@ from node.certificates.authority import (
     requested_key,
 )
 from node.certificates.files import read_certificates
-from node.config.machine import shared_files
+from node.config.machine import content_for_replica, shared_files
 from node.config.model import Config
 from node.config.nodes import DNS_PORT
+from node.config.secret import SecretError
 from node.responses.field_types import doc
 from node.responses.nodes import Admission, JoinInfo, NodesChanged
 from node.state.apply.join_tokens import NEW_TOKEN_HINT, find_join_token, join_actor, token_refusal
@@ -300,7 +301,7 @@ def _issue(
 def _read_shared_files(config: Config, role: str) -> dict[str, str]:
     try:
         contents = {
-            path: path.read_bytes()
+            path: path.read_bytes() if role == "voter" else content_for_replica(config, path)
             for path in shared_files(config, role)
             if path.stat().st_size <= FILE_BYTES_MAX
         }
@@ -309,6 +310,8 @@ def _read_shared_files(config: Config, role: str) -> dict[str, str]:
     except OSError as error:
         detail = f"{config.node.name} cannot read {error.filename}: {error.strerror}"
         raise Problem("conflict", detail, "correct its permissions, or join through another voter") from None
+    except SecretError as error:
+        raise Problem("conflict", f"{config.node.name}: {error}", "join through another voter") from None
     return {
         str(path.relative_to(config.base)): base64.b64encode(content).decode()
         for path, content in contents.items()

@@ -41,7 +41,7 @@ class JoinTokenBody(Body):
     replaces: Annotated[str | None, doc("the lost node whose name and role the machine gets")] = None
     address: Annotated[
         str | None,
-        Meta(max_length=253, examples=["192.0.2.9"]),
+        Meta(examples=["192.0.2.9"]),
         doc(
             "the IP address or host name of the machine; without it, a replica gets the address from which it joins"
         ),

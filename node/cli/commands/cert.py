@@ -114,6 +114,9 @@ def issue(session: Session, ca: CaDirectory, node: str, replica: bool, hosts: tu
         say(f"next: move the new files to the same paths on {node}; a running node reloads them")
         return
     copy = f"copy the new files, {CONFIG_NAME}, tls/ca.pem, tls/revoked and secrets/ to {HOME} on {node}"
+    if replica or ca.is_replica(node):
+        copy = f"copy the new files, {CONFIG_NAME}, tls/ca.pem and tls/revoked to {HOME} on {node}"
+        copy += "; as its secrets/nodes and secrets/encryption, give it the output of: qdns node replica-secret FILE"
     if node in ca.nodes:
         say(f"next: {copy}")
         return

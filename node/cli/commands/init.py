@@ -187,7 +187,7 @@ def _cluster(name: str) -> str:
     return f"[cluster]\nname = {toml_value(name)}\n{_CLUSTER_KEYS}"
 
 
-_CLUSTER_KEYS = """secret = "file:secrets/nodes"    # the nodes' token for each other's HTTP API
+_CLUSTER_KEYS = """secret = "file:secrets/nodes"    # the voters' token for each other's HTTP API
 
 # Certificates of the nodes; {node} is the node's name. qdns cert renews and revokes them.
 [cluster.tls]

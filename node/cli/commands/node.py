@@ -14,7 +14,15 @@ from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Group
 from node.cli.node_lookup import find_node
-from node.cli.options import CONFIG, Duration, client_options, combine_options, complete_nodes
+from node.cli.options import (
+    CONFIG,
+    NO_COLOR,
+    VERBOSE,
+    Duration,
+    client_options,
+    combine_options,
+    complete_nodes,
+)
 from node.cli.output import Column, Json, age_column, field_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import given_keys, require_changes
@@ -223,6 +231,28 @@ def join_token(
     session.undo_command = f"qdns node join-token --revoke {token.name}"
     write_stderr("Run this as root on the new machine. Keep it secret; it works once.")
     session.out.line(command)
+
+
+@node.command("replica-secret", example="qdns node replica-secret secrets/encryption > encryption")
+@click.argument("path", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False))
+@NO_COLOR
+@VERBOSE
+@click.pass_obj
+def print_replica_secret(session: Session, path: Path) -> None:
+    """Print a replica's form of a secret.
+
+    FILE has the [encryption] secret or the [cluster] secret of the voters. With the result, a replica can sign its
+    answers, but not decrypt TSIG keys, tokens or passwords. qdns join does this by itself.
+    """
+    from node.config.secret import Secret, SecretError
+    from node.util.replica_secret import replica_secret
+
+    try:
+        secret = Secret(f"file:{path}").read()
+    except SecretError as error:
+        raise Failure(str(error), ExitCode.CONFIG) from None
+    session.prints_secret = True
+    session.out.line(replica_secret(secret).decode())
 
 
 @node.command("transfer-leader", example="qdns node transfer-leader ns2")

@@ -144,6 +144,10 @@ class CaDirectory:
         self.revoked = tls.revoked
         self._apis = ApiCertificates(config, self.ca, _read)
 
+    def is_replica(self, node: str) -> bool:
+        """Return whether the configuration lists a node as a replica."""
+        return self._roles.get(node) == "replica"
+
     def issue(self, node: str, *, replica: bool = False) -> CertificateFiles:
         """Create the first certificate of a node, with its role. Raises ``Failure`` if it has one."""
         files = self.files(node)

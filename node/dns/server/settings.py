@@ -21,6 +21,7 @@ from node.dns.sockets import read_address
 from node.dns.tsig import SharedKey
 from node.dns.worker.policy import Policy
 from node.util.addresses import Network, host_of
+from node.util.replica_secret import replica_secret
 from node.zone.name import Name, from_text
 from raft.secret import derive_key
 
@@ -164,7 +165,7 @@ def _cookie_master(config: Config, secret: bytes | None) -> bytes | None:
         return None
     if secret is None:
         return secrets.token_bytes(32)
-    return derive_key(secret, f"dns cookies {config.cluster.name}")
+    return derive_key(replica_secret(secret), f"dns cookies {config.cluster.name}")
 
 
 def _notify(config: Config) -> NotifySettings:

@@ -1,7 +1,8 @@
 """DNSSEC keys: their records, and their encryption in the replicated State.
 
 The private half of a key is encrypted with a key that only nodes with the secret of the configuration can derive.
-Passwords and other secrets in the State are encrypted in the same way.
+Passwords and other secrets in the State are encrypted in the same way, but only voters can derive their keys: see
+``node.util.replica_secret``.
 """
 
 import base64
@@ -16,6 +17,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from node.util.replica_secret import is_replica_secret, replica_secret
 from node.zone.dnssec.key_algorithms import (
     BY_NUMBER,
     ED25519,
@@ -51,6 +53,7 @@ _SIGNERS_MAX: Final = 10_000
 """Maximum number of decrypted keys in memory."""
 _NO_SECRET: Final = "[encryption] secret is missing in its configuration"  # noqa: S105
 _OTHER_SECRET: Final = "[encryption] secret differs from that of the other nodes, or lacks a previous one"  # noqa: S105
+_ONLY_VOTERS: Final = "only voters have the key, and this node has the [encryption] secret of a replica"
 
 _EXAMPLE_KEY: Final = 0xC9AFA9D845BA75166B5C215767B1D6934E50C3DB36E89B127B8A622B120F6721
 _EXAMPLE_SIGNATURE: Final = bytes.fromhex(
@@ -149,7 +152,11 @@ class Keyring:
         for secret in secrets:
             if len(secret) < SECRET_BYTES_MIN:
                 raise ValueError(f"it has {len(secret)} bytes, and at least {SECRET_BYTES_MIN} are needed")
-        self._secrets = {_derive(secret, b"dnssec id", _ID_BYTES).hex(): secret for secret in secrets}
+        self._secrets: dict[str, bytes] = {}
+        """By ID, which is the same for a secret and a replica's form of it."""
+        for secret in secrets:
+            self._secrets.setdefault(_derive(replica_secret(secret), b"dnssec id", _ID_BYTES).hex(), secret)
+        self._zone_secrets = {secret_id: replica_secret(secret) for secret_id, secret in self._secrets.items()}
         self.problem = _library_problem() if secrets else _NO_SECRET
         """Why this node cannot sign, or an empty text."""
         self.secret_id = "" if self.problem else next(iter(self._secrets))
@@ -160,7 +167,7 @@ class Keyring:
         # The zone is part of the encryption key. So a client that copies the encrypted key of a.example into a
         # command for b.example cannot sign with it: decrypting fails.
         purpose = b"dnssec key " + zone + bytes((algorithm,)) + public
-        return ChaCha20Poly1305(_derive(self._secrets[secret_id], purpose, 32))
+        return ChaCha20Poly1305(_derive(self._zone_secrets[secret_id], purpose, 32))
 
     def encrypt(self, purpose: bytes, secret: bytes) -> bytes:
         """Encrypt a secret that only ``decrypt`` with the same purpose returns. Raises ``CannotDecrypt``."""
@@ -183,6 +190,8 @@ class Keyring:
             raise CannotDecrypt("it was encrypted for something else") from None
 
     def _secret_cipher(self, secret_id: str, purpose: bytes) -> ChaCha20Poly1305:
+        if is_replica_secret(self._secrets[secret_id]):
+            raise CannotDecrypt(_ONLY_VOTERS)
         return ChaCha20Poly1305(_derive(self._secrets[secret_id], b"secret " + purpose, 32))
 
     def require_secret_of(self, key: ZoneKey) -> None:

@@ -1,12 +1,14 @@
 """/v1/join. The live tests have the joins of real machines."""
 
+import base64
 import contextlib
 import hashlib
 import ssl
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
+import msgspec
 import pytest
 import tomli
 from click.testing import CliRunner
@@ -17,17 +19,24 @@ from node.api.context import ATTEMPTS_MAX
 from node.api.v1.join import JOINS_PER_MINUTE_MAX
 from node.certificates.issuing import create_key, hosts_in, signing_request
 from node.cli.commands.init import init
+from node.cli.commands.join import _files
+from node.cli.commands.node import print_replica_secret
+from node.cli.machine.installation import Installation
 from node.cli.session import Session
-from node.config.machine import shared_files
+from node.config.machine import LocalMachine, shared_files
 from node.config.model import Config
 from node.config.reader import load
 from node.config.toml import toml_document
-from node.daemon.settings import node_settings
+from node.daemon.settings import NodeSettings, StartError, node_settings
 from node.monitoring.context import FileSettings
+from node.responses.nodes import Admission
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command import Member
-from node.state.model.command_types import JoinToken
+from node.state.model.command_types import JoinToken, purpose
 from node.state.state import Learner
+from node.util.faults import faults
+from node.zone.dnssec.keys import CannotDecrypt, Keyring
+from node.zone.name import from_text
 from raft.formats import FORMAT
 from raft.network.certificates import key_pem
 from raft.proposal import Committed
@@ -264,3 +273,68 @@ def test_init_shows_a_fingerprint_and_does_not_advise_an_import(tmp_path: Path) 
     certificate = ssl.PEM_cert_to_DER_cert((tmp_path / "tls/api/ns1.pem").read_text())
     assert hashlib.sha256(certificate).hexdigest() in output
     assert "import " not in (output + (tmp_path / "cluster.toml").read_text()).lower()
+
+
+VOTER_TABLES = """
+[[tsig]]
+name = "dhcp"
+secret = "file:secrets/tsig"
+grant = ["**.example.org"]
+
+[[notify]]
+name = "ops"
+type = "webhook"
+url = "https://hooks.example.net/"
+secret = "file:secrets/webhook"
+
+[checks.credentials.shop]
+token = "file:secrets/check"
+services = ["shop.example.org"]
+"""
+
+
+def joined_replica(api: Api, config: Config) -> NodeSettings:
+    """Return the settings of a replica that has joined a voter with secrets of all kinds in its files."""
+    for name in ("tsig", "webhook", "check"):
+        (config.base / "secrets" / name).touch(0o600)
+        (config.base / "secrets" / name).write_bytes(base64.b64encode(name.encode() * 16))
+    config.path.write_text(config.path.read_text() + VOTER_TABLES)
+    key, installation = create_key(), Installation(config.base.with_name("replica"), {})
+    request = signing_request(key, "ns9").decode()
+    reply = join_replica(public_voter(api, config), "192.0.2.9", raft_request=request, api_request=request)
+    machine = LocalMachine("ns9", "192.0.2.9:7300", 7380, None, "", installation.data_root, True)
+    admission = msgspec.convert(reply.json(), Admission)
+    admission.nodes[:] = [{"name": "ns1", "raft": "192.0.2.1:7300"}]
+    installation.write(_files(installation, machine, 53, admission, key_pem(key), key_pem(key)))
+    return node_settings(load(installation.config_path, {}), {})
+
+
+def test_replica_gets_no_secret_of_the_voters(api: Api, config: Config) -> None:
+    replica = joined_replica(api, config)
+    contents = b"".join(path.read_bytes() for path in replica.config.base.rglob("*") if path.is_file())
+    assert [] == [
+        path.name for path in (config.base / "secrets").iterdir() if path.read_bytes().strip() in contents
+    ]
+    assert ([], ()) == (list(faults.present()), replica.config.warnings)
+    voter = node_settings(load(config.path, {}), {})
+    assert voter.node_token != replica.node_token
+    assert voter.secrets.tables.dns.cookie_master == replica.secrets.tables.dns.cookie_master
+
+
+def test_replica_can_sign_and_cannot_decrypt(api: Api, config: Config) -> None:
+    voter, secret = node_settings(config).keyring, config.encryption.secret[0].file()
+    text = joined_replica(api, config).config.encryption.secret[0].read()
+    printed = CliRunner().invoke(print_replica_secret, [str(secret)], obj=Session(environ={})).output
+    assert text.decode() == printed.strip()
+    replica, zone = Keyring(text), from_text("example.org")
+    key = voter.new_key(zone)
+    assert voter.signer(zone, key)(b"data") == replica.signer(zone, key)(b"data")
+    for kind in ("tsig", "push", "receiver", "oidc", "totp"):
+        sealed = voter.encrypt(purpose(kind, "name"), b"secret")
+        with pytest.raises(CannotDecrypt, match="only voters"):
+            replica.decrypt(purpose(kind, "name"), sealed)
+        with patch("node.zone.dnssec.keys.is_replica_secret", return_value=False), pytest.raises(CannotDecrypt):
+            replica.decrypt(purpose(kind, "name"), sealed)  # an attacker leaves out the check
+    secret.write_bytes(text)
+    with pytest.raises(StartError, match="is for replicas"):
+        node_settings(config)

@@ -212,7 +212,7 @@ def test_issue(cluster: Qdns) -> None:
 
 def test_role_in_certificate(cluster: Qdns) -> None:
     steps = cluster("cert", "issue", "edge", "--replica").out
-    for text in ('with role = "replica"', "cluster.toml, tls/ca.pem, tls/revoked and secrets/", "--replica"):
+    for text in ('with role = "replica"', "qdns node replica-secret FILE", "--replica"):
         assert text in steps
     for _ in range(2):
         check_files(files_of("edge"), NodeIdentity("prod", "edge", "replica"))

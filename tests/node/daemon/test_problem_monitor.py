@@ -117,7 +117,7 @@ def test_failed_check_is_a_problem_and_ends_no_other(
     ] == watched.received
 
 
-def test_problem_of_a_replica_is_sent_by_it_and_shown_by_the_leader(cluster: FakeCluster) -> None:
+def test_problem_of_a_replica_is_sent_and_shown_by_the_leader(cluster: FakeCluster) -> None:
     with_replicas(cluster)
     replica = Watched(cluster, node="r0", cluster__status=lambda: replace(cluster.replica, role="learner"))
     replica.run()
@@ -129,9 +129,14 @@ def test_problem_of_a_replica_is_sent_by_it_and_shown_by_the_leader(cluster: Fak
     faults.end(TABLE.code)
 
     leader = Watched(cluster)
-    leader.answers["r0"] = PeerAnswer(row)
+    leader.answers["r0"] = leader.answers["r1"] = PeerAnswer(row)
     leader.run()
-    assert ("problem.started", "table_failed r0") not in leader.received
+    assert 1 == leader.received.count(("problem.started", "table_failed r0"))
+    assert [] == leader.monitor._of_replicas["r1"], "a replica speaks only of itself"
+    cluster.replica = replace(cluster.replica, role="follower")
+    leader.run()
+    assert ("problem.ended", "table_failed r0") not in leader.received
+    cluster.replica = replace(cluster.replica, role="leader")
     leader_row = read_node(cluster.context(findings=leader.findings))
     status = read_status(cluster.context(node="ns2"), peers(cluster) | {"ns1": PeerAnswer(leader_row)})
     assert "r0: the answer table has failed" in [problem["text"] for problem in status["problems"]]

@@ -158,3 +158,9 @@ def test_replica_cannot_finish_an_upgrade_for_other_replicas(cluster: FakeCluste
     answer = Api(cluster, node="r0", reads_format=2).call("POST", "/v1/upgrade/finish")
     assert (409, 1) == (answer.status_code, cluster.state.format)
     assert "on a voter" in answer.json()["hint"]
+
+
+def test_with_certificates_no_replica_gets_the_token_of_the_voters(cluster: FakeCluster) -> None:
+    with_replicas(cluster)
+    directory = replace(cluster.context(shared_token="derived").directory, has_certificates=True)
+    assert {"ns2", "ns3"} == {name for name, token in directory.tokens().items() if token == "derived"}

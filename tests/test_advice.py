@@ -64,6 +64,7 @@ ADVICE = {
         [
             f"{_OPERATIONS}:Cluster members",
             f"{_OPERATIONS}:Lost machine",
+            "docs/security.md:Removed keys",
             "docs/tutorial.md:6. Replace a machine",
             f"{_NODE}:join_token",
             "node/daemon/start_guards.py:refuse_second_cluster",

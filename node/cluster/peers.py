@@ -120,9 +120,11 @@ class PeerDirectory:
         """Return the tokens for the APIs of the other nodes: their own, else the one from the shared secret."""
         status = self.cluster.status()
         peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
+        # Not "all but the replicas": one that was just removed is still a peer, but no member.
+        voters = {*status.voters, *(member.name for member in status.members if member.role == "learner")}
         tokens = {}
         for name in {*peers, *status.replica_names} - {self.node}:
-            shared = "" if self.has_certificates and name in status.replica_names else self.shared_token or ""
+            shared = (self.shared_token or "") if name in voters or not self.has_certificates else ""
             peer = peers.get(name)
             if peer is None:
                 tokens[name] = shared

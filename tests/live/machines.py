@@ -29,6 +29,8 @@ class Machines:
         """Start a command line that begins with qdns."""
         words = shlex.split(command)[1:]
         own = ["--out", self.home(number)] if words[0] in ("init", "join") else ["-c", self.config(number)]
+        if words[0] == "cert":
+            own = ["--directory", self.home(number)]
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
         return subprocess.Popen(
             self.lab.command(number, sys.executable, "-m", "node", *words, *map(str, own)),

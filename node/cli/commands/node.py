@@ -181,7 +181,7 @@ JOIN_TOKEN_COLUMNS: Sequence[Column[JoinTokenStatus]] = (
 @click.option("--replica", is_flag=True, help="For a node that never votes.")
 @click.option("--replace", "replaces", metavar="NODE", help="For the machine that replaces a lost node.")
 @click.option(
-    "--address", metavar="HOST", help="Address of the machine (for a replica: the one it joins from)."
+    "--address", metavar="HOST[:PORT]", help="Address of the machine (a replica: where it joins from)."
 )
 @click.option("--for", "for_s", type=Duration(), metavar="TIME", help="Time until it expires (24h).")
 @click.option("--list", "is_list", is_flag=True, help="List the tokens instead.")

@@ -65,6 +65,7 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
     machines.run(3, "qdns cluster up --detach")
 
     # The new machine has got the key of the CA, so it can admit another one.
+    machines.run(2, "qdns tsig create dhcp --grant **.example.org")
     assert "as a replica" in machines.run(5, f"{machines.join_command(4, '--replica')} --name edge")
     assert ("ca.key" in machines.files(4), "ca.key" in machines.files(5)) == (True, False)
     wait_until(lambda: machines.status(2)["health"] == "healthy", "healthy with the new machines", every_s=0.5)
@@ -72,6 +73,19 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
     machines.run(4, "qdns record set a.example.org A 192.0.2.1 --wait all")
     with machines.lab.entered():
         assert [{"192.0.2.1"}] * 4 == [ask(Lab.address(number), 53, "a.example.org") for number in (2, 3, 4, 5)]
+    assert "only voters have the key" in machines.run(5, "qdns tsig list -o json")
+    assert '"state": "ready"' in machines.run(2, "qdns node show edge -o json")
+
+    # A removed node comes back only with a new key.
+    machines.run(2, "qdns node delete ns3 --yes")
+    machines.stop(3)
+    machines.run(2, f"qdns node create ns3 --raft {Lab.address(3)}:7300")
+    machines.run(3, "qdns node set-aside")
+    starting = machines.spawn(3, "qdns cluster up --detach")
+    wait_until(lambda: "removed or replaced" in str(machines.status(2)), "the refusal", every_s=0.5)
+    machines.run(3, "qdns cert renew ns3")
+    wait_until(lambda: roles(machines.status(2))["ns3"] == "voter", "ns3 votes again", every_s=0.5)
+    starting.communicate(timeout=240)
 
 
 def prepare_again(machines: Machines, number: int, command: str) -> None:

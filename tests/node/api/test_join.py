@@ -39,6 +39,7 @@ from node.zone.dnssec.keys import CannotDecrypt, Keyring
 from node.zone.name import from_text
 from raft.formats import FORMAT
 from raft.network.certificates import key_pem
+from raft.network.tls import NO_CHECK_TIME
 from raft.proposal import Committed
 from tests.node.api.conftest import NOW_MS, Api
 from tests.node.api.described import Description
@@ -245,7 +246,9 @@ def is_valid_for(host: str, ca: Path, pair: Path) -> bool:
     serving.load_cert_chain(pair)
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     server = serving.wrap_bio(to_server, to_client, server_side=True)
-    client = ssl.create_default_context(cafile=ca).wrap_bio(to_client, to_server, server_hostname=host)
+    verifying = ssl.create_default_context(cafile=ca)
+    verifying.verify_flags |= NO_CHECK_TIME
+    client = verifying.wrap_bio(to_client, to_server, server_hostname=host)
     try:
         for side in (client, server, client):
             with contextlib.suppress(ssl.SSLWantReadError):

@@ -162,5 +162,7 @@ def test_replica_cannot_finish_an_upgrade_for_other_replicas(cluster: FakeCluste
 
 def test_with_certificates_no_replica_gets_the_token_of_the_voters(cluster: FakeCluster) -> None:
     with_replicas(cluster)
+    members = tuple(member for member in cluster.replica.members if member.name != "r0")
+    cluster.replica = replace(cluster.replica, members=members)  # just removed, and still connected
     directory = replace(cluster.context(shared_token="derived").directory, has_certificates=True)
     assert {"ns2", "ns3"} == {name for name, token in directory.tokens().items() if token == "derived"}

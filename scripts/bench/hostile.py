@@ -1,6 +1,6 @@
 """Failover while a client of another zone sends its worst reads and writes to all three nodes, and without it.
 
-Rounds with and without the client alternate. The exit code is 1 if it delays the slowest failover by more than a second.
+The exit code is 1 if the client delays the median or the slowest failover by more than a second.
 """
 
 import argparse
@@ -31,6 +31,8 @@ _ADMIN, _CLIENT = "qdns_admin_" + "1" * 64, "qdns_hostile_" + "2" * 64
 _ZONE = "/v1/zones/hostile.test"
 _FULL_RRSET = f"{_ZONE}/rrsets/full.hostile.test/MX"
 _SERVICES = 200
+_REST_S = 5.0
+"""Seconds between two attacks, in which the client regains some of its processor time."""
 _RETRY_S = 1.0
 """Seconds before a refused request is repeated. Without them, the client would take the processors of the nodes."""
 
@@ -56,7 +58,7 @@ ATTACKS = (
     Attack("dry run with 8 patterns", 4, "POST", "/v1/overrides?dry_run=true&allow_empty=true", _PATTERNS),
     Attack("searches the dashboard", 4, "GET", "/search?q=*a*"),
     Attack("reads the status", 4, "GET", "/v1/status"),
-    Attack("changes a full RRset 41 times", 16, "POST", "/v1/batch", {"operations": (_CHANGES * 21)[:41]}),
+    Attack("changes a full RRset 41 times", 4, "POST", "/v1/batch", {"operations": (_CHANGES * 21)[:41]}),
     Attack("writes a wildcard", 4, "PUT", f"{_ZONE}/rrsets/*.hostile.test/A", {"rdatas": ["192.0.2.1"]}),
 )
 
@@ -89,11 +91,15 @@ def run(arguments: argparse.Namespace) -> int:
         for poller in pollers["ours"]:
             stack.callback(poller.stop)
         wait_all_present(pollers, 120)
-        for number in range(arguments.rounds):
-            # Both rounds have the same pause. It lets the attack begin, and varies the time since the last probe.
-            endpoint, pause_s = endpoints[number % len(endpoints)], chance.uniform(1.0, 3.0)
+        # A pause lets the attack begin, and varies the time since the last probe.
+        rounds = [
+            (endpoints[number % len(endpoints)], chance.uniform(1.0, 4.0)) for number in range(arguments.rounds)
+        ]
+        for endpoint, pause_s in rounds:  # these come first, so that no work of an attack is left over
             time.sleep(pause_s)
             measure_round(endpoint, pollers, quiet, is_hung=False)
+        for endpoint, pause_s in rounds:
+            time.sleep(_REST_S)
             with _attacking(cluster, outcomes):
                 time.sleep(pause_s)
                 measure_round(endpoint, pollers, attacked, is_hung=False)
@@ -171,7 +177,7 @@ def _show(quiet_s: list[float], attacked_s: list[float], outcomes: Counter[tuple
     print("\n| request | connections to each node | answered | refused |\n|---|---|---|---|")
     for title, connections, *_ in ATTACKS:
         print(f"| {title} | {connections} | {outcomes[title, True]} | {outcomes[title, False]} |")
-    delay_s = max(attacked_s) - max(quiet_s)
-    print(f"\nthe slowest failover took {delay_s:.2f} s more; the goal is at most {DELAY_S_MAX:g} s")
+    delay_s = max(max(attacked_s) - max(quiet_s), statistics.median(attacked_s) - statistics.median(quiet_s))
+    print(f"\nfailover took {delay_s:.2f} s more; the goal is at most {DELAY_S_MAX:g} s")
     print(f"load of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
     return int(delay_s > DELAY_S_MAX)

@@ -86,7 +86,8 @@ def test_search_does_not_block(large: Api, gate: Gate, path: str) -> None:
 
 
 def test_handlers_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No route is taken for cheap: a short request can name much data."""
+    """No route is taken for cheap until it is measured: a short request can name much data."""
+    monkeypatch.setattr("node.api.client_time.QUICK_STEP_S", 0)  # a write without a proposal runs twice
     threads: list[int] = []
 
     def handler(_context: Any, _request: Request) -> Response:

@@ -30,8 +30,9 @@ from tests.support.state.classes import SIGN, for_class
 WORK = ROOT / "build" / "fuzz"
 """The corpus stays there, so the next run continues with it."""
 TARGET = ("-I", str(FOLDER), str(Path(__file__).with_name("fuzz_target.c")))
-OTHER_SOURCES = tuple(str(path) for path in SOURCES if path.suffix == ".c" and path.name != "native.c")
-"""The target includes ``native.c``."""
+_INCLUDED = ("native.c", "capture.c")
+"""The target includes these files, as it uses their structs and sizes."""
+OTHER_SOURCES = tuple(str(path) for path in SOURCES if path.suffix == ".c" and path.name not in _INCLUDED)
 _TOOLS = ("clang", "llvm-profdata", "llvm-cov")
 _NOW_S = 1_900_000_000
 _LONG = ".".join(letter * 55 for letter in "abcd")

@@ -16,6 +16,7 @@ static int check_output(struct mmsghdr *messages);
 #define sendmmsg(fd, messages, count, flags) check_output(messages)
 #define SOURCE ""
 #include "native.c"
+#include "capture.c"
 
 enum { TABLES_MAX = 16, ADDRESS_AT = 3, PACKET_AT = 19, STREAM_BYTES = 12 * 1024, ROWS = 2, NOW_S = 1900000000 };
 enum { SINGLE, SOCKET, OVER_TCP, OVER_TLS, ENTRY_POINTS };
@@ -26,11 +27,10 @@ static int tables;
 static uint64_t line[256], accounts[65536 * ROWS];
 static const uint8_t secrets[2][16] = {{0}, {1}};
 static const struct network networks[] = {{{10}, 4, 7}, {{0x20, 0x01, 0x0d, 0xb8}, 16, 32}};
-static uint64_t *capture_memory;
-size_t native_capture_size(uint32_t lines);
+static struct capture_memory *capture_memory;
 static const uint8_t *input;
 static size_t input_bytes;
-int fuzz_responses; /* for the test of this file */
+int fuzz_responses, fuzz_samples_wraps, fuzz_dnstap_wraps; /* for the test of this file */
 
 static void require(bool condition, const char *problem)
 {
@@ -176,16 +176,20 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
     r->slip = (policy & SLIP) != 0;
     r->exempt_count = policy & NETWORKS ? 2 : 0;
     r->forward_count = policy & FORWARDS ? 2 : 0;
-    /* The words of stats/memory.py: dnstap is on, and both rings are empty just before their ends, or one is corrupt. */
-    uint64_t position = (1 << 23) - data[ADDRESS_AT], *line_words = capture_memory + 16;
-    capture_memory[1] = 1;
-    line_words[3] = line_words[4] = line_words[6] = position;
-    line_words[7] = position + (data[ADDRESS_AT + 1] == 255);
-    r->capture = (struct capture){.memory = (struct capture_memory *)capture_memory};
+    /* dnstap is on, and both rings are empty just before their ends, or one is corrupt. */
+    struct line_words *words = capture_memory->words;
+    uint64_t bytes_to_end = 1 + data[ADDRESS_AT];
+    capture_memory->dnstap_interval = 1;
+    words->samples.head = words->samples.tail = SAMPLES_BYTES - bytes_to_end;
+    words->dnstap.head = words->dnstap.tail = DNSTAP_BYTES - bytes_to_end;
+    words->dnstap.tail += data[ADDRESS_AT + 1] == 255;
+    r->capture = (struct capture){.memory = capture_memory};
     input = data + PACKET_AT;
     input_bytes = bytes - PACKET_AT;
     if (is_stream) answer_stream(r, data + ADDRESS_AT, width);
     else if (entry_point == SOCKET) answer_socket(r, data + ADDRESS_AT, width);
     else answer_single(r, data + ADDRESS_AT, width);
+    fuzz_samples_wraps += words->samples.head > SAMPLES_BYTES;
+    fuzz_dnstap_wraps += words->dnstap.head > DNSTAP_BYTES;
     return 0;
 }

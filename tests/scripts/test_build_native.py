@@ -72,12 +72,17 @@ target = ctypes.CDLL(sys.argv[1])
 target.LLVMFuzzerInitialize(None, None)
 for seed in map(bytes.fromhex, sys.stdin):
     target.LLVMFuzzerTestOneInput(seed, ctypes.c_size_t(len(seed)))
-print(ctypes.c_int.in_dll(target, "fuzz_responses").value)
+for counter in ("fuzz_responses", "fuzz_samples_wraps", "fuzz_dnstap_wraps"):
+    print(ctypes.c_int.in_dll(target, counter).value)
 """
-    responses = subprocess.check_output(
+    output = subprocess.check_output(
         [sys.executable, "-c", program, library],
         input="\n".join(seed.hex() for seed in seeds),
         text=True,
         env={**os.environ, "QDNS_FUZZ_TABLES": str(tmp_path / "tables")},
     )
-    assert int(responses) > len(seeds) / 2
+    responses, samples_wraps, dnstap_wraps = map(int, output.split())
+    assert responses > len(seeds) / 2
+    # A wrong copy at the end of a ring is found only by inputs whose records go around it.
+    assert samples_wraps > len(seeds) / 10
+    assert dnstap_wraps > len(seeds) / 10

@@ -14,7 +14,7 @@ from node.zone.rrset import AAAA, A
 from node.zone.zone import Zone
 
 FOLLOWER_RRSETS_MAX = 1_000
-"""Maximum number of RRsets that follow a countdown at once. Each change of a signed zone signs them again."""
+"""Maximum number of RRsets that follow a countdown at once. Each change of their zone limits them again."""
 
 FollowerLimits = dict[Name, dict[tuple[Name, int], int]]
 """TTL limits in seconds by zone, then by name and type."""

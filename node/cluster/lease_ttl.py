@@ -22,14 +22,13 @@ import structlog
 
 from node.cluster.cluster import Cluster
 from node.cluster.lease_followers import FollowerLimits, find_follower_limits
-from node.state.apply.leases import names_below
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.state.state import Changed, State, find_publisher, has_publisher, record_values
 from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, CNAME, NS, SOA, A, RRset, with_ttl_limit
+from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, NS, SOA, A, RRset, with_ttl_limit
 from node.zone.zone import Replacement, Zone, with_served_rrsets
 from raft.proposal import Outcome
 
@@ -50,7 +49,7 @@ class _Lease:
     """A lease that can expire, as this node measures it."""
 
     names: set[Name]
-    """Its name, and for a directory the names below; some may no longer exist."""
+    """Its name, and for a directory the names with records below."""
     index: int = -1
     duration_s: int = 0
     end_s: float = 0.0
@@ -206,12 +205,6 @@ class LeaseAwareZones:
         """Read all leases and services; return (zone, name) of changed answers."""
         for key in (*self._leases, *state.leases):
             self._read_lease(state, key)
-        for key, lease in self._leases.items():
-            lease.names = {key.name}
-        zones = {key.zone for key in self._leases if key.type == SUBTREE}
-        for zone in (state.zones[name] for name in sorted(zones) if name in state.zones):
-            for name in zone.nodes:
-                self._directories_above(zone.name, name)
         self._mark_old()
         self._update_ttls(state, self._leases)
         return [
@@ -223,11 +216,7 @@ class LeaseAwareZones:
         affected = dict.fromkeys(changed.leases)
         places = []
         for key in changed.leases:
-            is_new = key not in self._leases
             places += self._read_lease(state, key)
-            zone = state.zones.get(key.zone)
-            if is_new and key in self._leases and key.type == SUBTREE and zone is not None:
-                self._leases[key].names.update(names_below(zone, key.name))
         if self._leases:
             for zone_name, name in changed.names:
                 affected |= dict.fromkeys(self._directories_above(zone_name, name))
@@ -254,18 +243,17 @@ class LeaseAwareZones:
         if lease is None:
             lease = self._leases[key] = _Lease({key.name})
             self._keys_at.setdefault(place, set()).add(key)
+        if key.type == SUBTREE:
+            lease.names = {key.name, *(name for name, _ in granted.rrsets)}
         if lease.index != granted.index:
             lease.index, lease.duration_s, lease.is_old = granted.index, granted.ttl_s, False
             lease.end_s = self._monotonic_s() + granted.ttl_s
         return []
 
     def _directories_above(self, zone: Name, name: Name) -> list[LeaseKey]:
-        """Add a name to the leased directories at and above it; return those."""
+        """Return the leased directories at and above a name."""
         candidates = (LeaseKey(zone, above) for above in iter_ancestors(name))
-        keys = [key for key in candidates if key in self._leases]
-        for key in keys:
-            self._leases[key].names.add(name)
-        return keys
+        return [key for key in candidates if key in self._leases]
 
     def _read_publishers(self, state: State, fqdns: Iterable[Name]) -> list[tuple[Name, Name]]:
         """Update which services and ALIAS records publish nothing; return (zone, name) where that changed."""
@@ -287,7 +275,7 @@ class LeaseAwareZones:
             self._leases[key].ttl = max((rrset.ttl for rrset in self._iter_rrsets(state, key)), default=0)
 
     def _iter_rrsets(self, state: State, key: LeaseKey) -> Iterable[RRset]:
-        """Return the RRsets of a lease, without those that a service or ALIAS manages."""
+        """Return the RRsets of a lease, without those that a service, an ALIAS or the signer manages."""
         zone = state.zones.get(key.zone)
         if zone is None:
             return ()
@@ -299,7 +287,11 @@ class LeaseAwareZones:
             node = zone.node(name)
             if node is not None:
                 managed = (A, AAAA, CNAME) if has_publisher(state, name) else ()
-                rrsets += [rrset for rrset in node.rrsets if rrset.type not in managed]
+                rrsets += [
+                    rrset
+                    for rrset in node.plain
+                    if rrset.type not in managed and rrset.type not in GENERATED_TYPES
+                ]
         return rrsets
 
     # --- TTL limits ------------------------------------------------------------------------------
@@ -394,8 +386,15 @@ class LeaseAwareZones:
         signer = self._cluster.signer(base.name) if base.name in state.signing else None
         if cached is None or cached[0] is not base or cached[1] is not signer:
             empty = [fqdn for fqdn, zone in self._empty.items() if zone == base.name]
-            build = with_served_rrsets if signer is None else signer.with_served_rrsets
-            served = build(base, self._replacements(state, base), empty)
+            replacements = self._replacements(state, base)
+            if signer is None:
+                served = with_served_rrsets(base, replacements, empty)
+            else:
+                # A signature stays valid with a lower TTL (RFC 4035 section 5.3.3). Making 5,000 new ones would
+                # take a second, after each change of the zone.
+                shortened = [change for change in replacements if _has_same_records(base, change)]
+                others = [change for change in replacements if not _has_same_records(base, change)]
+                served = signer.with_served_rrsets(with_served_rrsets(base, shortened), others, empty)
             cached = self._cache[base.name] = (base, signer, served)
         return cached[2]
 
@@ -422,6 +421,11 @@ class LeaseAwareZones:
             )
         for listener in self._listeners:
             listener(self.zones, changed)
+
+
+def _has_same_records(zone: Zone, change: Replacement) -> bool:
+    present = zone.get(change.name, change.type)
+    return present is not None and change.rrset is not None and present.rdatas == change.rrset.rdatas
 
 
 def _limit_rrset(rrset: RRset | None, rdata: bytes, limit: int) -> RRset | None:

@@ -3,10 +3,11 @@
 The log has a lease's duration and the index of its grant, but no end. The leader measures the time on its monotonic
 clock and proposes ``ExpireLeases`` with that index. A renewal that is earlier in the log makes it void. So a record
 expires on all nodes at the same index, and an expired lease cannot be renewed.
+
+The lease of a directory lists its RRsets, as finding the names below a name means going through the whole zone.
 """
 
-import heapq
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import groupby
 
 import msgspec
@@ -20,7 +21,8 @@ from node.state.state import Lease, Refused, Result, describe_owner, has_publish
 from node.zone.budget import can_afford, charge, scan
 from node.zone.dnssec.signer import signed_names
 from node.zone.lease import SUBTREE, LeaseKey, without_record
-from node.zone.name import Name, is_within, to_text
+from node.zone.name import Name, is_within, iter_ancestors, parent, to_text
+from node.zone.name_tree import NO_NODE
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -149,7 +151,8 @@ def _apply_request(draft: Draft, zone_name: Name, request: LeaseRequest) -> Refu
     if request.ttl_s == 0 and present is not None and present.ttl_s == 0:
         return None
     since = draft.index if present is None else present.since
-    draft.put_lease(key, Lease(request.ttl_s, draft.index, since))
+    rrsets = present.rrsets if present is not None and request.ttl_s else ()
+    draft.put_lease(key, Lease(request.ttl_s, draft.index, since, rrsets))
     if request.ttl_s and (present is None or present.ttl_s == 0):
         draft.add_event("lease.granted", to_text(key.name), **_event_data(key), ttl_s=str(request.ttl_s))
     return None
@@ -264,6 +267,93 @@ def end_obsolete_leases(draft: Draft, zone: Zone) -> None:
                 draft.put_lease(key, None)
 
 
+# --- directories ------------------------------------------------------------------------------------
+
+
+def update_directories(draft: Draft) -> None:
+    """Bring ``Lease.rrsets`` up to date with the zones."""
+    leases = draft.state.leases
+    if not leases:
+        return
+    is_restored = draft.base.restored != draft.state.restored
+    granted = leases if is_restored else draft.changed_leases
+    unlisted = {key for key in granted if _is_expiring_directory(draft, key) and not leases[key].rrsets}
+    for apex, names in draft.changed_zones.items():
+        if (apex, "leases") not in draft.base.usage or apex not in draft.state.zones:
+            continue
+        if names is None:
+            unlisted.update(
+                key for key in scan(leases) if key.zone == apex and _is_expiring_directory(draft, key)
+            )
+        else:
+            _list_changed_names(draft, draft.state.zones[apex], names)
+    for apex, keys in groupby(sorted(unlisted), lambda key: key.zone):
+        if apex in draft.state.zones:
+            _list_directories(draft, draft.state.zones[apex], [key.name for key in keys])
+
+
+def _is_expiring_directory(draft: Draft, key: LeaseKey) -> bool:
+    lease = draft.state.leases.get(key)
+    return key.type == SUBTREE and lease is not None and lease.ttl_s > 0
+
+
+def _list_changed_names(draft: Draft, zone: Zone, names: Collection[Name]) -> None:
+    """Replace the RRsets of these names in the directories that have them."""
+    charge(sum(len(name) - len(zone.name) for name in names) // 2)
+    by_directory: dict[LeaseKey, set[Name]] = {}
+    for name in names:
+        for above in iter_ancestors(name):
+            if above == zone.name:
+                break
+            if _is_expiring_directory(draft, key := LeaseKey(zone.name, above)):
+                by_directory.setdefault(key, set()).add(name)
+    for key, changed in sorted(by_directory.items()):
+        kept = [rrset for rrset in scan(draft.state.leases[key].rrsets) if rrset[0] not in changed]
+        _put_listing(draft, key, [*kept, *_list_rrsets(zone, changed)])
+
+
+def _list_directories(draft: Draft, zone: Zone, directories: list[Name]) -> None:
+    """List these directories from the beginning, in one pass through the zone."""
+    has_children = any(zone.nodes.get(directory, NO_NODE).children for directory in directories)
+    names = scan(zone.nodes, 1) if has_children else directories
+    tops = frozenset(directories)
+    known: dict[Name, tuple[Name, ...]] = {zone.name: ()}
+
+    def directories_of(name: Name) -> tuple[Name, ...]:
+        if name == zone.name:
+            return ()
+        above = parent(name)
+        if above not in known:
+            known[above] = directories_of(above)
+        return (*known[above], name) if name in tops else known[above]
+
+    # Directories may be nested 100 deep, so the names are grouped and paid for before they are copied to each.
+    groups: dict[tuple[Name, ...], list[Name]] = {}
+    for name in names:
+        if group := directories_of(name):
+            groups.setdefault(group, []).append(name)
+    listings: dict[Name, list[tuple[Name, int]]] = {directory: [] for directory in directories}
+    for group, members in sorted(groups.items()):
+        rrsets = _list_rrsets(zone, members)
+        charge(len(group) * len(rrsets))
+        for directory in group:
+            listings[directory] += rrsets
+    for directory, rrsets in listings.items():
+        _put_listing(draft, LeaseKey(zone.name, directory), rrsets)
+
+
+def _list_rrsets(zone: Zone, names: Collection[Name]) -> list[tuple[Name, int]]:
+    nodes = [zone.nodes.get(name, NO_NODE) for name in scan(names, 2)]
+    charge(sum(len(node.plain) for node in nodes))
+    return [
+        (rrset.name, rrset.type) for node in nodes for rrset in node.plain if rrset.type not in GENERATED_TYPES
+    ]
+
+
+def _put_listing(draft: Draft, key: LeaseKey, rrsets: Iterable[tuple[Name, int]]) -> None:
+    draft.put_lease(key, msgspec.structs.replace(draft.state.leases[key], rrsets=tuple(sorted(rrsets))))
+
+
 # --- expiry -----------------------------------------------------------------------------------------
 
 
@@ -309,7 +399,7 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
             break  # this lease and the next ones are still due
         ended.append(key)
         draft.add_event("lease.expired", to_text(key.name), **_event_data(key))
-        searched = len(zone.nodes) + len(draft.state.leases) if zone and key.type == SUBTREE else 0
+        searched = len(draft.state.leases) if key.type == SUBTREE else 0
         left -= searched // 400 + len(key.rdata) // 50
         if left <= 0:
             break
@@ -350,43 +440,14 @@ def _leased_rrsets(draft: Draft, zone: Zone, key: LeaseKey) -> Iterator[tuple[Na
         yield key.name, key.type
         return
     # The longest names first: without an NS, the names below it would need signatures.
-    for name in _iter_longest_first(zone, key.name):
+    names = dict.fromkeys(name for name, _ in scan(draft.state.leases[key].rrsets))
+    for name in sorted(names, key=len, reverse=True):
         kept: Collection[int] = _MANAGED if has_publisher(draft.state, name) else ()
         if name != zone.name and name in draft.state.zones and zone.name in draft.state.signing:
             kept = (*kept, NS, DS)  # else resolvers would reject that zone
-        for rrset in zone.nodes[name].rrsets:
+        for rrset in zone.nodes.get(name, NO_NODE).rrsets:
             if rrset.type not in kept:
                 yield name, rrset.type
-
-
-def names_below(zone: Zone, top: Name) -> list[Name]:
-    """Return the name and all names below it, sorted. Fast for a name without children."""
-    return sorted(name for name in _names_ending_with(zone, top) if is_within(name, top))
-
-
-def _iter_longest_first(zone: Zone, top: Name) -> Iterator[Name]:
-    """Yield the name and those below it.
-
-    An entry takes only the first thousand of up to a million, so the rest is not sorted.
-    """
-    names = sorted(scan(_names_ending_with(zone, top)), key=len, reverse=True)
-    for _, equally_long in groupby(names, len):
-        heap = list(equally_long)
-        heapq.heapify(heap)
-        while heap:
-            charge(2)
-            name = heapq.heappop(heap)
-            if is_within(name, top):
-                yield name
-
-
-def _names_ending_with(zone: Zone, top: Name) -> list[Name]:
-    """Return the names that may be at or below a name, in any order: much faster than ``is_within``."""
-    node = zone.node(top)
-    if node is None or not node.children:
-        return [] if node is None else [top]
-    charge(len(zone.nodes) // 8)
-    return [name for name in zone.nodes if name.endswith(top)]
 
 
 def _event_data(key: LeaseKey) -> dict[str, str]:

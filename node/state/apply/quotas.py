@@ -181,7 +181,8 @@ def _iter_amounts(
         yield service_state.service.zone, "endpoints", count_endpoints(service_state)
     for key in leases:
         if key in state.leases:
-            yield key.zone, "leases", 1
+            # Each RRset of a directory costs as much as one with its own lease: see ``node.cluster.lease_ttl``.
+            yield key.zone, "leases", 1 + len(state.leases[key].rrsets)
     for name in class_names:
         for class_rrset in state.class_rrsets.get(name, ()):
             rdatas = class_rrset.rrset.rdatas

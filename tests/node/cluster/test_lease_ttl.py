@@ -12,10 +12,11 @@ from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset
 from node.state.state import Accepted, Changed
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import A, served_ttl
+from node.zone.rrset import RRSIG, A, served_ttl
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset
 from tests.support.cluster.fake_log import LEADER
 from tests.support.cluster.leases import HOST, Node
+from tests.support.state.classes import KEYRING, SIGN
 from tests.support.state.hosts import unchecked
 
 BELOW = from_text("a.host.example.org")
@@ -139,7 +140,7 @@ def test_lease_of_subtree() -> None:
     assert 60 == node.ttl(from_text("ghost.example.org"))
     changed = node.told[-1]
     assert changed is not None
-    assert ({HOST, BELOW, names[2]}, (ZONE,)) == ({name for _, name in changed.names}, changed.zones)
+    assert ({HOST, names[2]}, (ZONE,)) == ({name for _, name in changed.names}, changed.zones)
 
 
 def test_other_changes_keep_expired_records_hidden() -> None:
@@ -265,3 +266,15 @@ def test_followers_count_down_with_the_lease(label: str, key: LeaseKey) -> None:
     node.do(register)
     node.pass_time(PERIOD_S)
     assert 1 < ttl(apex) == ttl(leased)
+
+
+def test_countdown_makes_no_new_signatures() -> None:
+    """They would be made again after each change of the zone."""
+    node = Node(keyring=KEYRING)
+    node.do(SIGN)
+    node.put(10, key=LeaseKey(ZONE, HOST))
+    node.pass_time(8)
+    assert 1 == node.ttl()
+    signatures = node.state.zones[ZONE].get(HOST, RRSIG)
+    assert signatures is not None
+    assert signatures == node.served.zones[ZONE].get(HOST, RRSIG)

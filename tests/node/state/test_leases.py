@@ -5,7 +5,7 @@ import pytest
 from node.state import snapshot
 from node.state.apply import leases
 from node.state.apply.leases import LEASE_S_MAX, LEASES_MAX
-from node.state.apply.quotas import QUOTA
+from node.state.apply.quotas import QUOTA, zone_usage
 from node.state.model.command import ChangeZone, DeleteZone, ExpireLeases, LeasePeriod, PutService
 from node.state.model.command_types import (
     AddRdatas,
@@ -167,6 +167,48 @@ def test_a_large_directory_expires_in_parts(cluster: Cluster, monkeypatch: pytes
         below = [name for name in cluster.state.zones[ZONE].nodes if name.endswith(HOST) and name != HOST]
         assert left == len(cluster.addresses(A, HOST)) + len(below)
     assert 0 == len(cluster.state.leases)
+
+
+def test_directory_lists_its_rrsets(cluster: Cluster) -> None:
+    inner = from_text("a.host.example.org")
+
+    def listed(name: Name = HOST) -> set[tuple[Name, int]]:
+        return set(cluster.state.leases[LeaseKey(ZONE, name)].rrsets)
+
+    cluster.do(
+        ChangeZone(
+            ZONE, (PutRRset(rrset("a.host", "A", "192.0.2.9")), PutRRset(rrset("ghost", "A", "192.0.2.9")))
+        )
+    )
+    cluster.do(lease_subtree(30))
+    cluster.do(lease_subtree(30, inner))
+    assert {(inner, A)} == listed() == listed(inner)
+    cluster.do(
+        ChangeZone(ZONE, (PutRRset(HOST_A), PutRRset(rrset("a.host", "TXT", "x")), DeleteRRset(inner, A)))
+    )
+    cluster.do(lease_subtree(60))
+    assert ({(HOST, A), (inner, TXT)}, {(inner, TXT)}) == (listed(), listed(inner))
+    assert 5 == zone_usage(cluster.state, ZONE)["leases"]
+    cluster.do(lease_subtree(0))
+    assert set() == listed()
+
+
+def test_rrsets_of_a_directory_count_as_leases(cluster: Cluster) -> None:
+    cluster.do(QUOTA.put(Quota("zone", "example.org", (("leases", 2),))))
+    cluster.do(put_with_lease(30, key=LeaseKey(ZONE, HOST)))
+    refused = cluster.do(ChangeZone(ZONE, (PutRRset(rrset("a.host", "A", "192.0.2.9")),))).result
+    assert isinstance(refused, Refused)
+    assert "would have 3 leases" in refused.detail
+
+
+def test_expiry_of_a_directory_does_not_depend_on_the_size_of_the_zone(cluster: Cluster) -> None:
+    steps = []
+    for count in (1, 4_000):
+        others = [rrset(f"h{number}", "A", "192.0.2.9") for number in range(count)]
+        cluster.do(put_with_lease(30, rrset("a.host", "A", "192.0.2.9"), *others, key=LeaseKey(ZONE, HOST)))
+        steps.append(cluster.do(expiry_of(cluster, LeaseKey(ZONE, HOST))).steps)
+        assert cluster.state.zones[ZONE].node(HOST) is None
+    assert steps[1] < steps[0] + 100
 
 
 def test_leases_expire_together(cluster: Cluster) -> None:

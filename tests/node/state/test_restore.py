@@ -288,6 +288,7 @@ def test_restored_leases_start_again() -> None:
     after = restore(before.state).state
     assert {key: 300} == {each: lease.ttl_s for each, lease in after.leases.items()}
     assert all(0 < lease.index <= after.index for lease in after.leases.values())
+    assert ((key.name, change.rrset.type),) == after.leases[key].rrsets
 
 
 def test_unknown_nodes_in_probe_from_are_removed() -> None:

@@ -179,6 +179,15 @@ def test_import_ends_leases_of_deleted_records(cluster: Cluster) -> None:
     assert 0 == len(cluster.state.leases)
 
 
+def test_import_changes_the_list_of_a_leased_directory(cluster: Cluster) -> None:
+    old, new = rrset("a.host", "A", "192.0.2.7"), rrset("b.c.host", "A", "192.0.2.8")
+    key = LeaseKey(ZONE, from_text("host", ZONE))
+    cluster.do(ChangeZone(ZONE, (PutRRset(old),), leases=(LeaseRequest(key, 30),)))
+    cluster.do(stage(0, DeleteRRset(old.name, A), PutRRset(new)))
+    cluster.do(CommitImport(ZONE, "i", 1))
+    assert ((new.name, A),) == cluster.state.leases[key].rrsets
+
+
 def test_number_of_imports_is_limited(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zone_import, "IMPORTS_MAX", 4)
     monkeypatch.setattr(zone_import, "ZONE_IMPORTS_MAX", 5)

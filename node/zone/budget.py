@@ -18,8 +18,9 @@ All nodes must count the same steps, or they would disagree about a refusal:
 - A release that changes a charge or a limit changes what commands do. That needs a new format.
 """
 
-from collections.abc import Sized
+from collections.abc import Callable, Iterable, Iterator, Sized
 from contextvars import ContextVar
+from itertools import islice
 from math import inf
 from typing import Self, TypeVar
 
@@ -28,7 +29,9 @@ LIMITED_STEPS_MAX = 200_000
 ADMIN_STEPS_MAX = 10_000_000
 """Maximum steps for an entry of a client that may write everything."""
 _SCANNED_PER_STEP = 4
+_ITEMS_PER_PAUSE = 1_000
 
+_Item = TypeVar("_Item")
 _Items = TypeVar("_Items", bound=Sized)
 
 
@@ -100,3 +103,12 @@ def scan(items: _Items, steps_each: int = 0) -> _Items:
     """Charge for a simple test of each item, or for more, and return the items. Raises ``OverBudget``."""
     charge(len(items) * steps_each + len(items) // _SCANNED_PER_STEP)
     return items
+
+
+def with_pauses(items: Iterable[_Item], pause: Callable[[], None]) -> Iterator[_Item]:
+    """Yield the items, and call ``pause`` after each thousand: for work that has no budget, but must let other work in."""
+    rest = iter(items)
+    while part := list(islice(rest, _ITEMS_PER_PAUSE)):
+        yield from part
+        if len(part) == _ITEMS_PER_PAUSE:
+            pause()

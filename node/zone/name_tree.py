@@ -17,7 +17,7 @@ Owners of NSEC3 records are in a second tree, as in BIND and Knot DNS. It is sor
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import chain, starmap
 from operator import attrgetter
@@ -25,7 +25,7 @@ from operator import attrgetter
 import msgspec
 from immutables import Map
 
-from node.zone.budget import charge
+from node.zone.budget import charge, with_pauses
 from node.zone.name import Name, parent
 from node.zone.name_sequence import SortedNames
 from node.zone.rrset import NSEC, NSEC3, RRSIG, SOA, RRset
@@ -252,15 +252,15 @@ def split_trees(nodes: Nodes) -> "tuple[Map[Name, NameNode], Nsec3Tree]":
     return nodes.main, nodes.nsec3
 
 
-def differing_names(old: Nodes, new: Nodes) -> Collection[Name]:
+def differing_names(old: Nodes, new: Nodes, pause: Callable[[], None] = lambda: None) -> Collection[Name]:
     """Return the names whose nodes differ, and perhaps some more. This is fast for versions that share most nodes."""
     (old_main, old_nsec3), (new_main, new_nsec3) = split_trees(old), split_trees(new)
     return dict.fromkeys(
         chain(
-            (name for name, node in new_main.items() if old_main.get(name) is not node),
-            (name for name in old_main if name not in new_main),
-            new_nsec3.names_beyond(old_nsec3),
-            old_nsec3.names_beyond(new_nsec3),
+            (name for name, node in with_pauses(new_main.items(), pause) if old_main.get(name) is not node),
+            (name for name in with_pauses(old_main, pause) if name not in new_main),
+            with_pauses(new_nsec3.names_beyond(old_nsec3), pause),
+            with_pauses(old_nsec3.names_beyond(new_nsec3), pause),
         )
     )
 

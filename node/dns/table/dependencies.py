@@ -10,7 +10,7 @@ A block depends only on names of its own zone, because a response has no records
 The functions after the tracker compare two versions of a zone, to find the names that changed.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import zip_longest
 from typing import cast
 
@@ -20,6 +20,7 @@ from node.dns.lookup import Answer
 from node.dns.tree_walk import enabled_rrset, is_nsec3_only, signatures, targets_of
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
+from node.zone.budget import with_pauses
 from node.zone.dnssec.signer import read_parameters
 from node.zone.name import ROOT, Name, is_wildcard, is_within, iter_ancestors, parent
 from node.zone.name_tree import NO_NODE, NameNode, differing_names
@@ -235,7 +236,9 @@ def _soa_shape(zone: Zone) -> tuple[RRset | None, list[int]]:
     return soa_with_serial(soa, 0), [len(rdata) for rdata in soa_signatures(zone)]
 
 
-def changed_nodes(before: Zone, after: Zone, changed: Changed | None) -> list[NodeChange]:
+def changed_nodes(
+    before: Zone, after: Zone, changed: Changed | None, pause: Callable[[], None]
+) -> list[NodeChange]:
     """Return the names that differ in more than the serial and its signature.
 
     Compares all names if ``changed`` does not list them all.
@@ -245,9 +248,9 @@ def changed_nodes(before: Zone, after: Zone, changed: Changed | None) -> list[No
     if changed is not None and lists_all_changes(changed, before, after):
         names = [name for zone, name in changed.names if zone == apex]
     else:
-        names = differing_names(old, new)
+        names = differing_names(old, new, pause)
     changes = []
-    for name in names:
+    for name in with_pauses(names, pause):
         old_node, new_node = old.get(name, NO_NODE), new.get(name, NO_NODE)
         if old_node is new_node:  # versions of a zone share their unchanged nodes
             continue
@@ -278,7 +281,7 @@ def _lasting_rrsets(apex: NameNode) -> list[RRset]:
     return rrsets
 
 
-def changed_ancestors(before: Zone, after: Zone, changes: list[NodeChange]) -> Iterator[Name]:
+def changed_ancestors(before: Zone, after: Zone, changes: Iterable[NodeChange]) -> Iterator[Name]:
     """Yield the names above these that were created or removed as empty non-terminals.
 
     For example, the first record at ``a.b.example.`` turns the answer for ``b.example.`` from NXDOMAIN into NODATA.
@@ -291,7 +294,7 @@ def changed_ancestors(before: Zone, after: Zone, changes: list[NodeChange]) -> I
                 yield above
 
 
-def changed_proofs(proofs: ZoneChain, changes: list[NodeChange]) -> tuple[dict[Name, NameNode], list[Name]]:
+def changed_proofs(proofs: ZoneChain, changes: Iterable[NodeChange]) -> tuple[dict[Name, NameNode], list[Name]]:
     """Return the owners whose NSEC or NSEC3 or its signatures differ, and the owners before added and removed ones."""
     changed, added_or_removed = {}, []
     for name, old, new in changes:

@@ -16,7 +16,7 @@ A zone that cannot be written fails alone: the main process answers for it, and 
 """
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Protocol, TypeVar
 
 import structlog
@@ -39,7 +39,7 @@ from node.dns.table.variant_limits import CHANGE_STEPS_MAX, TURN_STEPS_MAX, Vari
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
 from node.util.faults import Fault, faults
-from node.zone.budget import can_afford
+from node.zone.budget import can_afford, with_pauses
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, iter_ancestors, plain, to_text
 from node.zone.name_tree import NameNode
@@ -49,6 +49,8 @@ logger = structlog.get_logger()
 
 _FAILURES_LOGGED_MAX = 10
 """Maximum number of log lines on names that cannot be rendered."""
+_DEPENDENTS_PER_NAME = 8
+"""Number of names with dependents that can be searched in the time it takes to render one name."""
 _ZONE_FAILED = "table_lacks_zone"
 _NO_NAMES: frozenset[Name] = frozenset()
 
@@ -115,7 +117,7 @@ class TableWriter:
         self._source: Zones = {}
         """The newest zones, which answers are rendered from."""
         self._building: set[Name] = set()
-        """Zones that are being added, removed or rewritten."""
+        """Zones that are being added, removed, rewritten or compared."""
         self._zones: dict[Name, Zone] = {}
         """The version of each zone that the table has, with which the next one is compared."""
         self._numbers: dict[Name, int] = {}
@@ -133,7 +135,7 @@ class TableWriter:
         self.render_failures = 0
         """Number of names that the main process answers for after an internal error."""
         self.postponed: set[Key] = set()
-        """Names that the main process may answer for, as a ``Budget`` was used up. The next ``publish`` renders them."""
+        """Names that the main process may answer for, as a ``Budget`` was used up. A later ``publish`` renders them."""
         self._logged_failures = 0
         self._depends: dict[Key, frozenset[Name]] = {}
         """For each block, the other names that its answers were made from."""
@@ -162,18 +164,23 @@ class TableWriter:
         changed: Changed | None,
         pause: Pause = lambda: None,
         classes: ClassView = NO_CLASSES,
+        *,
+        takes_postponed: bool = True,
     ) -> None:
         """Write the zones; ``changed`` lists the changes, None compares everything.
 
-        ``pause`` may publish newer changes if ``can_write_between`` allows it.
+        ``pause`` may publish newer changes if ``can_write_between`` allows it. A call that must be short leaves out
+        the ``postponed`` names, as there may be any number of them.
         """
         self._source = zones
         # If this call comes from ``pause``, the outer one must not get more time from it.
         outer_steps, self._limits.steps_left = self._limits.steps_left, CHANGE_STEPS_MAX
-        stale: Stale = dict.fromkeys(self.postponed)
-        self.postponed.clear()
+        stale: Stale = {}
+        if takes_postponed:
+            stale = dict.fromkeys(self.postponed)
+            self.postponed.clear()
         self._apply_classes(classes, stale)
-        rebuilt: list[Name] = []
+        rebuilt: dict[Name, Zone] = {}
         vanished: list[Name] = []
         # Signed zones whose NSEC or NSEC3 records readers must not use until the names have changed, too.
         hidden: list[Name] = []
@@ -181,15 +188,25 @@ class TableWriter:
         unsettled = self._unsettled.copy()
         # New delegations and DNAMEs of signed zones: they hide the names below before these lose their signatures.
         cuts: list[Key] = []
-        for apex in self._candidates(zones, changed):
+        candidates = self._candidates(zones, changed)
+
+        def pause_comparing() -> None:
+            # Until its versions are compared, a zone must not get a newer one.
+            self._building.update(candidates)
+            pause()
+            self._building.difference_update(candidates)
+
+        for apex in candidates:
             before, after = self._zones.get(apex), zones.get(apex)
             last_tried = self._failed[apex][0] if apex in self._failed else before
             if after is last_tried:
                 continue
             if after is None:
                 vanished.append(apex)
-            elif before is None or not self._change_in_place(before, after, changed, stale, cuts, hidden):
-                rebuilt.append(apex)
+            elif before is None or not self._change_in_place(
+                before, after, changed, stale, cuts, hidden, pause_comparing
+            ):
+                rebuilt[apex] = after
         for key in self._leases.keys() if changed is None else changed.leases:
             self._collect_leased(key, stale)
         if vanished or rebuilt:
@@ -256,6 +273,7 @@ class TableWriter:
             before, after = self._zones.get(apex), zones.get(apex)
             if before is None or after is None or not dependencies.has_same_traits(before, after):
                 total += sum(len(version.nodes) for version in (before, after) if version is not None)
+                total += len(self._dependents) // _DEPENDENTS_PER_NAME
         if self._has_variants(changed):
             total *= 1 + len(self.classes.numbers)
         return total
@@ -284,7 +302,7 @@ class TableWriter:
 
     # --- finding the stale names ------------------------------------------------------------------
 
-    def _candidates(self, zones: Zones, changed: Changed | None) -> Iterable[Name]:
+    def _candidates(self, zones: Zones, changed: Changed | None) -> Collection[Name]:
         if changed is None:
             return dict.fromkeys((*self._zones, *self._failed, *zones))
         return changed.zones
@@ -297,15 +315,16 @@ class TableWriter:
         stale: Stale,
         cuts: list[Key],
         hidden: list[Name],
+        pause: Pause,
     ) -> bool:
         """Add a zone's change to the work of ``publish``; return False if the whole zone must be written again."""
         try:
             if dependencies.begins_signing(before, after):
-                self._add_chain(before, after, changed, stale)
+                self._add_chain(before, after, changed, stale, pause)
                 hidden.append(after.name)
             elif not dependencies.has_same_traits(before, after):
                 return False
-            elif self._change(before, after, changed, stale, cuts):
+            elif self._change(before, after, changed, stale, cuts, pause):
                 hidden.append(after.name)
         except (TableFull, MemoryError):
             raise
@@ -316,30 +335,32 @@ class TableWriter:
         return True
 
     def _change(
-        self, before: Zone, after: Zone, changed: Changed | None, stale: Stale, cuts: list[Key]
+        self, before: Zone, after: Zone, changed: Changed | None, stale: Stale, cuts: list[Key], pause: Pause
     ) -> bool:
         """Collect the names that a zone's change makes outdated, and publish its new serial.
 
         Return whether this hid the zone's chain.
         """
         apex = after.name
-        changes = dependencies.changed_nodes(before, after, changed)
+        changes = dependencies.changed_nodes(before, after, changed, pause)
         has_proofs = before.nsec_owners or before.nsec3_owners or after.nsec_owners or after.nsec3_owners
-        owners, neighbours = dependencies.changed_proofs(ZoneChain(after), changes) if has_proofs else ({}, [])
+        proved = with_pauses(changes, pause)
+        owners, neighbours = dependencies.changed_proofs(ZoneChain(after), proved) if has_proofs else ({}, [])
         chain = self._chains.get(apex)
-        is_hidden = bool(owners) and chain is not None and chain.update(self._proofs(after, owners.items()))
+        proofs = self._proofs(after, with_pauses(owners.items(), pause))
+        is_hidden = bool(owners) and chain is not None and chain.update(proofs)
         affected = [name for name, _, _ in changes]
-        affected += dependencies.changed_ancestors(before, after, changes)
+        affected += dependencies.changed_ancestors(before, after, with_pauses(changes, pause))
         affected += neighbours
         # The hashed owner of an NSEC3 record has no block to render, but other blocks may depend on it.
-        hashes = _hashes_only(changes) if after.nsec3_owners and not self.classes else ()
-        for name in affected:
+        hashes = _hashes_only(with_pauses(changes, pause)) if after.nsec3_owners and not self.classes else ()
+        for name in with_pauses(affected, pause):
             if name not in hashes:
                 stale[apex, name] = None
             if (apex, name) in self._dependents:
                 stale.update(dict.fromkeys(self._dependents[apex, name]))
         if chain is not None:
-            cuts += _sort_cuts(after, changes, stale)
+            cuts += _sort_cuts(after, with_pauses(changes, pause), stale)
         self._zones[apex] = after
         # A new serial alone renders nothing, because readers insert it. Any other change of the SOA renders all
         # answers that have it, and until then its new signature would not match them.
@@ -353,14 +374,18 @@ class TableWriter:
             stale.update(dict.fromkeys(self._soa_users.get(apex, ())))
         return is_hidden
 
-    def _add_chain(self, before: Zone, after: Zone, changed: Changed | None, stale: Stale) -> None:
+    def _add_chain(
+        self, before: Zone, after: Zone, changed: Changed | None, stale: Stale, pause: Pause
+    ) -> None:
         """Give a zone its chain in place: while a zone is written again, its failed endpoints would stay in DNS."""
         apex = after.name
         self._chains[apex] = ChainWriter(self.heap, self._cells[apex] + 1)
-        self._change(before, after, changed, stale, [])
+        self._change(before, after, changed, stale, [], pause)
         self._rows[apex] = self._renderer.zone(self._numbers[apex], after)
         self._show_zones()
-        names = itertools.chain(names_with_lookups(after), self._class_names.get(self._numbers[apex], ()))
+        names = itertools.chain(
+            names_with_lookups(after, pause), self._class_names.get(self._numbers[apex], ())
+        )
         stale.update(dict.fromkeys((apex, name) for name in names))
         for (zone, _), dependents in self._dependents.items():
             if zone == apex:
@@ -433,7 +458,7 @@ class TableWriter:
             block[start + layout.NODE_KEY_HEAD.size + len(key[1])] |= layout.NODE_LEASED
         return bytes(block)
 
-    def _restructure(self, vanished: list[Name], rebuilt: list[Name], stale: Stale, pause: Pause) -> None:
+    def _restructure(self, vanished: list[Name], rebuilt: Zones, stale: Stale, pause: Pause) -> None:
         """Remove and add whole zones; a zone becomes visible when all its names are written."""
         apexes = (*vanished, *rebuilt)
         gone = [(self._zones[apex], self._numbers[apex]) for apex in apexes if apex in self._zones]
@@ -449,7 +474,7 @@ class TableWriter:
             self._numbers.pop(apex, None)
             del self._rows[apex]
             self._end_failure(apex)
-        for zone in [self._source[apex] for apex in rebuilt]:
+        for zone in rebuilt.values():
             try:
                 self._build(zone, pause)
                 self._end_failure(zone.name)
@@ -460,10 +485,10 @@ class TableWriter:
         # A zone above now follows its aliases to the names of a removed zone, and no longer those into a new one.
         # The list is a copy, because ``pause`` may change the dependencies.
         apex_set = set(apexes)
-        targets = [key for key in self._dependents if not apex_set.isdisjoint(iter_ancestors(key[1]))]
-        for key in targets:
-            stale.update(dict.fromkeys(self._dependents.get(key, ())))
-            pause()
+        for key in with_pauses(list(self._dependents), pause):
+            if not apex_set.isdisjoint(iter_ancestors(key[1])):
+                stale.update(dict.fromkeys(self._dependents.get(key, ())))
+                pause()
         # The old names go last: readers used them until the list of zones changed above.
         for zone, number in gone:
             self._delete_names(zone, number, pause)
@@ -669,7 +694,7 @@ class TableWriter:
             self._depends[key] = now
 
 
-def _hashes_only(changes: list[NodeChange]) -> set[Name]:
+def _hashes_only(changes: Iterable[NodeChange]) -> set[Name]:
     """Return the owners of NSEC3 records that have no block, neither before the change nor after it."""
     return {
         name
@@ -678,7 +703,7 @@ def _hashes_only(changes: list[NodeChange]) -> set[Name]:
     }
 
 
-def _sort_cuts(zone: Zone, changes: list[NodeChange], stale: Stale) -> list[Key]:
+def _sort_cuts(zone: Zone, changes: Iterable[NodeChange], stale: Stale) -> list[Key]:
     """Return new delegations and DNAMEs, the highest first, and move removed ones to the end, the highest last.
 
     Names below have signatures only while nothing above hides them.

@@ -12,7 +12,7 @@ from node.dns.table.writer import TableWriter
 from node.dns.worker import udp_workers
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, is_supported
-from node.state.state import Changed
+from node.state.state import Changed, merge_changes
 from node.util.faults import faults
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset
@@ -281,3 +281,72 @@ def test_expensive_names_are_rendered_by_thread(monkeypatch: pytest.MonkeyPatch)
     assert asyncio.run(table.workers.wait_shown(0.0, table.index))
     table.run(lambda: None, monkeypatch)
     assert all(reader_table.answer(query) in reader_table.expected(query, 1) for query in queries)
+
+
+def aliases(count: int) -> str:
+    return "".join(f"a{number} CNAME www\n" for number in range(count)) + "www A 192.0.2.1\n"
+
+
+@pytest.mark.parametrize("arrival", ["same entry", "before the thread starts", "meanwhile"])
+def test_failover_does_not_wait_for_another_zone(arrival: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With its 40 aliases, the failover is too large for the event loop."""
+    table = WorkerTable(zones({"small.": aliases(40), "large.": aliases(200)}))
+    table.publish(table.zones, None)
+    table.run(lambda: None, monkeypatch)
+    monkeypatch.setattr(udp_workers, "_BETWEEN_MAX", 100)
+    with_large, large = put_rrsets(table.zones, LARGE, a_record("www.large.", 8))
+    with_both, failover = put_rrsets(with_large, SMALL, a_record("www.small.", 7))
+    if arrival == "same entry":
+        table.publish(with_both, merge_changes([large, failover]))
+    else:
+        table.publish(with_large, large)
+    if arrival == "before the thread starts":
+        table.publish(with_both, failover)
+    reader_table, has_failed_over = table.reader_table(), []
+
+    def meanwhile() -> None:
+        if table.zones is not with_both:
+            table.publish(with_both, failover)
+        answers = [reader_table.answer(packet(from_text(f"a{number}.small."), 1)) for number in range(40)]
+        has_failed_over.append(all(answer and answer.endswith(bytes((192, 0, 2, 7))) for answer in answers))
+
+    table.run(meanwhile, monkeypatch)
+    assert has_failed_over.index(True) <= 1
+    assert [] == table.workers._unshown
+    compare(table.reader_table(), 1, 80)
+
+
+def test_failover_is_written_while_an_import_is_compared(monkeypatch: pytest.MonkeyPatch) -> None:
+    table = WorkerTable(zones({"small.": "", "large.": ""}))
+    table.publish(table.zones, None)
+    table.run(lambda: None, monkeypatch)
+    former = table.zones[LARGE]
+    imported, _ = put_rrsets(table.zones, LARGE, *(a_record(f"h{number}.large.", 1) for number in range(1_001)))
+    table.publish(imported, Changed(zones=(LARGE,)))
+    reader_table, is_answered_early = table.reader_table(), []
+
+    def meanwhile() -> None:
+        if table.zones is imported:
+            table.publish(*put_rrsets(table.zones, SMALL, a_record("www.small.", 7)))
+            table.publish(*put_rrsets(table.zones, LARGE, a_record("h1.large.", 8)))
+        elif table.workers._writer._zones[LARGE] is former:
+            answer = reader_table.answer(packet(from_text("www.small."), 1)) or b""
+            is_answered_early.append(answer.endswith(bytes((192, 0, 2, 7))))
+
+    table.run(meanwhile, monkeypatch)
+    assert {True} == set(is_answered_early)
+    assert bytes((192, 0, 2, 8)) in (table.reader_table().answer(packet(from_text("h1.large."), 1)) or b"")
+
+
+def test_names_with_many_records_are_rendered_by_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    table = WorkerTable(zones({"small.": ""}))
+    table.publish(table.zones, None)
+    table.run(lambda: None, monkeypatch)
+    rdatas = [bytes((number,)) for number in range(60)]
+    names = [from_text(f"h{number}.small.") for number in range(10)]
+    rrsets = [make_rrset(name, type_, 60, rdatas) for name in names for type_ in range(1_000, 1_020)]
+    after, changed = put_rrsets(table.zones, SMALL, *rrsets)
+    table.publish(after, Changed(names=tuple(dict.fromkeys(changed.names)), zones=changed.zones))
+    assert len(table.workers._writer.postponed) > 3
+    table.run(lambda: None, monkeypatch)
+    assert all(table.reader_table().answer(packet(name, 1_000)) for name in names)

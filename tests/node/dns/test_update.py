@@ -662,3 +662,15 @@ def test_pending_updates_of_one_key() -> None:
         await server.stop()
 
     asyncio.run(asyncio.wait_for(run(), 60))
+
+
+def test_work_for_names_in_an_update_is_limited() -> None:
+    """Each pointer of two bytes stands for 120 labels."""
+    long_name = from_text("a." * 119 + "a", ZONE)
+    first = b"\xc0\x0c" + struct.pack("!HHIH", 12, 1, 60, len(long_name)) + long_name
+    question = ZONE + struct.pack("!HH", SOA, 1)
+    pointer = 0xC000 + 12 + len(question) + 12
+    repeated = b"\xc0\x0c" + struct.pack("!HHIHH", 12, 1, 60, 2, pointer)
+    packet = struct.pack("!6H", 0, 0x2800, 1, 0, 4_001, 0) + question + first + repeated * 4_000
+    with pytest.raises(BadUpdate, match=r"record 1\d\d of .* too many long names"):
+        read_update(packet, new_log().state.zones[ZONE], ACCESS, next(iter(KEYS)))

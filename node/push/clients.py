@@ -1,13 +1,18 @@
 """Creates push clients."""
 
+from collections.abc import Collection, Sequence
+from functools import partial
 from importlib import import_module
 
 from node.cluster.cluster_tables import token_key
 from node.config.tsig import TsigSecret
-from node.push.delivery import PushClient
+from node.push.delivery import PushClient, PushReplacement, ServerRRsets
+from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
+from node.util.threads import run_in_own_loop
+from node.zone.name import Name
 
 _PROVIDERS = {
     "powerdns": "PowerDns",
@@ -20,6 +25,39 @@ _PROVIDERS = {
     "route53": "Route53",
 }
 """Classes by module. They are imported when a target needs them: their libraries take megabytes."""
+
+
+class ThreadedClient:
+    """A client that handles records outside the node's event loop.
+
+    Their authors decide how long that takes: dnspython needs 0.7 s to write and read a CSYNC record with all types,
+    and more than a second for a message with 240 names of 125 labels.
+    """
+
+    def __init__(self, client: PushClient, target: Target) -> None:
+        self._client = client
+        self._subject = "push", target.name
+        self.can_fence, self.batch_max = client.can_fence, client.batch_max
+
+    def close(self) -> None:
+        self._client.close()
+
+    async def minimum_ttl(self, zone: Name) -> int:
+        return await self._client.minimum_ttl(zone)
+
+    async def serial(self, zone: Name) -> int | None:
+        return await self._client.serial(zone)
+
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
+        return await run_in_own_loop(self._subject, partial(self._client.read, zone, keys))
+
+    async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
+        await run_in_own_loop(self._subject, partial(self._client.replace, zone, replacements))
+
+
+def create_threaded_client(target: Target, settings: PusherSettings) -> PushClient:
+    """Return the client that a node uses for the target. Raises ``PushError``."""
+    return ThreadedClient(create_client(target, settings), target)
 
 
 def create_client(target: Target, settings: PusherSettings) -> PushClient:

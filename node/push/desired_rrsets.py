@@ -7,6 +7,7 @@ Other writers may have records at the same name. A desired RRset lists the rdata
 ours, which may be removed. Others are kept, unless the target's ownership is ``name``.
 """
 
+import weakref
 from collections.abc import Collection, Iterator
 
 import msgspec
@@ -26,6 +27,7 @@ from node.state.state import (
 )
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, iter_ancestors
+from node.zone.name_tree import split_trees
 from node.zone.rrset import ALIAS, DNAME, NS, RRset, served_rrset
 from node.zone.zone import Zone
 
@@ -169,11 +171,21 @@ def _whole_zones(state: State, target: Target) -> Iterator[Zone]:
                 yield zone
 
 
+_newest_indexes: dict[int, int] = {}
+"""Results of ``zone_change_index`` by the ``id`` of a zone's names, while these exist. Their hash would visit them all."""
+
+
 def zone_change_index(zone: Zone) -> int:
     """Return the log index of the zone's latest change; without a history, of its newest node."""
     if zone.history:
         return zone.history[-1].index
-    return max((node.index for node in zone.nodes.values()), default=0)
+    # A zone lacks its history after a large import, and the pusher asks again after each change of any zone.
+    tree = split_trees(zone.nodes)[0]
+    index = _newest_indexes.get(id(tree))
+    if index is None:
+        index = _newest_indexes[id(tree)] = max((node.index for node in zone.nodes.values()), default=0)
+        weakref.finalize(tree, _newest_indexes.pop, id(tree), None)
+    return index
 
 
 def _zone_rrsets(

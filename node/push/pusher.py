@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 
 import structlog
 
-from node.push.clients import create_client, credential
+from node.push.clients import create_threaded_client, credential
 from node.push.delivery import (
     CheckCurrent,
     DeliveryOptions,
@@ -72,7 +72,7 @@ class Pusher:
         settings: PusherSettings,
         *,
         reachable: Callable[[], Collection[str]] | None = None,
-        create_client: CreateClient = create_client,
+        create_client: CreateClient = create_threaded_client,
         random_share: Callable[[], float] = random.random,
         on_attempt: Callable[[str, bool, float], object] = lambda *_: None,
     ) -> None:

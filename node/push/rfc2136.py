@@ -321,6 +321,7 @@ class Rfc2136:
         address = await self._address()
         silence: Exception | None = None
         wire = self._signed(message)
+        await asyncio.sleep(0)  # an attempt that was cancelled while it made the message must not send it
         is_update = message.opcode() == dns.opcode.UPDATE
         timeout_s = self.update_timeout_s if is_update else self.udp_timeout_s
         try:

@@ -15,7 +15,7 @@ import threading
 import time
 import weakref
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from functools import partial
 from itertools import groupby
@@ -98,6 +98,33 @@ async def run_in_own_thread(
     except asyncio.CancelledError:
         _count_abandoned(subject, 1)
         outcome.add_done_callback(forget)
+        raise
+
+
+async def run_in_own_loop(subject: object, call: Callable[[], Awaitable[T]]) -> T:
+    """Return the result of a coroutine that computes for long between its awaits. It gets its own thread and event loop.
+
+    Cancelling the caller cancels it at its next await. See ``run_in_own_thread`` for ``subject``.
+    """
+    cancellation: Future[None] = Future()
+
+    async def run() -> T:
+        task = asyncio.ensure_future(call())
+
+        def cancel(_: object) -> None:
+            with contextlib.suppress(RuntimeError):  # the loop may be closed already
+                task.get_loop().call_soon_threadsafe(task.cancel)
+
+        cancellation.add_done_callback(cancel)
+        try:
+            return await task
+        except asyncio.CancelledError:
+            raise TimeoutError from None  # the thread must end with a result
+
+    try:
+        return await run_in_own_thread(subject, lambda: asyncio.run(run()))
+    except asyncio.CancelledError:
+        cancellation.set_result(None)
         raise
 
 

@@ -87,6 +87,7 @@ class HttpApi:
 
         Raises ``PushError``; its text never holds the token or the URL's query.
         """
+        await asyncio.sleep(0)  # an attempt that was cancelled while it made the body must not send it
         try:
             # The request may also wait for the lookup of the host name.
             async with asyncio.timeout(DEADLINE_S):

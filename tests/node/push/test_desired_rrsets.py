@@ -2,13 +2,20 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from node.health.service import Endpoint
 from node.push.delivery import plan_of, replacement, sentinel, sentinel_name
-from node.push.desired_rrsets import DesiredRRset, desired_rrsets, latest_change_index, too_large
+from node.push.desired_rrsets import (
+    DesiredRRset,
+    desired_rrsets,
+    latest_change_index,
+    too_large,
+    zone_change_index,
+)
 from node.push.schedule import assignment_order, has_failed, preferred_nodes
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import (
@@ -38,7 +45,7 @@ from node.state.state import Delivery, PushAttempt
 from node.state.texts.problems import describe_delivery
 from node.zone.name import from_text, to_text
 from node.zone.rrset import NS, SOA, RRset, make_rrset
-from node.zone.zone import HISTORY_DELTAS_MAX
+from node.zone.zone import HISTORY_DELTAS_MAX, new_zone
 from tests.node.push.memory_target import (
     AAAA,
     NODES,
@@ -346,3 +353,11 @@ def test_drained_endpoint_is_not_desired() -> None:
     assert addresses("192.0.2.2") == desired_of(log)[(WWW, A)].rdatas
     log.do(SetOverrides((EndpointKey(WWW, "192.0.2.2"),), "up"))
     assert index == latest_change_index(log.state, log.state.targets["far"].spec)
+
+
+def test_zone_without_history_is_searched_once() -> None:
+    zone = new_zone(ZONE, [make_rrset(WWW, A, 60, [b"1234"])], 7)
+    assert 7 == zone_change_index(zone)
+    msgspec.structs.force_setattr(zone.nodes[WWW], "index", 8)  # a second search would find this
+    assert 7 == zone_change_index(zone)
+    assert 9 == zone_change_index(new_zone(ZONE, [make_rrset(WWW, A, 60, [b"1234"])], 9))

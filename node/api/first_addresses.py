@@ -159,7 +159,12 @@ async def _look_up_all(
 ) -> dict[str, HostLookup]:
     """Look up each name once. Those that do not get their turn within the deadline have an error."""
     lookups = {
-        name: HostLookup(from_text(name), change.definition.zone, is_limited, error="the lookup took too long")
+        name: HostLookup(
+            from_text(name),
+            is_limited,
+            {change.definition.fqdn: change.definition.zone},
+            error="the lookup took too long",
+        )
         for change in changes
         for name in change.names
     }

@@ -25,7 +25,7 @@ from node.probe.protocols.tcp import explain_os_error, probe_tcp, probe_tls
 from node.probe.protocols.tls import SessionKey, Sessions, load_client_certificate, make_context
 from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, ProbeResult, Progress
-from node.probe.shares import current_share
+from node.probe.shares import current_share, is_limited_check
 from node.zone.name import Name, to_text
 
 _EVIDENCE_CHARACTERS_MAX = 200
@@ -233,7 +233,7 @@ class ProbeResources:
 
     def refusal(self, check: Check, address: str) -> str | None:
         """Return why the probe of this task may not send a check to an address, or None."""
-        return self.permissions.refusal(check, IpAddress(address), is_limited=current_share.get() is not None)
+        return self.permissions.refusal(check, IpAddress(address), is_limited=is_limited_check.get())
 
     async def close(self) -> None:
         await self.patterns.close()

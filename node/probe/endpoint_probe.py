@@ -75,7 +75,9 @@ class EndpointProbe:
     passed_address: str = ""
     """The address of a host name that passed the last probe."""
     limited_zone: Name | None = None
-    """The zone whose share pays for it, if a limited client defined it."""
+    """The zone of its service, if a limited client defined it."""
+    share_zone: Name | None = None
+    """The zone whose share pays for it; set when it is due."""
     due_s: float = 0.0
     next_regular_s: float = 0.0
     """Time of the next regular probe; additional probes do not change it."""

@@ -29,10 +29,17 @@ from node.probe.hosts.host_probe import addresses_to_try, probe_host, with_host
 from node.probe.hosts.resolver import Resolver
 from node.probe.isolation import IsolationDetector
 from node.probe.meter import BEHIND_PERCENT, Meter
-from node.probe.permissions import CheckPermissions
+from node.probe.permissions import CheckPermissions, has_limited_writer
 from node.probe.probed_endpoints import ProbedEndpoints
 from node.probe.result import ProbeResult
-from node.probe.shares import PERCENT, ProbeShare, ProbeShares, connection_count, current_share
+from node.probe.shares import (
+    PERCENT,
+    ProbeShare,
+    ProbeShares,
+    connection_count,
+    current_share,
+    is_limited_check,
+)
 from node.probe.trials import LOOKUP_S, WAIT_S, Trial
 from node.probe.voter import Voter, is_up_for_others, why_stale
 from node.state.endpoints import is_checked_by_address
@@ -40,7 +47,7 @@ from node.state.model.command import Command
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.util.tasks import start_task
-from node.zone.name import Name, from_text, to_text
+from node.zone.name import Name, from_text, iter_ancestors, to_text
 from raft.proposal import Outcome
 
 
@@ -299,7 +306,7 @@ class Prober:
         service, host, started_s = trial.service, trial.hosts[name], self._clock_s()
         if not host.lookup:
             return host.addresses
-        lookup = HostLookup(from_text(host.lookup), service.zone, is_limited)
+        lookup = HostLookup(from_text(host.lookup), is_limited, {service.fqdn: service.zone})
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LOOKUP_S):
                 await self.lookups.run(lookup, LOOKUP_S)
@@ -361,11 +368,12 @@ class Prober:
                 break
             if probe.needs_addresses and probe.trial_result is None:
                 self._update_addresses(probe)
-            if probe.limited_zone is None:
+            probe.share_zone = probe.limited_zone or self._find_registering_zone(probe)
+            if probe.share_zone is None:
                 self._meter.start(now_s - probe.due_s, probe.config.interval_s)
                 self._start_probe(probe, None)
             else:
-                self._shares.put(probe.limited_zone, probe)
+                self._shares.put(probe.share_zone, probe)
         if len(self._running) >= self._limits.probes_max:
             return
         for probe, share in self._shares.iter_ready():
@@ -374,6 +382,19 @@ class Prober:
             self._start_probe(probe, share)
             if len(self._running) >= self._limits.probes_max:
                 break
+
+    def _find_registering_zone(self, probe: EndpointProbe) -> Name | None:
+        """Return the zone in which a limited client can choose the addresses of a probe, or None.
+
+        That zone pays for the probe, so that the client cannot use up the share of the service's zone.
+        """
+        if not probe.sources:
+            return None
+        egress, state = self.permissions.egress, self._state()
+        if not has_limited_writer(egress, state, probe.sources):
+            return None
+        source = next(filter(egress.is_writable, probe.sources), probe.sources[-1])
+        return next((above for above in iter_ancestors(source) if above in state.zones), source)
 
     def _update_addresses(self, probe: EndpointProbe) -> None:
         """Give a probe the addresses that this node found for its host name, or else those of the State.
@@ -496,6 +517,7 @@ class Prober:
 
     async def _run_probe(self, probe: EndpointProbe, share: ProbeShare | None) -> None:
         current_share.set(share)
+        is_limited_check.set(probe.limited_zone is not None)
         started_s = self._clock_s()
         config, resume = probe.config, probe.may_resume(started_s)
         check = with_host(config.check, probe.host_name) if probe.host_name else config.check

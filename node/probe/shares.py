@@ -1,4 +1,4 @@
-"""Gives each zone a fair share of the prober for the checks that limited clients defined.
+"""Gives each zone a fair share of the prober for the checks that limited clients define or give addresses.
 
 A share has two parts: processor time, and connections that are open at once. Probes beyond it wait in their zone's
 queue, and the zones take turns. All shares together leave half of the prober to the checks of administrators.
@@ -80,7 +80,9 @@ class ProbeShare:
 
 
 current_share: ContextVar[ProbeShare | None] = ContextVar("current_share", default=None)
-"""The share that pays for the probe of this task; None if an administrator defined the check."""
+"""The share that pays for the probe of this task; None if an administrator defined the check and its addresses."""
+is_limited_check: ContextVar[bool] = ContextVar("is_limited_check", default=False)
+"""Whether a limited client defined the check of this task, so that the egress policy applies."""
 
 
 @contextlib.contextmanager
@@ -121,8 +123,8 @@ class ProbeShares:
 
     def remove(self, probe: EndpointProbe) -> None:
         """Remove a probe from its queue, if it waits."""
-        if probe.limited_zone in self._shares:
-            self._shares[probe.limited_zone].waiting.pop(probe, None)
+        if probe.share_zone in self._shares:
+            self._shares[probe.share_zone].waiting.pop(probe, None)
 
     def iter_ready(self) -> Iterator[tuple[EndpointProbe, ProbeShare]]:
         """Yield the probes that may start now, one of each zone in turn. Call ``release`` when one has ended."""

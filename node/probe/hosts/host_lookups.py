@@ -5,15 +5,16 @@ only the addresses that it may reach, and a name that leads back to the publishe
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Literal, NamedTuple
-from weakref import WeakValueDictionary
 
 import structlog
 
 from node.health.hosts import RECORD_TYPES, Family, HostState, in_family, limit_addresses, lowest_ttl
+from node.probe.hosts.lookup_turns import LookupTurns
 from node.probe.hosts.resolver import AddressAnswer, Resolver
 from node.probe.hosts.rotation import RotationFilter
 from node.probe.hosts.ttl_estimate import TtlEstimate
@@ -28,7 +29,7 @@ from node.zone.rrset import AAAA, A
 INTERVAL_S_MIN, INTERVAL_S_MAX = 10.0, 300.0
 TIMEOUT_S = 4.0
 LOOKUPS_MAX = 64
-"""Maximum number of names of each ``_Queue`` that are looked up at once. One zone gets half of that.
+"""Maximum number of names of each ``_Queue`` that are looked up at once. One zone gets at most half.
 
 Limited clients have as many again, so that their names cannot delay those of administrators.
 """
@@ -72,11 +73,12 @@ class HostLookup:
     """A name that is looked up, and its answers so far."""
 
     name: Name
-    zone: Name
-    """The zone whose share of the lookups it uses: that of its first publisher."""
     is_limited: bool = False
     """Whether only limited clients have asked for it."""
-    publishers: set[Name] = field(default_factory=set)
+    publishers: dict[Name, Name] = field(default_factory=dict)
+    """The services and ALIAS records that use it, with their zones."""
+    waits_in: frozenset[Name] = frozenset()
+    """The zones for whose turn it waits now."""
     families: dict[int, RotationFilter] = field(default_factory=dict)
     """By record type. A family is missing until it has had a result."""
     ttls: dict[int, TtlEstimate] = field(default_factory=dict)
@@ -174,9 +176,8 @@ class HostLookups:
         """The keys of ``_hosts`` that each publisher uses."""
         self._failing: dict[str, None] = {}
         """Names whose last two lookups failed; a single failure is no problem of the node."""
-        self._slots: WeakValueDictionary[tuple[_Queue, bool, Name | None], asyncio.Semaphore] = (
-            WeakValueDictionary()
-        )
+        self._turns: dict[tuple[_Queue, bool], LookupTurns] = defaultdict(lambda: LookupTurns(LOOKUPS_MAX))
+        """By queue, and by whether only limited clients use the names."""
 
     def __len__(self) -> int:
         return len(self._hosts)
@@ -249,13 +250,18 @@ class HostLookups:
 
     def _add(self, name: str, fqdn: Name, zone: Name, *, is_limited: bool) -> None:
         if name not in self._hosts:
-            self._hosts[name] = HostLookup(from_text(name), zone, is_limited)
-            self._tasks[name] = asyncio.create_task(self._follow(name, self._hosts[name]))
-        self._hosts[name].publishers.add(fqdn)
-        self._hosts[name].is_limited &= is_limited
+            self._hosts[name] = HostLookup(from_text(name), is_limited)
+        host = self._hosts[name]
+        if host.waits_in and (zone not in host.waits_in or (host.is_limited and not is_limited)):
+            self._tasks.pop(name).cancel()  # it may wait behind thousands of names of its first zone
+            host.waits_in = frozenset()
+        host.publishers[fqdn] = zone
+        host.is_limited &= is_limited
+        if name not in self._tasks:
+            self._tasks[name] = asyncio.create_task(self._follow(name, host))
 
     def _remove(self, name: str, fqdn: Name) -> None:
-        self._hosts[name].publishers.remove(fqdn)
+        del self._hosts[name].publishers[fqdn]
         if not self._hosts[name].publishers:
             del self._hosts[name]
             self._failing.pop(name, None)
@@ -293,8 +299,10 @@ class HostLookups:
         return False
 
     async def run(self, host: HostLookup, timeout_s: float) -> float:
-        """Wait for a free slot, and look up both families within ``timeout_s`` each. Return the time of the next lookup."""
-        async with self._slot(host, host.zone), self._slot(host, None):
+        """Wait for its turn, and look up both families within ``timeout_s`` each. Return the time of the next lookup."""
+        host.waits_in = frozenset(host.publishers.values())
+        async with self._turns[host.queue, host.is_limited].turn(host.waits_in):
+            host.waits_in = frozenset()
             started_s = self._clock_s()
             ipv4, ipv6 = await self._ask(host, timeout_s)
         host.update(ipv4, ipv6, self._clock_s())
@@ -319,11 +327,6 @@ class HostLookups:
         lacks_ipv6 = bool(ipv4.addresses) and not (ipv6.addresses or ipv6.error or ipv6.is_nxdomain)
         host.no_ipv6_until_s = self._clock_s() + min(ipv6.ttl_s, INTERVAL_S_MAX) if lacks_ipv6 else 0.0
         return ipv4, ipv6
-
-    def _slot(self, host: HostLookup, zone: Name | None) -> asyncio.Semaphore:
-        """Return the limit of a name's queue for one zone, or for all together."""
-        count = LOOKUPS_MAX if zone is None else LOOKUPS_MAX // 2
-        return self._slots.setdefault((host.queue, host.is_limited, zone), asyncio.Semaphore(count))
 
     # --- results -----------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ from node.health.check import Check, Part
 from node.probe.checks import ProbeResources, run
 from node.probe.permissions import CheckPermissions
 from node.probe.prober import Prober
-from node.probe.shares import EXHAUSTED, ProbeShare, current_share, processor_budget
+from node.probe.shares import EXHAUSTED, ProbeShare, current_share, is_limited_check, processor_budget
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
@@ -41,6 +41,7 @@ def new_share():
 
 async def run_limited(check, egress, share=None):
     current_share.set(share or new_share())
+    is_limited_check.set(True)
     resources = ProbeResources(permissions=CheckPermissions(egress))
     try:
         result = await run(check, FQDN, "127.0.0.1", 60, resources)

@@ -16,6 +16,7 @@ from node.probe.hosts.host_lookups import LOOKUPS_MAX
 from node.probe.hosts.host_probe import with_host
 from node.probe.hosts.resolver import AddressAnswer
 from node.probe.prober import Prober
+from node.probe.shares import current_share, is_limited_check
 from node.probe.trials import Trial
 from node.state.model.command import AddressReport, ClearVotes, DeleteService, PutZone, ReportAddresses
 from node.state.model.zone_settings import ZoneSettings
@@ -243,6 +244,45 @@ def test_hanging_names_do_not_delay_a_working_one():
 
     run_probers(world, script, resolver=resolver)
     assert LOOKUPS_MAX <= resolver.running_max <= 2 * LOOKUPS_MAX + 2
+
+
+def put_hanging_names(world, resolver, zone, count):
+    for number in range(count):
+        target = f"h{number}.{zone}"
+        resolver.fail(target, HANGS)
+        world.put(
+            replace(alias(target=target), fqdn=from_text(f"a{number}.{zone}"), zone=from_text(zone)),
+            is_limited=True,
+        )
+
+
+def test_zones_with_hanging_names_leave_lookups_for_the_next_zone():
+    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+
+    async def script(_):
+        for number in range(4):
+            put_hanging_names(world, resolver, f"zone{number}.test", 50)
+        await asyncio.sleep(1.5)
+        world.put(alias(), is_limited=True)
+        await until(lambda: resolver.queries[LB, A], limit_s=1)
+
+    run_probers(world, script, resolver=resolver)
+
+
+@pytest.mark.parametrize("is_limited", [True, False])
+def test_zone_cannot_delay_a_name_by_asking_for_it_first(is_limited):
+    world, resolver, other = World(nodes=ONE), resolving("192.0.2.1"), from_text("other.test")
+
+    async def script(_):
+        put_hanging_names(world, resolver, "other.test", 100)
+        await asyncio.sleep(1)
+        world.put(replace(alias(), fqdn=other, zone=other), is_limited=True)
+        await asyncio.sleep(1)
+        assert not resolver.queries[LB, A]
+        world.put(alias(), is_limited=is_limited)
+        await until(lambda: resolver.queries[LB, A], limit_s=1)
+
+    run_probers(world, script, resolver=resolver)
 
 
 def test_many_reports_of_one_zone_do_not_delay_another_zone(monkeypatch):
@@ -543,7 +583,30 @@ def test_addresses_of_a_limited_host_name_use_the_share_of_the_zone():
     world = World(nodes=ONE)
     world.put(service("www", LB), is_limited=True)
     run_for(10, world, resolving("198.51.100.1", "198.51.100.2"))
-    assert [ZONE, ZONE] == [probe.limited_zone for probe in world.slots()]
+    assert [ZONE, ZONE] == [probe.share_zone for probe in world.slots()]
+
+
+@pytest.mark.parametrize("is_writable", [True, False])
+def test_addresses_that_a_limited_client_registers_use_the_share_of_its_zone(is_writable):
+    """Not that of the service's zone. The check stays the administrator's."""
+    other = from_text("other.test")
+    world = registering(replace(service("www", INNER), fqdn=other, zone=other))
+    world.do(record(INNER, "A", "192.0.2.1"))
+    seen = set()
+
+    async def script(prober):
+        run = prober._run
+
+        async def run_and_note(*arguments):
+            zones = [zone for zone, share in prober._shares._shares.items() if share is current_share.get()]
+            seen.add((tuple(zones), is_limited_check.get()))
+            return await run(*arguments)
+
+        prober._run = run_and_note
+        await until(lambda: seen)
+
+    run_probers(world, script, resolver=StubResolver(), egress=with_writable(*[INNER] * is_writable))
+    assert {((ZONE,) if is_writable else (), False)} == seen
 
 
 def test_target_of_a_cname_passes_if_one_address_does():

@@ -36,6 +36,9 @@ class DataSurvey:
     """Set with ``other_clusters``."""
 
 
+_NOTHING_NOTABLE: Final = DataSurvey()
+
+
 class DataSurveyor:
     """Collects refusals, and builds the ``DataSurvey``. Create it once the commit index is loaded."""
 
@@ -70,6 +73,8 @@ class DataSurveyor:
     def survey(self) -> DataSurvey:
         """Return the present survey, and forget outdated refusals."""
         members = self._core.members
+        if not (self._refusals or self._other_clusters or members.log.is_bootstrapping):
+            return _NOTHING_NOTABLE
         for node in members.connected:
             self._refusals.pop(str(node.id), None)
             self._other_clusters.pop(str(node.id), None)
@@ -88,7 +93,7 @@ class DataSurveyor:
         voters = set(members.log.current.voters)
         if holders and len(voters - empty) < len(voters) // 2 + 1:
             return DataSurvey(empty_voters=tuple(sorted(voters & empty)), holders=tuple(sorted(holders)))
-        return DataSurvey()
+        return _NOTHING_NOTABLE
 
     def _has_data_vanished(self) -> bool:
         members = self._core.members

@@ -96,6 +96,8 @@ class Driver:
         self._status_builder: StatusBuilder | None = None
         self._status_s = float("-inf")
         self._status_of: tuple[Any, ...] = ()
+        self._is_status_outdated = False
+        """Whether the last tick has left a change of ``_status_key`` for the next status."""
         self._transport: Any = None
         self._journal: Any = None
         self._commit_file: CommitFile | None = None
@@ -284,7 +286,7 @@ class Driver:
                 self.repair.run()
 
     def _pause_s(self) -> float:
-        tick_s = TICK_S if self._status_of == self._status_key() else STATUS_S
+        tick_s = STATUS_S if self._is_status_outdated else TICK_S
         if self.dispatcher.has_waiting:
             tick_s = min(tick_s, WAITING_TICK_S)
         return min(tick_s, max(0.0, self.core.next_due_s - now_s()))
@@ -414,25 +416,30 @@ class Driver:
         elif former_leader is not None:
             logger.info("leader.lost", leader=str(former_leader.id), term=engine.term)
 
+    def _current_refusals(self) -> tuple[tuple[str, str], ...]:
+        """Return the refusals of members, and forget those of nodes that have connected since."""
+        members = self.core.members
+        for node in members.connected:
+            self._refusals.pop(str(node.id), None)
+        member_names = {str(node.id) for node in members.voters | members.learners}
+        return tuple((name, reason) for name, reason in self._refusals.items() if name in member_names)
+
     def _note_status(self) -> None:
         """Update the status: at once for a new leader, term or halt, else as rarely as it may be."""
         assert self._status_builder is not None
-        core, now, key = self.core, now_s(), self._status_key()
+        now, key = now_s(), self._status_key()
         age_s = now - self._status_s
-        if age_s < (TICK_S if key == self._status_of else STATUS_S) and key[:4] == self._status_of[:4]:
+        self._is_status_outdated = key != self._status_of
+        if age_s < (STATUS_S if self._is_status_outdated else TICK_S) and key[:4] == self._status_of[:4]:
             return
         if key[:3] != self._status_of[:3]:
             self._log_election()
-        self._status_s, self._status_of = now, key
-        for node in core.members.connected:
-            self._refusals.pop(str(node.id), None)
-        member_names = {str(node.id) for node in core.members.voters | core.members.learners}
-        refusals = tuple((name, reason) for name, reason in self._refusals.items() if name in member_names)
+        self._status_s, self._status_of, self._is_status_outdated = now, key, False
         repair = RepairStatus() if self.repair is None else self.repair.status
         self.status = self._status_builder.build(
             self.compaction,
             int(self._journal.bytes_on_disk),
-            refusals,
+            self._current_refusals() if self._refusals else (),
             self.comparison.divergence,
             repair,
             self._surveyor.survey(),

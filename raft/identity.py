@@ -6,7 +6,8 @@ import secrets
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final, Literal
+from operator import attrgetter
+from typing import Any, Final, Literal
 
 from pysyncobj.node import Node
 
@@ -69,13 +70,20 @@ class NodeIdentity:
     role: Role
 
 
+class _FastNode(Node):  # type: ignore[misc]  # the library has no types
+    """The same ID and hash, but read in C. Nodes are the keys of most dictionaries, which each tick uses dozens of times."""
+
+    id = property(attrgetter("name"))
+    __hash__: Any = property(attrgetter("name.__hash__"))
+
+
 def peer_node(name: str, address: str, role: Role = "voter") -> Node:
     """Return PySyncObj's node object; the transport reads ``id``, ``address`` and ``role``.
 
     Raises ``RaftError`` if the address is not ``HOST:PORT``.
     """
     parse_address(address)
-    return Node(name, address=address, role=role)
+    return _FastNode(name, name=name, address=address, role=role)
 
 
 def parse_address(text: str) -> tuple[str, int]:

@@ -15,7 +15,7 @@ import structlog
 
 from raft.driver import Driver
 from raft.errors import EXIT_TRY_AGAIN, DiskFault, RaftError
-from raft.event_loop import EventLoop
+from raft.event_loop import RaftLoop
 from raft.future import RaftFuture, RequestLimit
 from raft.membership import MembershipChange
 from raft.proposal import NotCommitted
@@ -148,7 +148,7 @@ class RaftNode:
                 loop.call_exception_handler({"message": "A call of the log failed", "exception": error})
 
     def _run(self) -> None:
-        loop = EventLoop()
+        loop = RaftLoop()
         asyncio.set_event_loop(loop)
         try:
             loop.run_until_complete(self._drive(loop))

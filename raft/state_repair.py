@@ -137,6 +137,10 @@ class StateRepair:
 
     def run(self) -> None:
         """Do what is due. Raises ``RaftError`` if the snapshot file cannot be replaced."""
+        if self._core.election.hears_leader():
+            self._had_leader_s = now_s()
+        if self._is_idle():
+            return
         self._serve_requests()
         if self._chosen_source is not None and self._attempt is None:
             self._check_chosen_source()
@@ -151,6 +155,11 @@ class StateRepair:
             self._continue(self._attempt)
         elif self._needs_repair and now_s() >= self._next_attempt_s:
             self._start()
+
+    def _is_idle(self) -> bool:
+        """Return whether no repair is needed, requested or running, and none still keeps this node from leading."""
+        has_work = self._requests or self._attempt or self._chosen_source or self._comparison.is_disputed
+        return not has_work and not self._core.election.stands_aside and self._step_down_s == inf
 
     def _check_chosen_source(self) -> None:
         """Drop a request that can never be met, as after the removal of its source: it blocks automatic repairs."""
@@ -170,8 +179,6 @@ class StateRepair:
 
     def _avoid_leadership(self) -> None:
         engine, election, now = self._core.engine, self._core.election, now_s()
-        if election.hears_leader():
-            self._had_leader_s = now
         is_diverged = self._needs_repair
         election.stands_aside = (
             is_diverged and now - self._had_leader_s < LEADERLESS_TIMEOUTS * election.timeout_s()

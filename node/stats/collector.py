@@ -34,7 +34,7 @@ _FLUSH_SHARE = 0.003
 _IDLE_FLUSH_INTERVAL_S = 10.0
 """Without queries, a flush only notes that the node was running."""
 _FLUSH_LATE_S = 30.0
-_IDLE_MS, _DNSTAP_MS = 1000, 50
+_IDLE_MS, _DNSTAP_MS = 1500, 50
 """The longest sleep without and with dnstap."""
 _CLOSING_S = 0.3
 _SWITCH_INTERVAL_S = 0.0005

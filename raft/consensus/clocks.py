@@ -69,6 +69,9 @@ class Clocks:
         """When this node last noticed a jump of its own clock, by the monotonic clock."""
         self._confirmed_offset_s = 0.0
         """Offset of this node's clock at the last agreement whose readings were all newer than that."""
+        self._status = ClockStatus()
+        self._status_of: tuple[object, ...] = ()
+        """The readings behind ``_status``. Clocks that run evenly keep their origins, so these rarely change."""
 
     def on_pong(self, node: Node, message: Message) -> None:
         self._note_reading(node, message["clock_ms"], message["sent_us"] / 1e6)
@@ -114,8 +117,16 @@ class Clocks:
         for node in self._asked_s.keys() - self._members.connected:
             if asked_s - self._asked_s[node] > UNCONNECTED_S:
                 self.forget(node)
-        origins_s, own_s = self._origins_s, self._origins_s[self._own]
         voters = self._members.voters | ({self._own} if self._members.is_voter else set())
+        # After a suspension, the readings from before it agree with each other until their connections end.
+        are_recent = all(self._asked_s.get(node, asked_s) >= self._jumped_s for node in voters)
+        readings = (self._origins_s.copy(), voters, are_recent)
+        if readings != self._status_of:
+            self._status, self._status_of = self._find_agreement(voters, are_recent=are_recent), readings
+        return self._status
+
+    def _find_agreement(self, voters: set[Node], *, are_recent: bool) -> ClockStatus:
+        origins_s, own_s = self._origins_s, self._origins_s[self._own]
         voters_origins_s = sorted(origins_s[node] for node in voters if node in origins_s)
         majority = len(voters) // 2 + 1
         # With clocks at 0, +1 and +900 s, the closest majority is 0 and +1. The third node then uses their time.
@@ -124,8 +135,7 @@ class Clocks:
         if is_agreed:
             is_right = closest_s[0] - OFFSET_S_MAX <= own_s <= closest_s[-1] + OFFSET_S_MAX
             self._agreed_origin_s = own_s if is_right else median_low(closest_s)
-            # After a suspension, the readings from before it agree with each other until their connections end.
-            if all(self._asked_s[node] >= self._jumped_s for node in voters if node in origins_s):
+            if are_recent:
                 self._confirmed_offset_s = own_s - self._agreed_origin_s
         origin_s = own_s if self._agreed_origin_s is None else self._agreed_origin_s
         return ClockStatus(

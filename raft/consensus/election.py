@@ -102,17 +102,20 @@ class Election:
         if needed == 0 or self._was_paused:
             self._engine.set_leader_timeout(NEVER_S)
             return
-        replies_s = {node: self._engine.last_reply_s[node] for node in members.voters}
-        timeouts_s = {node: self.timeout_s(node) for node in members.voters}
-        heard = sum([now - replies_s[node] < timeouts_s[node] for node in members.voters])
+        heard, voters = 0, []
+        for node in members.voters:
+            replied_s, timeout_s = self._engine.last_reply_s[node], self._timeouts.election_timeout_s((node,))
+            heard += now - replied_s < timeout_s
+            voters.append((node, replied_s, timeout_s))
         if heard >= needed:
             # A bare majority: one more silent voter would end this leadership.
-            self.is_degraded = heard == needed < len(members.voters)
-        deadlines_s = []
-        for node in members.voters:
+            self.is_degraded = heard == needed < len(voters)
+        replies_s, deadlines_s = [], []
+        for node, replied_s, timeout_s in voters:
             factor = DEGRADED_TIMEOUTS if self.is_degraded and node in members.connected else 2
-            deadlines_s.append(replies_s[node] + factor * timeouts_s[node])
-        majority_replied_s = sorted(replies_s.values())[-needed]
+            replies_s.append(replied_s)
+            deadlines_s.append(replied_s + factor * timeout_s)
+        majority_replied_s = sorted(replies_s)[-needed]
         majority_lost_s = sorted(deadlines_s)[-needed]
         self._engine.set_leader_timeout(majority_lost_s - majority_replied_s)
 

@@ -76,6 +76,8 @@ class EntryReceiver:
         if previous < engine.base_index:
             # Compacted entries are committed, so they match the leader's.
             _, previous, term = engine.log[0]
+        elif not message["entries"]:
+            return message
         entries = deque(entry for entry in message["entries"] if entry[1] > previous)
         if engine.term_at(previous) == term:
             # Entries with the same index and term are equal, and so are all entries before them (Raft §5.3).

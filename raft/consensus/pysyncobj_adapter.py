@@ -62,6 +62,7 @@ class VolatileJournal(MemoryJournal):  # type: ignore[misc]  # the library has n
     needs_sync = False
     data_dir_id = ""
     recent_syncs_s = ()
+    slowest_sync_s = 0.0
 
     def sync(self) -> None:
         """There is nothing to write."""
@@ -340,8 +341,11 @@ class Engine:
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry; None if it is not in the log."""
+        _, last_index, last_term = self.log[-1]
+        if index >= last_index:  # every heartbeat asks for the last entry
+            return int(last_term) if index == last_index else None
         position = index - self.base_index
-        return int(self.log[position][2]) if 0 <= position < len(self.log) else None
+        return int(self.log[position][2]) if position >= 0 else None
 
     def advance_commit(self, index: int) -> None:
         """Raise the commit index to the end of a snapshot."""

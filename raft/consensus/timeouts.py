@@ -47,20 +47,17 @@ class Timeouts:
 
     def election_timeout_s(self, nodes: Collection[Node]) -> float:
         """Return the minimum election timeout that suits the farthest of these nodes, and the slowest disk."""
-        farthest_s = max((self.round_trips_s.get(node, 0.0) for node in nodes), default=0.0)
-        disk_s = self.own_disk_allowance_s
-        if self._peer_syncs_s:
-            disk_s = max([disk_s, *(_allowance_s(self._peer_syncs_s.get(node, 0.0)) for node in nodes)])
-        return ELECTION_TIMEOUT_S + 2 * farthest_s + disk_s
+        farthest_s, slowest_s = 0.0, self._journal.slowest_sync_s
+        for node in nodes:
+            farthest_s = max(farthest_s, self.round_trips_s.get(node, 0.0))
+            if node in self._peer_syncs_s:
+                slowest_s = max(slowest_s, self._peer_syncs_s[node])
+        return ELECTION_TIMEOUT_S + 2 * farthest_s + _allowance_s(slowest_s)
 
     @property
     def own_disk_allowance_s(self) -> float:
         """The part of the election timeout that covers this node's disk; 0 unless it is slow."""
-        return _allowance_s(self._own_sync_s)
-
-    @property
-    def _own_sync_s(self) -> float:
-        return float(max(self._journal.recent_syncs_s, default=0.0))
+        return _allowance_s(self._journal.slowest_sync_s)
 
     @property
     def heartbeat_s(self) -> float:
@@ -69,8 +66,8 @@ class Timeouts:
 
     def send_ping(self, node: Node, *, is_halted: bool) -> None:
         ping = {"type": "ping", "sent_us": int(now_s() * 1e6), "halted": is_halted}
-        if self._own_sync_s > SLOW_SYNC_S:
-            ping["sync_us"] = int(self._own_sync_s * 1e6)
+        if self._journal.slowest_sync_s > SLOW_SYNC_S:
+            ping["sync_us"] = int(self._journal.slowest_sync_s * 1e6)
         self._outbox.send(node, ping)
 
     def forget(self, node: Node) -> None:

@@ -41,7 +41,7 @@ class CommitFile:
     def read(self) -> tuple[int, int] | None:
         """Return index and term; None if the file is missing, damaged, or from another data directory."""
         try:
-            with self.path.open("rb") as file:
+            with self.path.open("rb", buffering=0) as file:
                 data = file.read(_POSITION.size + _CRC_BYTES)
         except OSError:
             return None

@@ -113,6 +113,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
     def __init__(self, path: Path, cluster: str, node: str, disk: Disk | None = None) -> None:
         self.recent_syncs_s: deque[float] = deque(maxlen=_MEASURED_SYNCS)
         """Duration of the latest writes to disk."""
+        self.slowest_sync_s = 0.0
+        """The longest of them. Every heartbeat asks for it several times."""
         self._synced_s = 0.0
         self._path = path
         self._disk = disk if disk is not None else RealDisk()
@@ -256,8 +258,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def onOneSecondTimer(self) -> None:  # noqa: N802
         """Seal the last batch, and write the commit index."""
-        is_slow = max(self.recent_syncs_s, default=0.0) > SLOW_SYNC_S
-        if is_slow and now_s() - self._synced_s > _MEASURE_AGAIN_S:
+        if self.slowest_sync_s > SLOW_SYNC_S and now_s() - self._synced_s > _MEASURE_AGAIN_S:
             self._is_sealed = False
         self.seal()
 
@@ -297,6 +298,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             file.fdatasync()
         self._synced_s = now_s()
         self.recent_syncs_s.append(self._synced_s - begin_s)
+        self.slowest_sync_s = max(self.recent_syncs_s)
         self.written.note_appended(batch)
         self._buffered.clear()
         self._is_sealed = False

@@ -3,7 +3,7 @@
 import asyncio
 import time
 
-from raft.event_loop import EventLoop
+from raft.event_loop import EventLoop, RaftLoop
 from raft.future import RaftFuture, RequestDeadlines
 from raft.proposal import Unknown
 
@@ -32,3 +32,19 @@ def test_request_is_added_while_a_deadline_is_due() -> None:
 
     with asyncio.Runner(loop_factory=EventLoop) as runner:
         runner.run(add_two())
+
+
+def test_timers_of_raft_are_never_early() -> None:
+    """Every millisecond of the loop's clock gets a turn, as when messages arrive."""
+
+    async def sleep_often() -> None:
+        for _ in range(20):
+            due_s = time.monotonic() + 0.0029
+            sleeping = asyncio.get_running_loop().create_future()
+            asyncio.get_running_loop().call_later(0.0029, sleeping.set_result, None)
+            while not sleeping.done():  # noqa: ASYNC110 - it keeps the loop busy
+                await asyncio.sleep(0)
+            assert time.monotonic() >= due_s
+
+    with asyncio.Runner(loop_factory=RaftLoop) as runner:
+        runner.run(sleep_often())

@@ -31,10 +31,10 @@ DIRECTORY = "stats"
 """The collector's directory in the data directory."""
 REPORT_S = 60.0
 """Seconds for which a replaced collector or a dropped query is a problem."""
-_PING_INTERVAL_S = 0.5
-_UNANSWERED_PINGS_MAX = 20
+_PING_INTERVAL_S = 1.0
+_UNANSWERED_PINGS_MAX = 10
 """The collector is replaced at this number. It is generous: the collector waits for the disk."""
-_STARTING_PINGS = 40
+_STARTING_PINGS = 20
 _BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.25, 10.0
 _STOP_S = 3.0
 _POLL_S = 0.01

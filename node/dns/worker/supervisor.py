@@ -459,7 +459,7 @@ class Supervisor:
         for slot in self.slots:
             if ping:
                 self._send(slot, ping)
-            _log_stderr(slot)
+                _log_stderr(slot)
             if slot.link is not None or process.is_running(slot):
                 silent_s = now - slot.last_message_at
                 if silent_s > (_SILENT_S if slot.link is None else _HUNG_S):

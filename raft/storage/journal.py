@@ -17,7 +17,7 @@ import zlib
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, overload
@@ -133,6 +133,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._buffered = bytearray()
         self._file: AppendFile | None = None
         self._copy: _Copy | None = None
+        self._torn_end = b""
+        """The incomplete write at the end of the file, for as long as there is no copy of it."""
         self._is_sealed = False
         """Whether the last batch on disk is a seal."""
         self._entries: list[Entry] = []
@@ -392,6 +394,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
     def recover(self) -> None:
         """Write a new file from memory after a disk error or damage. Raises ``DiskFault`` if the disk still fails."""
         self._broken, self.is_on_other_volume = None, False
+        with self._faults("rewritten"):
+            self._keep_torn_end()
         self._replace_entries(self._entries, self._commit)
 
     def _replace_entries(self, entries: Sequence[Entry], commit: int) -> None:
@@ -435,21 +439,36 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         with suppress(DiskFault), self._faults("opened for writing"):
             self._disk.remove(self._new_path)
             if replayed.end < size:
-                self._set_aside("torn-write")
+                if not self._set_aside("torn-write"):
+                    self._torn_end = data[replayed.end :]
+                    self._keep_torn_end()
                 self._disk.truncate(self._path, replayed.end)
             self._file = self._disk.open_append(self._path)
             # A killed process may have synced neither its writes nor the name of a new file.
             self._file.fdatasync()
             self._disk.sync_directory(self._path.parent)
 
-    def _set_aside(self, reason: str) -> None:
-        """Keep the files before a start drops entries that, by the rules of the log, nobody needs."""
+    def _keep_torn_end(self) -> None:
+        """Write only the incomplete write to a file, as a copy of the whole journal did not fit. Raises ``OSError``."""
+        if not self._torn_end:
+            return
+        path = self._path.with_suffix(".torn")
+        with closing(self._disk.create(path)) as file:
+            file.write(self._torn_end)
+            file.fdatasync()
+        self._disk.sync_directory(path.parent)
+        self._torn_end = b""
+        logger.info("data.set_aside", reason="torn-write", file=str(path))
+
+    def _set_aside(self, reason: str) -> bool:
+        """Try to keep the files before a start drops entries that, by the rules of the log, nobody needs."""
         try:
             folder = self._disk.set_aside(self._path.parent, reason)
         except OSError as error:  # a full disk tears writes, and the node must still come back
             logger.warning("data.not_set_aside", reason=reason, detail=error.strerror)
-        else:
-            logger.info("data.set_aside", reason=reason, folder=str(folder))
+            return False
+        logger.info("data.set_aside", reason=reason, folder=str(folder))
+        return True
 
     def _take(self, header: Header, replayed: Replayed) -> None:
         self._header = header

@@ -10,13 +10,14 @@ import sys
 import tempfile
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from pysyncobj.journal import MemoryJournal
 
-from raft.errors import RaftError
+from raft.errors import DiskFault, RaftError
 from raft.storage.disk import AppendFile, RealDisk
 from raft.storage.journal import WalJournal
 from raft.storage.journal_records import MARK_BYTES, encode_mark
@@ -274,6 +275,29 @@ def test_damage_up_to_the_end_of_the_file_is_refused(tmp_path: Path) -> None:
     (tmp_path / "journal").write_bytes(data[:begin] + bytes(len(data) - begin))
     with pytest.raises(RaftError, match="is damaged"):
         open_journal(tmp_path)
+
+
+@pytest.mark.parametrize("is_full", [False, True], ids=["almost full", "full"])
+def test_torn_write_is_kept_without_space_for_a_copy(tmp_path: Path, is_full: bool) -> None:
+    entries = write_batches(tmp_path)[-1][1]
+    whole = (tmp_path / "journal").read_bytes()
+    (tmp_path / "journal").write_bytes(whole + b"torn")
+    disk = FailingDisk()
+    disk.set_aside = Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+    disk.fails = "write" if is_full else None
+    journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
+    assert entries == journal[:]
+    if is_full:
+        for attempt in (journal.sync, journal.recover):
+            with pytest.raises(DiskFault):
+                attempt()
+        assert whole + b"torn" == (tmp_path / "journal").read_bytes()
+        disk.fails = None
+        journal.recover()
+    journal.add(b"new", entries[-1][1] + 1, 9)
+    journal.close()
+    assert b"torn" == (tmp_path / "journal.torn").read_bytes()
+    assert entries == read_journal(tmp_path)[0][:-1]
 
 
 def test_torn_write_is_cut(tmp_path: Path) -> None:

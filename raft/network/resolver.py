@@ -1,13 +1,14 @@
 """Looks up the host names of other nodes, and remembers their addresses for when the resolver fails."""
 
+import _thread
 import asyncio
 import contextlib
 import os
-import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+from weakref import WeakValueDictionary
 
 import msgspec
 import structlog
@@ -57,8 +58,8 @@ class PeerResolver:
         self._hints = hints
         self._path = None if data_dir is None else data_dir / ADDRESSES_FILE
         self._answers = {} if self._path is None else _read_answers(self._path)
-        self._running: dict[str, asyncio.Future[str]] = {}
-        """The result is the error of the lookup, empty for none."""
+        self._running: WeakValueDictionary[str, asyncio.Future[str]] = WeakValueDictionary()
+        """The result is the error of the lookup, empty for none. A thread that dies for lack of memory leaves no entry."""
         self._saving: asyncio.Task[None] | None = None
         self._is_saved = True
         self._has_save_failed = False
@@ -95,14 +96,15 @@ class PeerResolver:
             lookup.set_result(f"{LOOKUPS_MAX} other lookups have no answer yet")
             return lookup
         try:
-            threading.Thread(target=self._run_lookup, args=(host,), name="raft-lookup", daemon=True).start()
+            # ``threading.Thread.start`` would wait for the thread: for ever, if that has no memory to begin.
+            _thread.start_new_thread(self._run_lookup, (host, lookup))
         except RuntimeError as error:  # the limit of threads is reached
             lookup.set_result(str(error))
         else:
             self._running[host] = lookup
         return lookup
 
-    def _run_lookup(self, host: str) -> None:
+    def _run_lookup(self, host: str, lookup: asyncio.Future[str]) -> None:
         addresses: tuple[str, ...] = ()
         reason = "no address"
         try:
@@ -111,12 +113,15 @@ class PeerResolver:
             reason = error.strerror or str(error) or reason
         finally:
             with contextlib.suppress(RuntimeError):  # the event loop was closed meanwhile
-                self._loop.call_soon_threadsafe(self._finish_lookup, host, addresses, reason)
+                self._loop.call_soon_threadsafe(self._finish_lookup, host, lookup, addresses, reason)
 
-    def _finish_lookup(self, host: str, addresses: tuple[str, ...], reason: str) -> None:
+    def _finish_lookup(
+        self, host: str, lookup: asyncio.Future[str], addresses: tuple[str, ...], reason: str
+    ) -> None:
         if addresses and not self._is_closed:
             self._remember(host, addresses)
-        self._running.pop(host).set_result("" if addresses else reason)
+        del self._running[host]
+        lookup.set_result("" if addresses else reason)
 
     def _remember(self, host: str, addresses: tuple[str, ...]) -> None:
         previous = self._answers.pop(host, ())

@@ -8,10 +8,12 @@ The file is only a hint. It counts if the journal has an entry with its index an
 are then the committed ones (Raft §5.3). A node works without it.
 """
 
+import _thread
 import os
 import struct
 import threading
 import zlib
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -37,6 +39,8 @@ class CommitFile:
         self._has_failed = False
         self._is_unsynced = threading.Event()
         self._has_ended = threading.Event()
+        self._has_thread = threading.Lock()
+        """Taken for good by the first thread that gets to run."""
 
     def read(self) -> tuple[int, int] | None:
         """Return index and term; None if the file is missing, damaged, or from another data directory."""
@@ -59,7 +63,11 @@ class CommitFile:
 
     def repair(self) -> bool:
         """Write the file again if it lacks what was written last; return whether it was lost, and is back."""
-        if self._descriptor is None or self._thread_descriptor < 0 or self.read() == self._written:
+        if self._descriptor is None or self._thread_descriptor < 0:
+            return False
+        if not self._has_thread.locked():
+            self._start_thread()
+        if self.read() == self._written:
             return False
         try:
             descriptor = self._open()
@@ -81,7 +89,7 @@ class CommitFile:
                 self._descriptor = self._open()
                 # The thread has its own, so ``close`` need not wait for a disk that hangs.
                 self._thread_descriptor = os.dup(self._descriptor)
-                threading.Thread(target=self._sync, name="commit-file", daemon=True).start()
+                self._start_thread()
             os.pwrite(self._descriptor, self._with_checksum(_POSITION.pack(*self._written)), 0)
         except OSError as error:
             self._report(error)  # the next write tries again: the disk may have space then
@@ -97,7 +105,14 @@ class CommitFile:
     def _with_checksum(self, position: bytes) -> bytes:
         return position + zlib.crc32(self._data_dir_id + position).to_bytes(_CRC_BYTES, "little")
 
+    def _start_thread(self) -> None:
+        # ``threading.Thread.start`` would wait for the thread: for ever, if that has no memory to begin.
+        with suppress(RuntimeError):  # no thread is available; ``repair`` tries again
+            _thread.start_new_thread(self._sync, ())
+
     def _sync(self) -> None:
+        if not self._has_thread.acquire(blocking=False):
+            return
         descriptor = self._thread_descriptor
         while not self._has_ended.wait(SYNC_INTERVAL_S):
             self._is_unsynced.wait()

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from structlog.testing import capture_logs
 
 from raft.errors import RaftError
 from raft.identity import is_loopback, parse_address, peer_node
+from raft.network import resolver
 from raft.network.resolver import ADDRESSES_FILE, PeerResolver, Resolution
 from raft.proposal import Committed
 from tests.raft.nodes import NAMES, ThreeNodes
@@ -175,6 +177,21 @@ def test_hanging_lookups_are_limited_and_a_late_answer_counts(
         await until(lambda: not resolver._running)
         assert ["a.test", "b.test"] == sorted(names.asked)
         assert ("192.0.2.1",) == resolver.known_addresses("a.test")
+
+    asyncio.run(run())
+
+
+def test_lookup_is_repeated_after_its_thread_has_died(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A thread without memory ends before its first call."""
+
+    async def run() -> None:
+        peers = resolver.PeerResolver(asyncio.get_running_loop(), lambda _host: ["192.0.2.1"], {}, None)
+        with monkeypatch.context() as patch:
+            patch.setattr(resolver, "_thread", SimpleNamespace(start_new_thread=lambda *_: 0))
+            patch.setattr(resolver, "LOOKUP_WAIT_S", 0.001)
+            assert () == (await peers.resolve("ns2.test")).addresses
+        monkeypatch.setattr(resolver, "LOOKUP_WAIT_S", 30)
+        assert ("192.0.2.1",) == (await peers.resolve("ns2.test")).addresses
 
     asyncio.run(run())
 

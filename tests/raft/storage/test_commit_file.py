@@ -1,6 +1,8 @@
 """The commit index beside the journal."""
 
+import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import structlog.testing
@@ -8,6 +10,7 @@ import structlog.testing
 from raft.consensus.pysyncobj_adapter import NO_OPERATION
 from raft.node import RaftNode
 from raft.settings import RaftSettings
+from raft.storage import commit_file
 from raft.storage.commit_file import CommitFile
 from raft.storage.journal import WalJournal
 from tests.support.ports import free_port
@@ -73,3 +76,23 @@ def test_node_without_a_leader_applies_committed_entries_only(
         wait_until(lambda: node.status().applied_index == applied_index, "all of them are applied")
     finally:
         node.stop()
+
+
+@pytest.mark.parametrize("failure", [None, RuntimeError("can't start new thread")], ids=["dies", "refused"])
+def test_file_is_synced_after_a_thread_has_failed_to_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failure: Exception | None
+) -> None:
+    file, start = CommitFile(tmp_path / "commit", "ours"), Mock(side_effect=failure)
+    synced = Mock()
+    monkeypatch.setattr(
+        commit_file,
+        "os",
+        Mock(wraps=os, fdatasync=synced, O_WRONLY=os.O_WRONLY, O_CREAT=os.O_CREAT, O_CLOEXEC=0),
+    )
+    with monkeypatch.context() as patch:
+        patch.setattr(commit_file, "_thread", Mock(start_new_thread=start))
+        file.write(7, 2)
+    assert (1, (7, 2)) == (start.call_count, file.read())
+    assert not file.repair()
+    wait_until(lambda: synced.called, "the file is synced")
+    file.close()

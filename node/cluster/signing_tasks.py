@@ -309,7 +309,7 @@ class SigningTasks:
         now_s = self._wall_s()
         is_first = signing.ds_s <= signing.since_s  # the step may wait for this
         if is_first or tags != signing.ds_tags or abs(now_s - signing.ds_s) >= DAY_S:
-            await self._propose(NoteDs(zone, now_s, tags, ds.ttl), zone)
+            await self._propose(NoteDs(zone, now_s, tags, ds.ttl, signing.index), zone)
 
     def _report_wrong_ds(self, zone: Name, ds: ParentDs) -> None:
         """Report a DS on other servers that matches no key. The log records only those that match."""

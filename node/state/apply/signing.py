@@ -425,6 +425,9 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
     signing = draft.state.signing.get(command.zone)
     if signing is None:
         return _refuse_unsigned(draft, command.zone)
+    # The same DS means something else in another step: in "withdraw-ds", no tags let the signatures go.
+    if command.index not in (None, signing.index):
+        return _refuse_other_step(draft, command.zone, signing)
     tags = {key.tag for key in signing.ksks}
     for tag in command.tags:
         if tag not in tags:
@@ -479,7 +482,7 @@ def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
         return _refuse_unsigned(draft, command.zone)
     # The leader prepared this command for one step. An operator may have started another step since.
     if command.index != signing.index:
-        return draft.refused("conflict", f"{to_text(command.zone)} has moved on to the step {signing.step}")
+        return _refuse_other_step(draft, command.zone, signing)
     names_max = -(-SIGNED_NAMES_MAX // signing.name_weight)
     if len(command.names) > names_max:
         return draft.refused("invalid", f"one entry signs at most {names_max} names")
@@ -519,6 +522,10 @@ def _set_time_back(draft: Draft, zone: Zone, signing: ZoneSigning, now_s: int) -
     draft.change_zone(zone, [], renewed=_first_names(zone, signing))
     text = to_text(zone.name)
     draft.add_event("dnssec.time_set_back", text, zone=text, before_s=str(signing.time_s), after_s=str(now_s))
+
+
+def _refuse_other_step(draft: Draft, zone: Name, signing: ZoneSigning) -> Result:
+    return draft.refused("conflict", f"{to_text(zone)} has moved on to the step {signing.step}")
 
 
 def _refuse_unsigned(draft: Draft, zone: Name) -> Refused:

@@ -686,6 +686,8 @@ class NoteDs(ZoneCommand, frozen=True):
     now_s: SigningTime
     tags: tuple[int, ...]
     ttl: int
+    index: int | None = None
+    """That of the step in which the leader looked (``ZoneSigning.index``); None for any step."""
 
 
 class KeepSignatures(ZoneCommand, frozen=True):

@@ -403,3 +403,17 @@ def test_ds_is_not_judged_by_the_step_from_before_the_query() -> None:
     assert NoteDs not in scene.run() + scene.run(60)
     assert ("withdraw-ds", 0) == (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s)
     faults.end_all("ds_mismatch")
+
+
+def test_ds_does_not_count_for_a_step_that_was_committed_before_it() -> None:
+    class BusyLog(Scene):
+        async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
+            if isinstance(command, NoteDs) and self.state.signing[ZONE].step == "signed":
+                assert isinstance(self.do(UnsignZone(ZONE, self.now_s)), Accepted)
+            return await super().propose(command)
+
+    scene = BusyLog(ds=frozenset({KEYRING.new_key(ZONE).ds(ZONE)}))
+    scene.sign()
+    assert NoteDs in scene.run() + scene.run(60)
+    assert ("withdraw-ds", 0) == (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s)
+    faults.end_all("ds_mismatch")

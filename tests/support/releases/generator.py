@@ -393,6 +393,7 @@ class Generator:
                 (id_, row.index) for id_, row in sorted(self._state.imports.items())
             ),
             "KeepSignatures.index": lambda: getattr(self._state.signing.get(self._zone), "index", 0),
+            "NoteDs.index": lambda: pick((None, getattr(self._state.signing.get(self._zone), "index", 0))),
             "NoteDs.tags": lambda: some([0, *(key.tag for key in self._keys())], 3),
             "FinishRefresh.serial": lambda: pick((None, (self._serial() + 1) % 2**32, 50, 50)),
             "FinishRefresh.changes": self._transfer,

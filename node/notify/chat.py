@@ -7,17 +7,21 @@ import asyncio
 import functools
 import importlib
 import logging
+import threading
+import time
 from collections.abc import Iterator
 from functools import partial
 from types import ModuleType
 from urllib.parse import quote
+from weakref import WeakValueDictionary
 
 from node.notify.settings import Chat
 from node.state.notification import Notification, NotificationError, event_phase, event_severity
 from node.util.text import one_line
 from node.util.threads import run_in_own_thread
 
-TIMEOUT_S = 12.0
+TIMEOUT_S = 15.0
+_TOO_SLOW = "the service did not respond in time"
 _REPLY_CHARACTERS_MAX = 150
 _SECRET_CHARACTERS_MIN = 8
 _SERVICES = (
@@ -26,6 +30,8 @@ _SERVICES = (
     "zulip",
 )  # fmt: skip
 """The permitted services. Others read local files or reach the machine itself, which an API token must not allow."""
+_turns: "WeakValueDictionary[str, threading.Semaphore]" = WeakValueDictionary()
+"""By URL: taken by the thread that sends."""
 
 
 @functools.cache
@@ -47,16 +53,34 @@ def service_name(url: str) -> str:
 
 async def send_chat(channel: Chat, notification: Notification) -> str:
     """Send one notification; return the name of the service. Raises ``NotificationError``."""
+    turn = _turns.setdefault(channel.url, threading.Semaphore())
+    send = partial(_send_in_turn, turn, time.monotonic() + TIMEOUT_S, channel.url, notification)
     try:
-        async with asyncio.timeout(TIMEOUT_S + 3):
-            return await run_in_own_thread(channel.url, partial(_send, channel.url, notification))
+        async with asyncio.timeout(TIMEOUT_S):
+            return await run_in_own_thread(channel.url, send)
     except TimeoutError:
-        raise NotificationError("the service did not respond in time") from None
+        raise NotificationError(_TOO_SLOW) from None
+
+
+def _send_in_turn(turn: threading.Semaphore, deadline_s: float, url: str, notification: Notification) -> str:
+    """Send after the earlier attempts have ended, unless the caller has given up by then.
+
+    Nothing can stop an attempt that waits for the lookup of a host name. If later ones overtook it, its "down" would
+    arrive after their "up".
+    """
+    _library()  # the import may take long, too
+    with turn:
+        if time.monotonic() >= deadline_s:
+            raise TimeoutError
+        return _send(url, notification)
 
 
 def _send(url: str, notification: Notification) -> str:
     library = _library()
-    asset = library.AppriseAsset(app_id="quorumdns", app_desc="quorumdns", image_url_mask="", image_url_logo="")
+    # With a timeout, Apprise would send in a pool of its own, and return while the attempt goes on there.
+    asset = library.AppriseAsset(
+        app_id="quorumdns", app_desc="quorumdns", image_url_mask="", image_url_logo="", service_timeout=0
+    )
     receiver = library.Apprise(asset=asset)
     if not receiver.add(_with_incident(url, notification)):
         raise NotificationError("this URL does not belong to a supported service", is_permanent=True)
@@ -65,11 +89,10 @@ def _send(url: str, notification: Notification) -> str:
         title=notification.title,
         notify_type=_type(notification),
         body_format="text",
-        timeout=TIMEOUT_S,
     )
     if result:
         return str(receiver[0].service_name)
-    reason = "the service did not respond in time"
+    reason = _TOO_SLOW
     for attempt in result.results:
         for entry in attempt.logs():
             reason = entry.message  # the last entry says why Apprise gave up

@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 import trustme
 
-from node.notify import mail, program, webhook
+from node.notify import chat, mail, program, webhook
 from node.notify.chat import send_chat, service_name
 from node.notify.mail import build_message, send_mail
 from node.notify.program import run_script
@@ -141,6 +141,41 @@ def test_unreachable_webhook(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 # --- chat -----------------------------------------------------------------------------------------
+
+
+def test_chat_that_waits_for_a_lookup_is_not_overtaken(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first attempt cannot be stopped. The second one is given up while it waits, and so is never sent."""
+    receiver = WebhookServer(200, body=b"{}")
+    channel = Chat(f"ntfy://{receiver.url.removeprefix('http://').partition('/')[0]}/topic")
+    hangs, answers, look_up = threading.Event(), threading.Event(), socket.getaddrinfo
+
+    def hang_once(*arguments: Any, **options: Any) -> Any:
+        if not hangs.is_set():
+            hangs.set()
+            answers.wait(60)
+        return look_up(*arguments, **options)
+
+    async def send(cluster: str) -> None:
+        await send_chat(channel, dataclasses.replace(NOTIFICATION, cluster=cluster))
+
+    async def main() -> None:
+        first = asyncio.create_task(send("first"))
+        await asyncio.to_thread(hangs.wait, 60)
+        first.cancel()
+        with monkeypatch.context() as patch:
+            patch.setattr(chat, "TIMEOUT_S", 0.1)
+            with pytest.raises(NotificationError, match="did not respond in time"):
+                await send("second")
+        answers.set()
+        await send("third")
+
+    monkeypatch.setattr(chat, "TIMEOUT_S", 60)
+    monkeypatch.setattr(socket, "getaddrinfo", hang_once)
+    with serving(receiver.server):
+        asyncio.run(main())
+    assert ["first", "third"] == [
+        json.loads(request[1])["message"].split()[-1] for request in receiver.requests
+    ]
 
 
 def test_chat(tmp_path: Path) -> None:

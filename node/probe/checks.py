@@ -26,9 +26,18 @@ from node.probe.protocols.tls import SessionKey, Sessions, load_client_certifica
 from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, ProbeResult, Progress
 from node.probe.shares import current_share, is_limited_check
+from node.util.tasks import start_task
+from node.util.threads import run_in_own_thread
 from node.zone.name import Name, to_text
 
 _EVIDENCE_CHARACTERS_MAX = 200
+_LOADING_S = 5.0
+"""Seconds that a probe waits for a TLS context. Reading the trust store takes up to half a second of processor time."""
+_LOADINGS_MAX = 2
+"""Contexts that one probe can need: with the client certificate, and without it after a redirect."""
+
+_ContextKey = tuple[bool, tuple[str, ...], tuple[Path, Path] | None]
+"""Whether it verifies, its protocols, and the files of its client certificate."""
 
 
 def combine_results(check: Check, results: Sequence[ProbeResult]) -> ProbeResult:
@@ -175,6 +184,14 @@ class Deadline:
         self._task.cancel()
 
 
+class _ContextLoading(Exception):
+    """A probe needs a TLS context that is not loaded yet."""
+
+    def __init__(self, loading: "asyncio.Task[None]") -> None:
+        super().__init__()
+        self.loading = loading
+
+
 class ProbeResources:
     """Resources that probes share; each is created when first needed."""
 
@@ -200,9 +217,10 @@ class ProbeResources:
         self.sessions = Sessions(clock_s)
         """TLS sessions for resumption."""
         self._ca_file = ca_file
-        self._contexts: dict[tuple[object, ...], tuple[ClientCertificate | None, SSLContext]] = {}
+        self._contexts: dict[_ContextKey, tuple[ClientCertificate | None, SSLContext]] = {}
         self._clock_s = clock_s
-        self._context_errors: dict[tuple[object, ...], tuple[float, str]] = {}
+        self._loadings: dict[_ContextKey, asyncio.Task[None]] = {}
+        self._context_errors: dict[_ContextKey, tuple[float, str]] = {}
         """Time of the next attempt, and the error. An attempt loads the trust store, too slow for every probe."""
 
     def tls(
@@ -213,29 +231,43 @@ class ProbeResources:
         protocols: tuple[str, ...] = (),
         certificate: ClientCertificate | None = None,
     ) -> Tls:
-        """Return the TLS settings for ``host``. Raises ``OSError`` if a file cannot be read."""
+        """Return the TLS settings for ``host``. Raises ``_ContextLoading``, or ``OSError`` if a file cannot be read."""
         # The key has only the paths, so that a renewed certificate replaces the context of the old one.
-        key = verify, protocols, certificate and (certificate.cert, certificate.key)
-        if key not in self._contexts or self._contexts[key][0] != certificate:
-            retry_at_s, message = self._context_errors.get(key, (0.0, ""))
-            if message and self._clock_s() < retry_at_s:
-                raise OSError(message)
-            ca_file = self._ca_file if verify else None
-            try:
-                context = make_context(verify=verify, ca_file=ca_file, protocols=protocols)
-                if certificate is not None:
-                    load_client_certificate(context, certificate.cert, certificate.key)
-            except OSError as error:
-                self._context_errors[key] = self._clock_s() + REREAD_S, str(error)
-                raise
-            self._contexts[key] = certificate, context
-        return Tls(self._contexts[key][1], host)
+        key = verify, protocols, None if certificate is None else (certificate.cert, certificate.key)
+        if key in self._contexts and self._contexts[key][0] == certificate:
+            return Tls(self._contexts[key][1], host)
+        retry_at_s, message = self._context_errors.get(key, (0.0, ""))
+        if message and self._clock_s() < retry_at_s:
+            raise OSError(message)
+        if key not in self._loadings or self._loadings[key].done():
+            self._loadings[key] = start_task(
+                self._load_context(key, certificate), "loads the files of TLS checks"
+            )
+        raise _ContextLoading(self._loadings[key])
+
+    async def _load_context(self, key: _ContextKey, certificate: ClientCertificate | None) -> None:
+        verify, protocols, _ = key
+
+        def load() -> SSLContext:
+            context = make_context(
+                verify=verify, ca_file=self._ca_file if verify else None, protocols=protocols
+            )
+            if certificate is not None:
+                load_client_certificate(context, certificate.cert, certificate.key)
+            return context
+
+        try:
+            self._contexts[key] = certificate, await run_in_own_thread(key, load)
+        except OSError as error:
+            self._context_errors[key] = self._clock_s() + REREAD_S, str(error)
 
     def refusal(self, check: Check, address: str) -> str | None:
         """Return why the probe of this task may not send a check to an address, or None."""
         return self.permissions.refusal(check, IpAddress(address), is_limited=is_limited_check.get())
 
     async def close(self) -> None:
+        for loading in self._loadings.values():
+            loading.cancel()
         await self.patterns.close()
         await self.limited_patterns.close()
 
@@ -274,6 +306,21 @@ async def _run(
         return await _run_parts(check, fqdn, address, timeout_s, resources)
     if check.credentials:
         await resources.credentials.refresh(check.credentials)
+    # The probe starts again once its TLS context is loaded, so that the loading takes nothing from its timeout.
+    for _ in range(_LOADINGS_MAX + 1):
+        try:
+            return await _attempt(check, fqdn, address, timeout_s, resources, resume)
+        except _ContextLoading as missing:
+            loaded, _pending = await asyncio.wait([missing.loading], timeout=_LOADING_S)
+            if not loaded:
+                break
+    return ProbeResult(False, 0, "the files with the certificates for TLS checks do not respond", tried=False)
+
+
+async def _attempt(
+    check: Check, fqdn: Name, address: str, timeout_s: float, resources: ProbeResources, resume: bool
+) -> ProbeResult:
+    """Raises only ``_ContextLoading``."""
     clock_s = asyncio.get_running_loop().time
     started_s = clock_s()
     progress = Progress()
@@ -284,6 +331,8 @@ async def _run(
         up, outcome = True, ProbeFailed(evidence)  # not raised: it only carries the evidence
     except ProbeFailed as error:
         outcome = error
+    except _ContextLoading:
+        raise
     except NodeTooBusy:
         outcome = ProbeFailed("this node is too busy to check", answered=progress.answered, tried=False)
     except TimeoutError:

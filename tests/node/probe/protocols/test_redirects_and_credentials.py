@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import ssl
+import threading
 from unittest.mock import Mock
 
 import pytest
@@ -189,6 +190,27 @@ def test_unusable_client_certificate_does_not_load_the_trust_store_for_each_prob
         result = asyncio.run(run(Check("https", 1, credentials="shop"), FQDN, "127.0.0.1", 20, resources))
         assert (False, loads) == (result.tried, make_context.call_count)
         assert "cannot be used" in result.evidence
+
+
+def test_probes_wait_for_one_trust_store_while_the_event_loop_goes_on(monkeypatch):
+    responds, make_context = threading.Event(), checks.make_context
+    load = Mock(side_effect=lambda **options: responds.wait(30) and make_context(**options))
+    monkeypatch.setattr(checks, "make_context", load)
+    resources = checks.ProbeResources()
+
+    async def main():
+        def probe():
+            return run(Check("tls", 1, verify=False), FQDN, "127.0.0.1", 20, resources)
+
+        monkeypatch.setattr(checks, "_LOADING_S", 0.01)
+        for result in await asyncio.gather(probe(), probe()):
+            assert (False, True) == (result.tried, "do not respond" in result.evidence)
+        monkeypatch.setattr(checks, "_LOADING_S", 30)
+        responds.set()
+        assert "refused" in (await probe()).evidence
+
+    asyncio.run(main())
+    assert 1 == load.call_count
 
 
 def test_dot_within_a_label_does_not_match_the_services_of_credentials():

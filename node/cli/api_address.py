@@ -74,22 +74,23 @@ def urls_with_login(
     return login_urls
 
 
-def require_named_urls(
+def urls_for_token(
     urls: tuple[str, ...], flag: str | None, config: Path | None, environ: Mapping[str, str]
-) -> None:
-    """Refuse URLs that would get a token only because of a file in the current directory. Raises ``Failure``.
+) -> tuple[str, ...]:
+    """Leave out URLs that come only from a file in the current directory. Raises ``Failure`` if the first one does.
 
     That file may be a stranger's, as in a cloned repository. On loopback, another user may listen.
     """
     is_named = flag is not None or config is not None or environ.get("QDNS_API") or environ.get("CONF")
     if is_named or not SEARCH[0].is_file() or Path.cwd() == SEARCH[1].parent.resolve():
-        return
-    for url in urls:
-        if url not in (DEFAULT_URL, unix_url(str(SOCKET))):
-            raise usage(
-                f"{SEARCH[0]} in this directory would send your token to {shown(url)!r}",
-                f"if you trust that file, add -c {SEARCH[0]} or set CONF; otherwise use --api URL",
-            )
+        return urls
+    defaults = (DEFAULT_URL, unix_url(str(SOCKET)))
+    if urls[0] not in defaults:  # a later URL may be that of another cluster
+        raise usage(
+            f"{SEARCH[0]} in this directory would send your token to {shown(urls[0])!r}",
+            f"if you trust that file, add -c {SEARCH[0]} or set CONF; otherwise use --api URL",
+        )
+    return tuple(url for url in urls if url in defaults)
 
 
 def shown(url: str) -> str:

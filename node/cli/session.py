@@ -138,9 +138,9 @@ class Session:
         login_urls = login.urls if login else ()
         urls = api_address.urls_with_login(settings.api, settings.config, self.environ, login_urls)
         token = api_address.token(settings.token_file, self.environ)
+        if token is not None and urls != login_urls:
+            urls = api_address.urls_for_token(urls, settings.api, settings.config, self.environ)
         other_urls = tuple(url for url in urls if url not in login_urls)
-        if token is not None:
-            api_address.require_named_urls(other_urls, settings.api, settings.config, self.environ)
         if login is None or other_urls == urls:
             login = None
         else:

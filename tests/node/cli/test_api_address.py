@@ -8,7 +8,9 @@ import pytest
 from node.cli import api_address
 from node.cli.client import Client
 from node.cli.errors import Failure
+from node.cli.session import Session
 from tests.node.cli.conftest import Qdns, Serve
+from tests.support.repository import ROOT
 
 TWO = """
 [[nodes]]
@@ -138,6 +140,13 @@ def test_file_in_the_current_directory_does_not_get_the_token(
     assert "Bearer qdns_a_b" == stranger.requests[-1].headers["authorization"]
     monkeypatch.setattr(api_address, "SEARCH", (Path("cluster.toml"), Path("cluster.toml").absolute()))
     assert 0 == qdns("status").code  # as in /etc/quorumdns
+
+
+def test_token_works_with_qdns_dev_beside_the_example_file() -> None:
+    """The README runs its commands in the folder of that file."""
+    Path("cluster.toml").write_text((ROOT / "cluster.toml").read_text())
+    assert 1 < len(Session(environ={}).client.urls)
+    assert (api_address.DEFAULT_URL,) == Session(environ={"QDNS_TOKEN": "qdns_a_b"}).client.urls
 
 
 def test_address_from_a_response_does_not_get_the_token(serve: Serve) -> None:

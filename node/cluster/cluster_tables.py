@@ -19,6 +19,7 @@ from node.state.model.command_types import SealedKind, SealedTable, Target, purp
 from node.state.state import State
 from node.util.decoded_data import InvalidData, read_decoded
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
+from node.zone.grant import Grant
 
 T = TypeVar("T", TsigTable, NotifyTable, Target)
 SECRET_KEYS: Mapping[type[Any], tuple[str, ...]] = {
@@ -92,6 +93,15 @@ def decrypt_tables(state: State, keyring: Keyring, in_file: Container[TableKey])
             except (CannotDecrypt, SecretError, InvalidData) as error:
                 tables.unreadable[sealed_kind, name] = str(error)
     return tables
+
+
+def read_grants(state: State, keyring: Keyring, sealed: SealedTable) -> tuple[Grant, ...]:
+    """Return the grants of a TSIG key; none if this node cannot read it."""
+    try:
+        table = _decrypt(state, keyring, sealed)
+    except (CannotDecrypt, InvalidData):
+        return ()
+    return tuple(table.grant) if isinstance(table, TsigTable) else ()
 
 
 def _decrypt(state: State, keyring: Keyring, sealed: SealedTable) -> TsigTable | NotifyTable | str:

@@ -1,11 +1,14 @@
 """Decides where a health check may go."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 
 from node.health.check import Check
+from node.health.hosts import HostState
 from node.health.service import EndpointAddress, HostName
-from node.state.state import State, find_publisher
+from node.state.endpoints import iter_voted_endpoints
+from node.state.state import Publisher, ServiceState, State, find_publisher, iter_publishers
 from node.util.addresses import Network, is_in
 from node.util.egress import EgressPolicy
 from node.zone.name import Name
@@ -15,7 +18,7 @@ _SOURCES_MAX = 256
 """Maximum number of names that ``has_limited_writer`` examines. With more, it assumes that there is such a writer."""
 
 
-def has_limited_writer(egress: EgressPolicy, state: State, sources: Sequence[Name]) -> bool:
+def has_limited_writer(is_writable: Callable[[Name], bool], state: State, sources: Sequence[Name]) -> bool:
     """Return whether a limited client can choose the addresses of a host name with these ``HostState.sources``.
 
     It can also do so indirectly: the host name may be an administrator's service with the client's name as an endpoint.
@@ -23,7 +26,7 @@ def has_limited_writer(egress: EgressPolicy, state: State, sources: Sequence[Nam
     pending, seen = list(sources), set(sources)
     while pending:
         name = pending.pop()
-        if len(seen) > _SOURCES_MAX or egress.is_writable(name):
+        if len(seen) > _SOURCES_MAX or is_writable(name):
             return True
         publisher = find_publisher(state, name)
         for host in () if publisher is None else publisher.hosts.values():
@@ -65,7 +68,7 @@ class CheckPermissions:
         """Return why a check may not probe an address that comes from these names of our zones, or None."""
         for part in _iter_sending(check):
             reason = self.egress.refusal(address, part.port)
-            if reason and has_limited_writer(self.egress, state, sources):
+            if reason and has_limited_writer(self.egress.is_writable, state, sources):
                 return f"forbidden for names that limited clients can write: {reason}"
             if reason := self.egress.registration_refusal(address):
                 return f"forbidden for addresses from records: {reason}"
@@ -75,6 +78,26 @@ class CheckPermissions:
                 return f"forbidden for addresses from records: {table} {_NO_NETWORKS}"
         return None
 
+    def iter_losses(
+        self, state: State, becomes_writable: Callable[[Name], bool]
+    ) -> Iterator[tuple[Name, str, str]]:
+        """Yield the addresses that the nodes would stop using if a limited client could write further names.
+
+        Each has its service or ALIAS, its host name, and the reason, which names the address.
+        """
+        for fqdn, publisher in iter_publishers(state):
+            for name, host in publisher.hosts.items():
+                if (
+                    host.is_limited
+                    or not has_limited_writer(becomes_writable, state, host.sources)
+                    or has_limited_writer(self.egress.is_writable, state, host.sources)
+                ):
+                    continue
+                for address, port in product(host.addresses, _find_ports(publisher, name, host)):
+                    reason = self.egress.refusal(address, port)
+                    if reason and not self.egress.registration_refusal(address):
+                        yield fqdn, name, reason
+
     def _find_secrets(self, check: Check) -> tuple[str, Sequence[Network]]:
         """Return the table with the secrets of a check, and its ``networks``; both are empty if it has none."""
         if check.kind == "exec" and check.command in self.programs:  # a program may hold secrets, too
@@ -82,6 +105,17 @@ class CheckPermissions:
         if check.credentials in self.credentials:
             return f"[checks.credentials.{check.credentials}]", self.credentials[check.credentials]
         return "", ()
+
+
+def _find_ports(publisher: Publisher, name: str, host: HostState) -> list[int]:
+    """Return the ports for which the addresses of a host name need a permission; 0 if they are looked up."""
+    ports = [0] if host.lookup else []
+    if isinstance(publisher, ServiceState) and any(
+        name in (endpoint.key, row.host) and not endpoint.probe_address
+        for endpoint, row in iter_voted_endpoints(publisher)
+    ):
+        ports += (part.port for part in _iter_sending(publisher.service.check))
+    return ports
 
 
 def _iter_sending(check: Check) -> Iterator[Check]:

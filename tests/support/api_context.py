@@ -89,7 +89,7 @@ def _stub_components() -> dict[str, Any]:
             history=History(),
             latest_latency_ms=lambda _fqdn, _address: None,
             run_trial=returning({}),
-            permissions=SimpleNamespace(refusal=lambda *_, **__: None),
+            permissions=SimpleNamespace(refusal=lambda *_, **__: None, iter_losses=lambda *_: ()),
             lookups=HostLookups("", State, StubResolver(), EgressPolicy(), time.monotonic, list),
             record_heartbeat=lambda _fqdn, _address: False,
         ),

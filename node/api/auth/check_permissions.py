@@ -4,16 +4,24 @@ The log records who defined a check, and each node decides just before a probe. 
 """
 
 from collections.abc import Iterator
+from functools import partial
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
+from node.cluster.address_rights import AddressRights
+from node.cluster.cluster_tables import read_grants
 from node.health.check import Check
 from node.health.service import Endpoint, Service, redefined_endpoints
+from node.state.apply.sealed_tables import TSIG_KEY
+from node.state.apply.tokens import TOKEN
 from node.state.model.command import BatchCommand, Command, DeleteService, PutEndpoint, PutService
+from node.state.model.command_types import AddUserToken, ApiToken, Put, PutUser, SealedTable
 from node.state.state import State
+from node.zone.grant import Grant
 from node.zone.name import Name, plain
 
 
@@ -25,13 +33,45 @@ def with_author(identity: Identity, command: Command) -> Command:
 
 
 def require_permitted_checks(context: ApiContext, identity: Identity, command: Command, state: State) -> None:
-    """Refuse a check of a limited client that this node would not run. Raises ``Problem``."""
+    """Refuse a command after which this node would not run a check. Raises ``Problem``."""
     if identity.has_scope("cluster:admin"):
+        _require_harmless_rights(context, command, state.whole)
         return
     for service, endpoint in _iter_new_probes(command, state):
         reason = _refusal(context, service.check, endpoint)
         if reason is not None:
             raise Problem("forbidden", f"{plain(service.fqdn)}: {reason}")
+
+
+def _require_harmless_rights(context: ApiContext, command: Command, state: State) -> None:
+    """Refuse a token, user or TSIG key that would end the failover between private addresses. Raises ``Problem``."""
+    rights = _read_given_rights(context, command, state)
+    if not rights:
+        return
+    loss = min(context.prober.permissions.iter_losses(state, partial(rights.covers, state)), default=None)
+    if loss is not None:
+        fqdn, host, reason = loss
+        raise Problem(
+            "conflict",
+            f"this would stop the failover of {plain(fqdn)}: a client without the scope admin could choose "
+            f"the addresses of {host}, and {reason}",
+            "limit the scope or grant to other names, or allow the network on all nodes first",
+        )
+
+
+def _read_given_rights(context: ApiContext, command: Command, state: State) -> AddressRights:
+    clients: list[tuple[str, ...]] = []
+    grants: list[Grant] = []
+    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+        if isinstance(step, PutUser):
+            clients.append(step.scopes or ())
+        elif isinstance(step, AddUserToken):
+            clients.append(step.token.scopes)
+        elif isinstance(step, Put) and step.kind == TOKEN.name:
+            clients.append(msgpack.decode(step.spec, type=ApiToken).scopes)
+        elif isinstance(step, Put) and step.kind == TSIG_KEY.name:
+            grants += read_grants(state, context.cluster.keyring, msgpack.decode(step.spec, type=SealedTable))
+    return AddressRights(clients, grants)
 
 
 def has_privileged_probe(context: ApiContext, command: Command, state: State) -> bool:

@@ -62,7 +62,7 @@ def find_name_servers(
         return NameServers([])
     targets: dict[ListenAddress, None] = {}
     left_out = ""
-    permits_private = _has_only_administrators(state.zones[name], egress)
+    permits_private = _has_only_administrators(state.zones, state.zones[name], egress)
     for number, address in enumerate(_iter_records(state.zones, state.zones[name])):
         if number == EXAMINED_MAX:
             return NameServers(list(targets), _TOO_MANY)
@@ -80,11 +80,19 @@ def find_name_servers(
     return NameServers(list(targets), left_out)
 
 
-def _has_only_administrators(zone: Zone, egress: EgressPolicy) -> bool:
+def _has_only_administrators(zones: Mapping[Name, Zone], zone: Zone, egress: EgressPolicy) -> bool:
     """Return whether no limited client can write the NS records of a zone, or the addresses of their hosts."""
     servers = enabled_rrset(zone.node(zone.name), NS)
-    hosts = map(from_wire, () if servers is None else servers.rdatas[:EXAMINED_MAX])
-    return not any(map(egress.is_writable, (zone.name, *hosts)))
+    hosts = [*map(from_wire, () if servers is None else servers.rdatas[:EXAMINED_MAX])]
+    return not egress.is_writable(zone.name) and not any(
+        egress.is_writable(host) or _has_only_glue(zones, host) for host in hosts
+    )
+
+
+def _has_only_glue(zones: Mapping[Name, Zone], name: Name) -> bool:
+    """Return whether the addresses of a name come from a zone above its own, which may have other writers."""
+    own_zone = {apex: zones[apex] for apex in islice(filter(zones.__contains__, iter_ancestors(name)), 1)}
+    return not any(_iter_addresses(own_zone, name)) and any(_iter_addresses(zones, name))
 
 
 def find_host(state: State, name: Name, address: str) -> Name | None:

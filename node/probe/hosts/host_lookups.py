@@ -353,7 +353,7 @@ class HostLookups:
                 addresses += in_family(former, "ipv4" if type_ == A else "ipv6")
         has_results = [type_ in host.families for type_ in RECORD_TYPES[family]]
         is_conclusive = all(has_results) or (any(has_results) and bool(addresses))
-        is_writable = not is_limited and has_limited_writer(self._egress, self._state(), sources)
+        is_writable = not is_limited and has_limited_writer(self._egress.is_writable, self._state(), sources)
         if is_limited or is_writable:  # a name with forbidden addresses must look like one that does not exist
             addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
         elif sources:

@@ -11,7 +11,9 @@ from node.state.model.command import Command, DeleteEndpoint, DeleteService, Put
 from node.state.model.command_types import ApiToken
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api, FakeCluster, service
+from tests.support.api.cluster_tables import Node
 from tests.support.api.tokens import bearer, digest_of
+from tests.support.state.hosts import record
 
 APP = from_text("app", ZONE)
 PATH = "/v1/services/app.example.org"
@@ -122,3 +124,52 @@ def test_administrator_does_not_add_an_unlimited_endpoint_to_the_check_of_a_tena
     undo_as_administrator(api, cluster.state.index)
     assert api.put(f"{PATH}/endpoints/127.0.0.2", json={}, headers=ADMIN).is_success
     assert {"127.0.0.1", "127.0.0.2", "203.0.113.1"} == set(cluster.state.services[APP].limited)
+
+
+def with_registered_address(cluster: FakeCluster, address: str, *, is_writable: bool = False) -> Api:
+    """Return the API of a cluster whose service checks an address of ``in.example.org``."""
+    permissions = CheckPermissions()
+    permissions.egress.is_writable = lambda _name: is_writable
+    api = Node(cluster).api(cluster, prober__permissions=permissions)
+    cluster.do(TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of("qdns_admin_1")), ("admin",))))
+    cluster.do(record("in.example.org", "A", address, zone=ZONE))
+    assert api.put(PATH, json=body("in.example.org"), headers=ADMIN).is_success
+    return api
+
+
+def token_body(scope: str) -> dict[str, object]:
+    return {"sha256": digest_of("qdns_ci_1"), "scopes": [scope]}
+
+
+@pytest.mark.parametrize(
+    ("path", "rights"),
+    [
+        ("tokens/ci", token_body("write")),
+        ("tokens/ci?dry_run=true", token_body("records:write zone=example.org")),
+        ("users/alice", {"scopes": ["write"]}),
+        ("tsig/dhcp", {"secret": "A" * 43 + "=", "grant": ["*.example.org A"]}),
+    ],
+)
+def test_new_rights_do_not_end_running_checks(cluster: FakeCluster, path: str, rights: object) -> None:
+    api = with_registered_address(cluster, "10.0.0.1")
+    refused = api.put(f"/v1/{path}", json=rights, headers=ADMIN)
+    assert 409 == refused.status_code, refused.text
+    assert all(word in refused.text for word in ("app.example.org", "in.example.org", "10.0.0.1", "[egress]"))
+    assert ["admin"] == [*cluster.state.tokens, *cluster.state.users, *cluster.state.tsig_keys]
+
+
+@pytest.mark.parametrize(
+    ("address", "scope", "is_writable"),
+    [
+        ("203.0.113.1", "write", False),
+        ("10.0.0.1", "write", True),  # the checks have already ended
+        ("10.0.0.1", "records:write name=**.lab.example.org", False),
+        ("10.0.0.1", "write zone=org", False),
+        ("10.0.0.1", "acme", False),
+    ],
+)
+def test_rights_that_end_no_check_are_given(
+    cluster: FakeCluster, address: str, scope: str, is_writable: bool
+) -> None:
+    api = with_registered_address(cluster, address, is_writable=is_writable)
+    assert api.put("/v1/tokens/ci", json=token_body(scope), headers=ADMIN).is_success

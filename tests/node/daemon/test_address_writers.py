@@ -15,6 +15,10 @@ from node.zone.name import from_text
 NAMES = ("in.fra.a.test", "www.a.test", "www.b.test")
 
 
+def with_zones(*names, **tables):
+    return State(zones=Map(dict.fromkeys(map(from_text, names))), **tables)
+
+
 def writable(writers):
     return [name for name in NAMES if writers.is_writable(from_text(name))]
 
@@ -32,7 +36,11 @@ def writable(writers):
     ],
 )
 def test_scopes_count_as_soon_as_they_change(scopes, count):
-    cluster, file, grants = SimpleNamespace(state=State(), keyring=None), FileSettings(), {}
+    cluster, file, grants = (
+        SimpleNamespace(state=with_zones("a.test", "b.test"), keyring=None),
+        FileSettings(),
+        {},
+    )
     writers = AddressWriters(cluster, file, lambda: grants)
     assert [] == writable(writers)
     file.tokens = (Token("ci", "", scopes),)
@@ -44,7 +52,14 @@ def test_scopes_count_as_soon_as_they_change(scopes, count):
 
 
 def test_tsig_keys_and_primaries_count():
-    state = State(secondary_zones=Map({from_text("b.test"): None}))
+    state = with_zones("a.test", "b.test", secondary_zones=Map({from_text("b.test"): None}))
     grants = {from_text("key"): (grant_from_text("*.fra.a.test A"), grant_from_text("**.a.test TXT"))}
     writers = AddressWriters(SimpleNamespace(state=state, keyring=None), FileSettings(), lambda: grants)
     assert ["in.fra.a.test", "www.b.test"] == writable(writers)
+
+
+def test_writers_of_a_zone_do_not_count_for_the_zones_below_it():
+    state = with_zones("test", "a.test", "fra.a.test", "b.test", secondary_zones=Map({from_text("test"): None}))
+    file = FileSettings([Token("ci", "", ("write zone=a.test",))])
+    writers = AddressWriters(SimpleNamespace(state=state, keyring=None), file, dict)
+    assert ["www.a.test"] == writable(writers)

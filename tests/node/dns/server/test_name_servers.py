@@ -55,6 +55,14 @@ def test_private_name_server_is_only_for_zones_of_administrators(writable: str, 
     assert (count, not count) == (len(found.targets), "private" in found.left_out)
 
 
+def test_private_glue_of_another_zone_gets_no_notify() -> None:
+    texts = {"good.": "@ NS n\n", ".": "n.good. A 10.0.0.1\n"}
+    egress = EgressPolicy()
+    egress.is_writable = lambda _name: False  # it tells only of the closest zone of a name
+    found = name_servers.find_name_servers(State(zones=Map(zones(texts))), GOOD, (), egress, ())
+    assert ([], True) == (found.targets, "private" in found.left_out)
+
+
 def simulate(
     monkeypatch: pytest.MonkeyPatch, state: State, script: Callable[[NotifySender, Sent], Awaitable[None]]
 ) -> Sent:

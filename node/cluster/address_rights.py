@@ -1,0 +1,52 @@
+"""The names whose addresses limited clients may write, by their scopes and grants."""
+
+from collections.abc import Iterable, Sequence
+
+from node.state.model.token_scopes import Scope, includes, iter_valid
+from node.state.state import State, find_publisher
+from node.zone.grant import Grant
+from node.zone.name import ROOT, Name, iter_ancestors
+from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, NS, A
+
+_ADDRESS_TYPES = frozenset({A, AAAA, ALIAS, CNAME, DNAME, NS})
+"""The types of records that decide which addresses a name has."""
+
+
+class AddressRights:
+    """The rights of some clients. A pattern of names counts for all names below its fixed end."""
+
+    def __init__(self, clients: Iterable[Sequence[str]], grants: Iterable[Grant]) -> None:
+        """``clients`` has the scopes of each token or user; administrators among them do not count."""
+        limited = (scopes for scopes in clients if not includes(scopes, "cluster:admin"))
+        # Each right is a zone, or None for all, and the name at and below which it holds.
+        self._rights = {
+            (scope.zone, ROOT if scope.names is None else scope.names.domain)
+            for scopes in limited
+            for scope in filter(_writes_addresses, iter_valid(scopes))
+        } | {(None, grant.domain) for grant in grants if _has_address_type(grant.types)}
+
+    def __bool__(self) -> bool:
+        return bool(self._rights)
+
+    def covers(self, state: State, name: Name) -> bool:
+        """Return whether one of the clients can write the addresses of a name."""
+        # The right to a zone does not extend to the zones below it. But a service can be older than such a zone.
+        publisher = find_publisher(state, name)
+        zones = {None, find_apex(state, name), publisher and publisher.zone}
+        return any((zone, above) in self._rights for above in iter_ancestors(name) for zone in zones)
+
+
+def find_apex(state: State, name: Name) -> Name | None:
+    """Return the name of our closest zone that contains a name, or None."""
+    return next((above for above in iter_ancestors(name) if above in state.zones), None)
+
+
+def _has_address_type(types: frozenset[int]) -> bool:
+    """No types stand for all."""
+    return not types or not _ADDRESS_TYPES.isdisjoint(types)
+
+
+def _writes_addresses(scope: Scope) -> bool:
+    if scope.word == "records:write":
+        return _has_address_type(scope.types)
+    return scope.word in ("write", "services:write")

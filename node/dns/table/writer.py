@@ -114,8 +114,8 @@ class TableWriter:
         self._renderer = Renderer(payload_bytes, lambda zone: self._cells.get(zone, 0))
         self._limits = self._renderer.variant_limits
         self._constants = self._renderer.constants(refusal)
-        self._source: Zones = {}
-        """The newest zones, which answers are rendered from."""
+        self._source: dict[Name, Zone] = {}
+        """The zones that answers are rendered from: those of the table, or those that it is getting."""
         self._building: set[Name] = set()
         """Zones that are being added, removed, rewritten or compared."""
         self._zones: dict[Name, Zone] = {}
@@ -172,7 +172,14 @@ class TableWriter:
         ``pause`` may publish newer changes if ``can_write_between`` allows it. A call that must be short leaves out
         the ``postponed`` names, as there may be any number of them.
         """
-        self._source = zones
+        candidates = self._candidates(zones, changed)
+        # Other zones may have changes that still wait. If a later one took those back, no comparison would
+        # find the answers that were rendered from them.
+        for apex in candidates:
+            if apex in zones:
+                self._source[apex] = zones[apex]
+            else:
+                self._source.pop(apex, None)
         # If this call comes from ``pause``, the outer one must not get more time from it.
         outer_steps, self._limits.steps_left = self._limits.steps_left, CHANGE_STEPS_MAX
         stale: Stale = {}
@@ -188,7 +195,6 @@ class TableWriter:
         unsettled = self._unsettled.copy()
         # New delegations and DNAMEs of signed zones: they hide the names below before these lose their signatures.
         cuts: list[Key] = []
-        candidates = self._candidates(zones, changed)
 
         def pause_comparing() -> None:
             # Until its versions are compared, a zone must not get a newer one.

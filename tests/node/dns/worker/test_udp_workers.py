@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -283,8 +284,8 @@ def test_expensive_names_are_rendered_by_thread(monkeypatch: pytest.MonkeyPatch)
     assert all(reader_table.answer(query) in reader_table.expected(query, 1) for query in queries)
 
 
-def aliases(count: int) -> str:
-    return "".join(f"a{number} CNAME www\n" for number in range(count)) + "www A 192.0.2.1\n"
+def aliases(total: int) -> str:
+    return "".join(f"a{number} CNAME www\n" for number in range(total)) + "www A 192.0.2.1\n"
 
 
 @pytest.mark.parametrize("arrival", ["same entry", "before the thread starts", "meanwhile"])
@@ -350,3 +351,26 @@ def test_names_with_many_records_are_rendered_by_thread(monkeypatch: pytest.Monk
     assert len(table.workers._writer.postponed) > 3
     table.run(lambda: None, monkeypatch)
     assert all(table.reader_table().answer(packet(name, 1_000)) for name in names)
+
+
+def test_change_that_is_taken_back_in_the_queue_leaves_no_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The zones of a change that overtakes have the changes that still wait, too."""
+    table = WorkerTable(zones({"small.": "", "large.": aliases(200)}))
+    table.publish(table.zones, None)
+    table.run(lambda: None, monkeypatch)
+    monkeypatch.setattr(udp_workers, "_BETWEEN_MAX", 100)
+    table.publish(*put_rrsets(table.zones, LARGE, a_record("www.large.", 7)))
+    steps = count()
+
+    def meanwhile() -> None:
+        step = next(steps)
+        if step == 10:
+            table.publish(*put_rrsets(table.zones, LARGE, a_record("www.large.", 8)))
+            table.publish(*put_rrsets(table.zones, SMALL, a_record("www.small.", 1)))
+        elif step == 100:
+            table.publish(*put_rrsets(table.zones, LARGE, a_record("www.large.", 7)))
+
+    table.run(meanwhile, monkeypatch)
+    reader_table = table.reader_table()
+    answers = [reader_table.answer(packet(from_text(f"a{number}.large."), 1)) or b"" for number in range(200)]
+    assert {bytes((192, 0, 2, 7))} == {answer[-4:] for answer in answers}

@@ -209,10 +209,12 @@ class Driver:
         if removed_at is not None:
             with suppress(DiskFault):
                 self._journal.onOneSecondTimer()  # the next start must find the commit index
+            is_replica = self._settings.role == "replica"
             new_key = f" Before that start, give it a new key: `qdns cert renew {self._settings.node}`."
             raise RaftError(
                 f"{self._settings.node} was removed from the cluster at index {removed_at}. To let it join again, "
-                f"{rejoin_advice(self._settings.node)}.{new_key if self._settings.tls else ''}",
+                f"{rejoin_advice(self._settings.node, is_replica=is_replica)}."
+                f"{new_key if self._settings.tls else ''}",
                 exit_code=EXIT_WRONG_SETUP,
             )
 

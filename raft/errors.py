@@ -73,10 +73,11 @@ def recovery_advice(node: str = "NODE") -> str:
     )
 
 
-def rejoin_advice(node: str) -> str:
+def rejoin_advice(node: str, *, is_replica: bool = False) -> str:
     """Return how a node that is no longer a member becomes one again."""
+    role_option = " --replica" if is_replica else ""
     return (
-        f"run `qdns node create {node} --raft HOST:PORT` on a node of the cluster, then `qdns node set-aside` "
+        f"run `qdns node create {node} --raft HOST:PORT{role_option}` on a node of the cluster, then `qdns node set-aside` "
         f"on the stopped {node}, and start it"
     )
 

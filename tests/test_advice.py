@@ -144,6 +144,18 @@ ADVICE = {
             "raft/storage/bootstrap_mark.py:require_empty_voter",
         ],
     ),
+    "save the data of a replica": Advice(
+        [
+            "cluster/test_join.py:test_replica_has_changes_that_no_voter_has",
+            "cluster/test_replicas.py:test_voters_are_restored_while_the_replica_answers",
+        ],
+        [
+            f"{_OPERATIONS}:Lost majority",
+            f"{_OPERATIONS}:Restore from a replica",
+            "node/cluster/startup.py:describe_empty_majority",
+            "raft/storage/force_new_cluster.py:_recover",
+        ],
+    ),
     "take the data of another node": Advice(
         ["cluster/test_upgrade.py:test_careless_and_skipped_versions_lose_no_write"],
         [

@@ -39,7 +39,7 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
         if replica.survey.has_data_vanished:
             return (
                 "no node has data now, but one had it since this node started. Mount the data directories and "
-                "restart their nodes. Only for a new, empty cluster, restart the nodes that show this message"
+                "restart their nodes. Only for a restore or a new cluster, restart the nodes that show this message"
             )
         return _describe_bootstrap_wait(replica) if replica.survey.awaited else _majority_problem(replica)
     if replica.stuck_s:
@@ -79,7 +79,11 @@ def describe_empty_majority(status: RaftStatus) -> str:
     # An unreachable voter may have later changes than those that are known here.
     candidates = [name for name in status.voters if name not in empty]
     if not voters:
-        recovery = f"run qdns backup create FILE --stale on the replica {holders[0]}, and restore that backup"
+        # Voters that list a replica with data would never create the cluster for the backup.
+        recovery = (
+            f"run qdns backup create FILE --data DIR on the replica {holders[0]}, remove the replicas from the "
+            '[[nodes]] of the voters, and restore that backup, as "Restore from a replica" in docs/operations.md says'
+        )
         if candidates:
             recovery = f"start {', '.join(candidates)}; only if no voter has data, {recovery}"
     else:

@@ -33,6 +33,8 @@ class RecoveredLog:
     term: int
     lost: tuple[str, ...]
     """The other voters, which will be removed."""
+    replicas: tuple[str, ...]
+    """They will be removed, too. They may have entries that this node lacks."""
     snapshot_index: int
 
 
@@ -118,11 +120,21 @@ def _recover(
             f"The journal in {settings.data_dir} is empty: nothing to recover. {_NO_DATA_ADVICE}",
             exit_code=EXIT_WRONG_SETUP,
         )
+    replicas = tuple(member.name for member in membership.members if member.role == "replica")
+    if settings.role == "replica" or settings.node in replicas:
+        # Its certificate names it a replica, and it lacks the key of the CA: no other node could ever join it.
+        raise RaftError(
+            f"{settings.node} is a replica, and cannot become a voter. Run this on a voter. If no voter has data, run "
+            f"`qdns backup create FILE --data {settings.data_dir}` here, and `qdns restore FILE` on a voter: "
+            'see "Restore from a replica" in docs/operations.md.',
+            exit_code=EXIT_WRONG_SETUP,
+        )
     lost = tuple(name for name in membership.voters if name != settings.node)
     return RecoveredLog(
         journal[-1][1],
         max(journal.getRaftCommitIndex(), snapshot_index),
         max(journal.getCurrentTerm(), journal[-1][2]),
         lost,
+        replicas,
         snapshot_index,
     )

@@ -368,9 +368,10 @@ def bootstrap(session: Session, name: str | None) -> None:
 def force_new_cluster(session: Session, name: str | None) -> None:
     """Recover after losing the majority for good.
 
-    Creates a new cluster from the data of one node. Stop the node and run this on its machine. Writes that this node never
+    Creates a new cluster from the data of one voter. Stop the node and run this on its machine. Writes that this node never
     received are lost. A copy of its former files stays in the folder set-aside of its data directory.
     """
+    from node.cli.machine.installation import SERVICE, is_run_by_systemd
     from node.cli.machine.stored_data import as_data_owner
     from node.daemon.settings import node_settings
     from raft.errors import rejoin_advice
@@ -383,18 +384,32 @@ def force_new_cluster(session: Session, name: str | None) -> None:
     lost = ", ".join(survey.lost) or "nobody"
     out.line(f"{settings.node} has the log up to index {survey.last_index}; committed: {survey.commit_index}.")
     out.line(f"Removed nodes: {lost}. Their writes after index {survey.last_index} are lost.")
+    if survey.replicas:
+        out.line(
+            f"Removed replicas: {', '.join(survey.replicas)}. They answer from old data until they join again."
+        )
+        out.line(
+            f"They may have confirmed writes that {settings.node} lacks. Save these before a replica joins again:"
+        )
+        out.line(out.commands("  on the replica:      qdns backup create FILE --data DIR"))
+        out.line(out.commands("  in the new cluster:  qdns backup diff FILE"))
     if session.settings.dry_run:
         raise click.exceptions.Exit(ExitCode.DIFFERENT)
     session.confirm("create a new cluster from", settings.node)
     with as_data_owner(config.data_dir):
         force_new_cluster(settings)
     out.line(f"{settings.node} is now a cluster of one node, starting at index {survey.last_index + 1}")
-    out.line(out.commands(f"  start it:            qdns run --node {settings.node}"))
+    # Under systemd, "qdns run" as root would write files that the service cannot use.
+    is_service = config.path is not None and is_run_by_systemd(config.path.absolute().parent)
+    start = f"systemctl start {SERVICE}" if is_service else f"qdns run --node {settings.node}"
+    out.line(out.commands(f"  start it:            {start}"))
     if config.cluster.node is not None:
         out.line(out.commands("  to let a machine join again: qdns node join-token"))
+        if survey.replicas:
+            out.line(out.commands("  to let a replica join again: qdns node join-token --replica"))
         return
-    for other in survey.lost:
-        out.line(f"  to let {other} join again: {rejoin_advice(other)}")
+    for other in (*survey.lost, *survey.replicas):
+        out.line(f"  to let {other} join again: {rejoin_advice(other, is_replica=other in survey.replicas)}")
 
 
 @node.command("set-aside", example="qdns node set-aside\nqdns node set-aside --data /var/lib/quorumdns/ns1")

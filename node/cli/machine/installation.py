@@ -130,6 +130,15 @@ def own_certificate_files(
     return files
 
 
+def is_run_by_systemd(directory: Path) -> bool:
+    """Return whether the node with this configuration directory is the systemd service."""
+    return (
+        directory == HOME
+        and Path("/run/systemd/system").is_dir()
+        and _systemctl("cat", SERVICE).returncode == 0
+    )
+
+
 def _systemctl(*words: str) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(["systemctl", *words], capture_output=True, text=True, check=False)  # noqa: S603, S607
 
@@ -142,11 +151,7 @@ class Installation:
         self.config_path = self.directory / CONFIG_NAME
         self.is_system_wide = self.directory == HOME
         self.data_root = DATA_HOME if self.is_system_wide else self.directory / "data"
-        self.uses_systemd = (
-            self.is_system_wide
-            and Path("/run/systemd/system").is_dir()
-            and _systemctl("cat", SERVICE).returncode == 0
-        )
+        self.uses_systemd = is_run_by_systemd(self.directory)
         self._environ = {name: value for name, value in environ.items() if name not in ("CONF", "LOCAL_NODE")}
         if self.is_system_wide and os.geteuid() != 0:
             raise usage(f"only root can set up a node in {HOME}", "use sudo, or another directory: --out DIR")

@@ -6,6 +6,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 import tomli
@@ -97,6 +98,20 @@ def prepare_again(machines: Machines, number: int, command: str) -> None:
     subprocess.run(shlex.split(move), check=True)
 
 
+def restore_and_start(machines: Machines, number: int, backup: Path) -> None:
+    with machines.spawn(number, f"qdns restore {backup}") as restore:
+        assert restore.stdout is not None
+        log = ""
+        for line in restore.stdout:
+            log += line
+            if "restore.finished" in line:
+                break
+        restore.send_signal(signal.SIGINT)
+        restore.communicate(timeout=240)
+    assert "restore.finished" in log, log
+    machines.run(number, "qdns cluster up --detach")
+
+
 def test_machines_are_used_again_after_a_mishap(machines: Machines) -> None:
     """The steps of docs/operations.md for a lost majority and a restore."""
     second, _ = create_cluster(machines)
@@ -124,15 +139,49 @@ def test_machines_are_used_again_after_a_mishap(machines: Machines) -> None:
         machines.run(number, "qdns node set-aside")
     config = tomli.loads(machines.config(1).read_text())
     machines.config(1).write_text(toml_document(config | {"nodes": config["nodes"][:1]}))
-    with machines.spawn(1, f"qdns restore {backup}") as restore:
-        assert restore.stdout is not None
-        is_restored = any("restore.finished" in line for line in restore.stdout)
-        restore.send_signal(signal.SIGINT)
-        restore.communicate(timeout=240)
-    assert is_restored
-    machines.run(1, "qdns cluster up --detach")
+    restore_and_start(machines, 1, backup)
     join_again(2, through=1)
     assert 2 == len(list(machines.folder.glob("2.old/data/ns2/set-aside/*/journal")))
+
+
+def test_replica_has_changes_that_no_voter_has(machines: Machines) -> None:
+    """The steps of docs/operations.md for the replicas after a lost majority, and for a restore from a replica."""
+    create_cluster(machines)
+    machines.run(2, f"{machines.join_command(1, '--replica')} --name edge")
+    machines.run(1, "qdns zone create example.org --sign")
+    (digest,) = re.findall(r"[0-9a-f]{64}", machines.run(1, "qdns dnssec ds example.org"))
+    # This copy stands for a voter that was down while the others confirmed a write.
+    data, lagging = machines.home(1) / "data/ns1", machines.folder / "lagging"
+    machines.stop(1)
+    shutil.copytree(data, lagging, ignore=shutil.ignore_patterns("*.sock"))
+    machines.run(1, "qdns cluster up --detach")
+    machines.run(1, "qdns record set late.example.org A 192.0.2.1")
+    with machines.lab.entered():
+        wait_until(lambda: ask(Lab.address(2), 53, "late.example.org") == {"192.0.2.1"}, "the replica has it")
+    machines.stop(1)
+    shutil.rmtree(data)
+    lagging.rename(data)
+
+    advice = machines.run(1, "qdns node force-new-cluster --yes")
+    assert "Removed replicas: edge." in advice
+    assert "backup create FILE --data DIR" in advice
+    machines.run(1, "qdns cluster up --detach")
+    backup = machines.folder / "edge.qdns"
+    machines.run(2, f"qdns backup create {backup} --data {machines.home(2) / 'data/edge'}")
+    assert "+ late.example.org." in machines.run(1, f"qdns backup diff {backup}", 12)
+
+    machines.stop(1)
+    machines.run(3, f"qdns init --name ns3 --address {Lab.address(3)} --no-start")
+    shutil.copy(machines.home(1) / "secrets/encryption", machines.home(3) / "secrets")
+    restore_and_start(machines, 3, backup)
+    assert digest in machines.run(3, "qdns dnssec ds example.org")
+    command = f"{machines.join_command(3, '--replica')} --name edge"
+    prepare_again(machines, 2, command)
+    machines.run(2, command)
+    machines.run(3, "qdns record set after.example.org A 192.0.2.1 --wait all")
+    with machines.lab.entered():
+        for name in ("late.example.org", "after.example.org"):
+            assert [{"192.0.2.1"}] * 2 == [ask(Lab.address(number), 53, name) for number in (2, 3)]
 
 
 def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> None:

@@ -250,6 +250,34 @@ def test_replica_refuses_to_restore(cluster: LocalCluster) -> None:
     assert "is a replica and cannot restore a backup" in output
 
 
+def test_voters_are_restored_while_the_replica_answers(cluster: LocalCluster) -> None:
+    """The steps of "Restore from a replica" in docs/operations.md, if one file lists all nodes."""
+    voters = (VOTER, "ns3")
+    for name in (*voters, REPLICA):
+        cluster.configure(name, *voters, REPLICA, replicas=(REPLICA,))
+        cluster.start(name)
+    wait_answer(cluster, VOTER, "ns1")
+    put(cluster, "before")
+    wait_answer(cluster, REPLICA, "before")
+    for name in voters:
+        cluster.terminate(name)
+        cluster.qdns("node", "set-aside", "--data", f"data/{name}")
+        cluster.configure(name, *voters)
+
+    cluster.qdns("backup", "create", "replica.qdns", "--data", f"data/{REPLICA}", "-c", f"{REPLICA}.toml")
+    cluster.start(VOTER, command=("restore", "replica.qdns"))
+    cluster.wait_for_api(VOTER)
+    cluster.start("ns3")
+    for name in (*voters, REPLICA):
+        wait_answer(cluster, name, "before")
+    cluster.qdns("node", "create", REPLICA, "--raft", f"{cluster.address(REPLICA)}:7300", "--replica", by=VOTER)
+    cluster.terminate(REPLICA)
+    cluster.qdns("node", "set-aside", "--data", f"data/{REPLICA}")
+    cluster.start(REPLICA)
+    put(cluster, "after")
+    wait_answer(cluster, REPLICA, "after")
+
+
 def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     cluster.configure(VOTER, VOTER, more=ENCRYPTION)
     cluster.configure(REPLICA, VOTER, REPLICA, replicas=(REPLICA,), more=ENCRYPTION)

@@ -36,7 +36,7 @@ def test_two_clusters_are_compared(created_ms: int, rrsets: int, advice: str) ->
     [
         (("ns1", "ns2"), ("edge", "ns3"), "Otherwise stop ns3, and run qdns node force-new-cluster"),
         (("ns1", "ns2"), ("edge",), "Otherwise start ns3; only if no voter has data, run qdns backup create"),
-        (("ns1", "ns2", "ns3"), ("edge",), "Otherwise run qdns backup create FILE --stale on the replica edge"),
+        (("ns1", "ns2", "ns3"), ("edge",), "Otherwise run qdns backup create FILE --data DIR on the replica"),
     ],
 )
 def test_voter_is_preferred_to_a_replica(empty: tuple[str, ...], holders: tuple[str, ...], advice: str) -> None:

@@ -105,3 +105,20 @@ def test_journal_entries_that_contradict_the_snapshot_are_dropped(tmp_path: Path
         assert isinstance(cluster.propose("n1", "single member"), Committed)
     finally:
         cluster.stop("n1")
+
+
+def test_replicas_are_named_and_cannot_be_forced(tmp_path: Path) -> None:
+    cluster = RaftCluster(tmp_path)
+    members = (RaftMember("n1", "127.0.0.1:1", "voter"), RaftMember("n2", "127.0.0.1:2", "replica"))
+    for name in ("n1", "n2"):
+        journal = WalJournal(tmp_path / name / "journal", "test", name)
+        journal.add(NO_OPERATION, 1, 0)
+        journal.add(encode_membership(Membership("h", members)), 2, 1)
+        journal.sync()
+        journal.close()
+    assert ("n2",) == inspect(cluster.settings("n1", ("n1",))).replicas
+    with pytest.raises(RaftError, match=r"n2 is a replica.*qdns backup create FILE --data"):
+        force_new_cluster(cluster.settings("n2", ("n2",)))
+    journal = WalJournal(tmp_path / "n2" / "journal", "test", "n2")
+    assert members == decode_membership(journal[-1][0]).members
+    journal.close()

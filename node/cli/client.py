@@ -256,6 +256,10 @@ class Client:
         login_urls = () if self._login is None else self._login.urls
         return bool(self._token or login_urls) and url not in (*self.urls, *login_urls)
 
+    def has_token_for(self, base_url: str) -> bool:
+        """Return whether requests to this node carry a token."""
+        return self._token is not None or (self._login is not None and base_url in self._login.urls)
+
     def get(self, path: str, **params: object) -> Any:
         """Return the JSON value at a path. Raises ``Failure``."""
         return self.request("GET", path, params=_query(params)).value

@@ -181,6 +181,9 @@ def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:
     try:
         answer = session.client.at(url).read(NodeStatus, "/v1/status", scope="local")
     except Failure as failure:
+        if failure.code is ExitCode.FORBIDDEN:
+            yield from _refused_api(name, url, failure, has_token=session.client.has_token_for(url))
+            return
         # The fact about an unreachable node is "URL  reason".
         reason = failure.facts[0].partition("  ")[2] if failure.facts else failure.message
         yield CheckResult(f"API of {name}", "warning", f"{url}: {reason}", "check the address and the firewall")
@@ -197,6 +200,16 @@ def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:
             yield CheckResult(f"clock of {name}", "warning", text, "synchronize both clocks with NTP")
         else:
             yield CheckResult(f"clock of {name}", "ok", text)
+
+
+def _refused_api(name: str, url: str, failure: Failure, *, has_token: bool) -> Iterator[CheckResult]:
+    if has_token:
+        hint = "compare the [[api.tokens]] of the nodes"
+        yield CheckResult(f"API of {name}", "warning", f"{url}: {failure.message}", hint)
+        return
+    # On a node, qdns uses the Unix socket, and so has no token for the others.
+    yield CheckResult(f"API of {name}", "ok", f"{url} answers")
+    yield CheckResult(f"clock of {name}", "skipped", failure.message, failure.hint)
 
 
 def _check_port(subject: str, address: str) -> CheckResult:

@@ -4,12 +4,18 @@ import json
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import requests
 
+from node.cli.client import Client
 from node.cli.commands.bugreport import PARTS, redacted
-from tests.node.cli.conftest import Qdns
+from node.cli.commands.doctor import check_nodes
+from node.cli.decoding import decode
+from node.responses.status import ClusterStatus
+from tests.node.cli.conftest import Qdns, Serve
+from tests.node.cli.fake import complete, problem
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
@@ -101,6 +107,21 @@ def test_doctor_and_bugreport_without_node(
     assert 11 == result.code
     assert "no node answered" in result.out
     assert 0 == qdns("bugreport", "--out", str(tmp_path / "report.tar.gz")).code
+
+
+@pytest.mark.parametrize(
+    ("token", "verdicts"),
+    [(None, {"API of ns2": "ok", "clock of ns2": "skipped"}), ("rejected", {"API of ns2": "warning"})],
+)
+def test_node_that_wants_a_token_is_not_behind_a_firewall(
+    serve: Serve, token: str | None, verdicts: dict[str, str]
+) -> None:
+    node = serve({"GET /v1/status": problem(401, "unauthorized", "a token is required")})
+    status = decode(ClusterStatus, complete(ClusterStatus, nodes=[{"name": "ns2", "api": node.url}]))
+    client = Client((node.url,), token=token, timeout_s=30, environ={})
+    results = list(check_nodes(Mock(client=client), None, status))
+    assert verdicts == {result.subject: result.verdict for result in results}
+    assert not any("firewall" in result.hint for result in results)
 
 
 def test_doctor_with_invalid_configuration(qdns: Qdns, free_url: str, monkeypatch: pytest.MonkeyPatch) -> None:

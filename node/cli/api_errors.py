@@ -36,6 +36,10 @@ class ReadOnly(RetryLater):
     """The node is a replica, and refused a write."""
 
 
+class NotReady(RetryLater):
+    """The node runs, but cannot handle the request yet."""
+
+
 def new_key() -> str:
     """Return a new value for the Idempotency-Key header."""
     return f'"{secrets.token_urlsafe(16)}"'
@@ -136,7 +140,7 @@ def _refused(problem: Json) -> Exception:
     if code == "read_only":
         return ReadOnly(detail)
     if code == "not_ready":
-        return RetryLater(detail)
+        return NotReady(detail)
     hint = _HINTS.get(code) or str(problem.get("hint") or "").replace(ALLOW_EMPTY_PARAMETER, ALLOW_EMPTY_OPTION)
     if problem.get("refusals"):
         return RefusedDryRun(problem, hint)
@@ -175,6 +179,9 @@ def unreachable(passed: list[tuple[str, Exception]]) -> Failure:
         return Failure(
             "not changed: replicas accept no writes", EXIT_CODES["read_only"], facts=facts, hint=hint
         )
+    if any(isinstance(reason, NotReady) for _, reason in passed):
+        hint = "qdns status shows what the nodes wait for"
+        return Failure("no node is ready", ExitCode.UNREACHABLE, facts=facts, hint=hint)
     hint = "check that the node is running, or use another one: --api URL"
     if any(UNTRUSTED in fact for fact in facts):
         hint = "use the CA certificate of the cluster, tls/ca.pem on its nodes: --ca FILE or QDNS_CA=FILE"

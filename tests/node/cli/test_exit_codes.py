@@ -116,6 +116,13 @@ def test_4_no_node_answers(qdns: Qdns, free_url: str) -> None:
     assert f"error: no node answered\n  {free_url}  connection refused\n  {free_url}  " in result.err
 
 
+def test_4_no_node_is_ready(qdns: Qdns, serve: Serve, free_url: str) -> None:
+    node = serve({PATH: problem(503, "not_ready", "this node has not caught up since it started")})
+    result = qdns(*SET, "--api", f"{node.url},{free_url}")
+    assert (4, True) == (result.code, result.err.startswith("error: no node is ready\n"))
+    assert "status shows what the nodes wait for" in result.err
+
+
 def test_4_another_web_server(qdns: Qdns, serve: Serve) -> None:
     serve({"GET /v1/status": {"status": 200, "type": "text/html", "body": "<h1>It works!</h1>"}})
     result = qdns("status")

@@ -52,7 +52,7 @@ def test_watch_in_pipe_prints_changes(qdns: Qdns, serve: Serve, steps: list[Any]
         "14:12:03  service api.example.com  2 of 3 in DNS  ● 2 up  ◌ 1 standby",
         "14:12:03  push knot-eu  ● synced",
         "14:12:03  cluster  healthy  leader ns2  term 13",
-        "14:12:03  cluster  no node answered",
+        "14:12:03  cluster  no node is ready",
         "14:12:03  cluster  healthy  leader ns1  term 12",
         "14:12:03  service api.example.com  gone",
     ]
@@ -130,6 +130,6 @@ def test_follow_events_after_outage(qdns: Qdns, serve: Serve, steps: list[Any]) 
     ]
     result = qdns("event", "list", "--follow")
     lines = result.out.splitlines()
-    assert (130, "(no node answered; waiting for a node)") == (result.code, lines[3])
+    assert (130, "(no node is ready; waiting for a node)") == (result.code, lines[3])
     assert [each["kind"] for each in events[:5]] == [line.split()[2] for line in (*lines[:3], *lines[4:6])]
-    assert ["(no node answered; waiting for a node)"] == lines[6:]
+    assert ["(no node is ready; waiting for a node)"] == lines[6:]

@@ -28,6 +28,8 @@ NODE_STATES: dict[str, str] = {
 }
 REPLICA_ROWS_MAX = 5
 """With more replicas, the status has one line for all of them."""
+ALIGNED_WIDTH_MAX = 120
+"""A longer problem does not push the commands of the others further to the right."""
 PUSH_STATES: dict[str, str] = {
     "synced": "● synced",
     "partial": "! partial",
@@ -199,13 +201,15 @@ def service_columns(pushes: Iterable[TargetRow]) -> tuple[Column[ServiceSummary]
 
 def headline(status: ClusterStatus) -> str:
     """Return the state of the cluster in one sentence."""
-    cluster, nodes = status.cluster, running_text(status.nodes)
+    cluster, nodes = status.cluster, f"{running_text(status.nodes)} running"
+    if starting := sum(node.state == "starting" for node in status.nodes):
+        nodes += f", {starting} starting"
     if any(node.name == status.node and node.state == "halted" for node in status.nodes):
         answers = "answers DNS queries from old data" if status.zones else "has no zones to answer from"
         return f"This node ({status.node}) has halted and {answers}."
     if not status.quorum:
-        return f"Cluster {cluster} has no quorum and refuses changes: {nodes} running."
-    return f"Cluster {cluster} is {status.health}: {nodes} running."
+        return f"Cluster {cluster} has no quorum and refuses changes: {nodes}."
+    return f"Cluster {cluster} is {status.health}: {nodes}."
 
 
 def problem_lines(problems: Iterable[StatusProblem], out: Printer) -> list[str]:
@@ -214,6 +218,7 @@ def problem_lines(problems: Iterable[StatusProblem], out: Printer) -> list[str]:
     width_max = out.terminal.width
     width = max((len(text) for text, command in rows if command), default=0)
     longest = max((width + len(command) for _, command in rows), default=0) + len("#    -> ")
+    width = min(width, ALIGNED_WIDTH_MAX)
     below = width_max is not None and longest > width_max
     lines = []
     for text, command in rows:

@@ -263,7 +263,7 @@ def node_rows(
             row = msgspec.structs.replace(answer, **member)
             row.lag_entries = _lag(commit_index, row.applied_index)
             if name in peers and not peers[name].connected:
-                error = f"no Raft connection with {peers[name].address}"
+                error = f"it runs, but there is no Raft connection with {peers[name].address}"
                 _mark_unreachable(context, row, error, peers[name].last_contact_s)
         elif member["member_role"] == "replica":
             # Replicas are usually not asked; their rows come from the report of a voter.

@@ -143,6 +143,20 @@ def test_service_show_and_status_show_overrides(qdns: Qdns, serve: Serve) -> Non
     assert "(maintenance)" in services
 
 
+def test_status_counts_starting_nodes_and_does_not_align_long_problems(qdns: Qdns, serve: Serve) -> None:
+    answers = scene("degraded")
+    status = answers["GET /v1/status"]["body"]
+    for node in status["nodes"]:
+        node["state"] = "starting"
+    first = status["problems"][0]
+    status["problems"] = [first | {"text": "long " * 80}, first | {"text": "short"}]
+    serve(answers)
+    lines = qdns("status").out.splitlines()
+    assert lines[0].endswith(": 0 of 3 nodes running, 3 starting.")
+    assert lines[-1].startswith("#  short")
+    assert len(lines[-1]) < 200
+
+
 def test_status_has_one_line_for_many_replicas(qdns: Qdns, serve: Serve) -> None:
     answers = scene("healthy")
     nodes = answers["GET /v1/status"]["body"]["nodes"]

@@ -60,7 +60,7 @@ def test_raft_connection_decides_unreachable(cluster: FakeCluster) -> None:
     assert ("connected", "2.0", 7) == (second["state"], second["version"], second["reads_format"])
     assert "its status is unknown: 127.0.0.2:7380: it asks for a token" == second["error"]
     assert ("unreachable", "follower") == (third["state"], third["role"])
-    assert "no Raft connection with 127.0.0.2:7300" == third["error"]
+    assert "it runs, but there is no Raft connection with 127.0.0.2:7300" == third["error"]
 
 
 def test_peer_tokens(cluster: FakeCluster) -> None:
@@ -333,6 +333,13 @@ def test_only_answers_count_without_a_leader(cluster: FakeCluster, problem: str,
 def test_node_is_not_ready_while_its_udp_workers_have_former_answers(cluster: FakeCluster) -> None:
     api = Api(cluster, dns__has_former_answers=lambda: True)
     assert (200, 503) == tuple(api.get(path).status_code for path in ("/healthz", "/readyz?noleader"))
+
+
+def test_starting_node_without_a_leader_blames_no_slow_nodes(cluster: FakeCluster) -> None:
+    cluster.replica = replace(cluster.replica, ready=False, leader=None, has_quorum=False)
+    problems = read_status(cluster.context(), peers(cluster))["problems"]
+    (text,) = (problem["text"] for problem in problems if problem["code"] == "no_quorum")
+    assert text.startswith("no quorum: this node has found no leader; ")
 
 
 def test_starting_node_is_live_but_not_ready(cluster: FakeCluster) -> None:

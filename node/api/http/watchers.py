@@ -26,8 +26,10 @@ PROCESSOR_SHARE = 0.1
 BURST_S = 0.1
 WAKE_S = 0.0005
 """What it costs to wake a watch, besides the work that it reports. So a client has 200 wake-ups a second."""
-_COMMON_TABLES = attrgetter("tokens", "users", "token_sessions", "quotas", "members")
+_COMMON_TABLES = attrgetter("tokens", "users", "token_sessions", "quotas", "members", "classes", "catalogs")
 """Their changes concern all watches: a client whose token was revoked must lose its stream, for example."""
+_ZONE_TABLES = attrgetter("secondary_zones", "signing")
+"""Their rows can change without an event or a new serial, for example when a transfer fails again."""
 _Group = tuple[Literal["zone", "below"], Name] | None
 """What watches wait for: a change of one zone, of any zone at or below a name, or with None any change."""
 _after_index = attrgetter("after_index")
@@ -189,8 +191,8 @@ class Watchers:
         if changed is None or any(map(is_not, _COMMON_TABLES(before), _COMMON_TABLES(state))):
             return self._watches
         concerned = set(self._groups.get(None, ()))
-        if any(group is not None for group in self._groups):
-            for zone in _changed_zones(before, state, changed):
+        if watched_names := [group[1] for group in self._groups if group is not None]:
+            for zone in _changed_zones(before, state, changed) | _with_new_rows(before, state, watched_names):
                 concerned.update(self._groups.get(("zone", zone), ()))
                 for ancestor in iter_ancestors(zone):
                     concerned.update(self._groups.get(("below", ancestor), ()))
@@ -204,6 +206,15 @@ def _changed_zones(before: State, state: State, changed: Changed) -> set[Name]:
     for table in (before.services, before.aliases, state.services, state.aliases):
         zones.update(table[fqdn].zone for fqdn in changed.publishers if fqdn in table)
     return zones
+
+
+def _with_new_rows(before: State, state: State, zones: list[Name]) -> set[Name]:
+    """Return those of the zones that have another row in one of ``_ZONE_TABLES``."""
+    changed: set[Name] = set()
+    for old_rows, rows in zip(_ZONE_TABLES(before), _ZONE_TABLES(state), strict=True):
+        if rows is not old_rows:
+            changed.update(zone for zone in zones if rows.get(zone) is not old_rows.get(zone))
+    return changed
 
 
 async def _wait_for(event: asyncio.Event, timeout_s: float) -> None:

@@ -15,9 +15,15 @@ from node.api.http.watchers import StateWatch, Watchers
 from node.api.server import ApiServer
 from node.monitoring.context import Token
 from node.state import draft
-from node.state.model.command import ChangeZone, PutZone
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.classes import CLASS
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.model.class_types import ClientClass
+from node.state.model.command import ChangeZone, Command, PutZone
 from node.state.model.command_types import PutRRset
+from node.state.model.secondary_types import FinishRefresh, RequestRefresh, SecondaryZone
 from node.util.capacity import Holder
+from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import SETTINGS, ZONE, FakeCluster
@@ -83,6 +89,37 @@ def test_other_zones_wake_nobody(
         assert str(cluster.state.index) == response.headers.get(
             "Qdns-Index", response.headers.get("X-Etcd-Index")
         )
+
+    serve(cluster, work, tokens=TOKENS)
+
+
+@pytest.mark.parametrize(
+    ("name", "path", "command"),
+    [
+        ("ops", "/v1/zones/example.net", RequestRefresh((OTHER,))),
+        ("ops", "/v1/zones/example.org", CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",)))),
+        ("shop", "/v1/classes", CLASS.put(ClientClass("office", ("192.0.2.0/24",)))),
+    ],
+)
+def test_change_without_an_event_of_the_zone_wakes(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, name: str, path: str, command: Command
+) -> None:
+    cluster.do(SECONDARY_ZONE.put(SecondaryZone(OTHER, ("192.0.2.54:53",))))
+    cluster.do(FinishRefresh(OTHER, since=cluster.state.index, if_serial=1, serial=None))
+    calls = count_calls(monkeypatch, (StateWatch, "wait"), (StateWatch, "mark"))
+
+    async def work(_server: ApiServer, client: httpx.AsyncClient) -> None:
+        headers = {"X-API-Key": f"qdns_{name}"}
+        before = await client.get(path, headers=headers)
+        waiting = asyncio.create_task(
+            client.get(f"{path}?index={cluster.state.index}&wait=10m", headers=headers)
+        )
+        await until(lambda: calls["wait"] == 1)
+        cluster.do(command)
+        assert 1 == calls["mark"]
+        after = await waiting
+        assert 200 == after.status_code
+        assert before.json() != after.json()
 
     serve(cluster, work, tokens=TOKENS)
 

@@ -217,7 +217,7 @@ class Request:
     wait_disconnected: Callable[[], Awaitable[object]] = wait_forever
     """Returns when the client has disconnected; call it only after the body was read."""
     admit: Callable[[Holder], object] = lambda _holder: None
-    """Counts the request and its connection for its client, as soon as that is known. Raises ``Problem``."""
+    """Counts the request and its connection for its client, as soon as that is authenticated. Raises ``Problem``."""
     submit: "Callable[[Request, Command, Purpose | None], Awaitable[Accepted | Refused]]" = field(
         default=_submit_nothing, repr=False
     )

@@ -159,6 +159,7 @@ def test_connections_of_one_client() -> None:
         open_.authenticated(connection, holder)
         return connection
 
+    idle_of_admin = connect(Holder("ops", is_admin=True), is_served=False)
     idle_of_other = connect(Holder("b"), is_served=False)
     idle = connect(Holder("a"), is_served=False)
     served = [connect(Holder("a")) for _ in range(2)]
@@ -166,7 +167,7 @@ def test_connections_of_one_client() -> None:
     with pytest.raises(Problem, match="a has reached its limit of 2 connections"):
         connect(Holder("a"))
     served += [connect(Holder(name)) for name in "ccdd"]
-    assert "busy" == idle_of_other.problem
+    assert ("busy", "") == (idle_of_other.problem, idle_of_admin.problem)
     with pytest.raises(Problem, match="the rest is for administrators"):
         connect(Holder("e"))
     served += [connect(Holder("ops", is_admin=True)) for _ in range(2)]

@@ -122,3 +122,20 @@ def test_write_that_cannot_wait_changes_nothing(cluster: FakeCluster) -> None:
         waiting.cancel()
 
     serve(cluster, work, FOUR_OF_EACH, tokens=TOKENS)
+
+
+def test_strangers_take_no_place_of_waiting_requests(cluster: FakeCluster) -> None:
+    """Else a few addresses could take all of them, with login forms that never end."""
+
+    async def work(server: ApiServer, _client: httpx.AsyncClient) -> None:
+        host, _, port = server.addresses[0].rpartition(":")
+        reader, writer = await asyncio.open_connection(host, int(port))
+        writer.write(
+            b"POST /login?wait=1 HTTP/1.1\r\nHost: x\r\nContent-Length: 99\r\nExpect: 100-continue\r\n\r\n"
+        )
+        assert b" 100 " in await reader.readline()  # the node waits for the body
+        assert server._app is not None
+        assert 0 == server._app._waiting.used
+        writer.close()
+
+    serve(cluster, work, FOUR_OF_EACH, tokens=TOKENS)

@@ -57,8 +57,8 @@ class ClientTime:
             client = client_of(identity.name)
             raise Problem(
                 "too_many",
-                f"the requests of {client} have used more than its {share:.0%} of a processor: "
-                f"try again in {ceil(wait_s)} s, or ask an administrator to raise its quota",
+                f"{client} has exceeded its quota of {share:.0%} of a processor: "
+                f"try again in {ceil(wait_s)} s, or ask an administrator to raise it",
                 f"qdns quota set --client {client} --writes-per-s NUMBER",
                 headers={"Retry-After": str(ceil(wait_s))},
             )
@@ -82,7 +82,9 @@ class ClientTime:
                 await slots.acquire()
         except TimeoutError:
             detail = f"too many earlier writes of {request.identity.name} are still waiting"
-            raise Problem("too_many", detail, "send fewer at once", headers={"Retry-After": "1"}) from None
+            raise Problem(
+                "too_many_at_once", detail, "send fewer at once", headers={"Retry-After": "1"}
+            ) from None
         try:
             if not request.commands and (wait_s := account.wait_s()):
                 await asyncio.sleep(min(wait_s, ends_s - time.monotonic()))

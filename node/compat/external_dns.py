@@ -8,6 +8,7 @@ The protocol has no warnings, and external-dns shows only the status of an error
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from http import HTTPStatus
 from typing import Annotated
 
 import msgspec
@@ -103,7 +104,7 @@ def _route(method: str, path: str, *, accepts_zone_scopes: bool = False) -> Rout
 
 def _render_problem(problem: Problem, _state: State) -> Response:
     """Answer with status 503 in place of 409 and 429, after which external-dns would exit."""
-    if problem.code in ("conflict", "worse_answer", "too_many_at_once", "too_many_writes"):
+    if problem.code in ("conflict", "worse_answer") or problem.status == HTTPStatus.TOO_MANY_REQUESTS:
         logger.warning("external_dns.refused", detail=problem.detail)
         problem = Problem("busy", problem.detail, problem.hint)
     return problem_response(problem)

@@ -14,6 +14,7 @@ from starlette.responses import Response
 from node.api import client_time
 from node.api.http.routes import find_route
 from node.api.loop_thread import LoopThread
+from node.cli.client import _quota_wait_s
 from node.cluster.main_loop import MainLoop
 from node.state.apply import write_rates
 from node.state.apply.tokens import TOKEN
@@ -60,6 +61,19 @@ def test_expensive_reads_end_in_a_refusal(api: Api, monkeypatch: pytest.MonkeyPa
     assert [200, 429, 200, 200, 200] == [response.status_code for response in responses]
     assert "qdns quota set --client shop" in responses[1].text
     assert int(responses[1].headers["Retry-After"]) > 60
+
+
+def test_programs_can_try_again(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After status 429 external-dns would exit, and ``qdns`` waits only for a quota."""
+    monkeypatch.setattr(client_time, "processor_share", lambda *_: 0.0001)
+    replace_listing(monkeypatch, use_processor)
+
+    async def ask(client: httpx.AsyncClient) -> list[httpx.Response]:
+        return [await client.get(path, headers=SHOP) for path in (RRSETS, RRSETS, "/external-dns/records")]
+
+    _, refused, external_dns = api.run(ask)
+    assert 503 == external_dns.status_code
+    assert _quota_wait_s(refused) > 60
 
 
 def test_the_share_grows_with_the_quota(api: Api) -> None:

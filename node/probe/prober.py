@@ -391,7 +391,7 @@ class Prober:
         if not probe.sources:
             return None
         egress, state = self.permissions.egress, self._state()
-        if not has_limited_writer(egress, state, probe.sources):
+        if not has_limited_writer(egress.is_writable, state, probe.sources):
             return None
         source = next(filter(egress.is_writable, probe.sources), probe.sources[-1])
         return next((above for above in iter_ancestors(source) if above in state.zones), source)

@@ -1,6 +1,8 @@
 """The thread with the event loop of the API. No request runs in the main loop, which probes, votes and pushes need."""
 
 import asyncio
+import contextlib
+import time
 from collections.abc import Coroutine
 from concurrent.futures import Future
 from typing import Any, TypeVar
@@ -21,7 +23,18 @@ class LoopThread:
         self._loop.set_exception_handler(log_loop_error)
         charge_all_work(self._loop)
         self._ended: Future[None] = Future()
+        self._asked_s: float | None = None
+        """When ``silent_s`` gave the loop a call that it has not run yet."""
         start_thread(self._run_loop)
+
+    def silent_s(self) -> float:
+        """Return for how long the loop has not reacted to an earlier call of this method; 0 if it has."""
+        if (asked_s := self._asked_s) is not None:
+            return time.monotonic() - asked_s
+        self._asked_s = time.monotonic()
+        with contextlib.suppress(RuntimeError):  # the loop has ended after an error
+            self._loop.call_soon_threadsafe(setattr, self, "_asked_s", None)
+        return 0.0
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of a coroutine that runs in the thread."""

@@ -5,6 +5,8 @@ import contextlib
 import socket
 from collections.abc import Mapping
 
+import structlog
+
 from node.api.context import ApiContext
 from node.api.http.sockets import ApiError, ApiSettings
 from node.api.loop_thread import LoopThread
@@ -18,6 +20,12 @@ from node.daemon.settings import Secrets
 from node.monitoring.replication_history import RECORD_INTERVAL_S
 from node.util.tasks import start_task
 from node.util.timers import next_period
+
+SILENT_S_MAX = 15.0
+"""The thread counts as blocked after this many seconds. A flood of requests does not delay its loop that long."""
+STOP_S_MAX = 10.0
+"""A blocked thread must not keep the other components from stopping."""
+logger = structlog.get_logger()
 
 
 class ApiComponent:
@@ -46,6 +54,11 @@ class ApiComponent:
     def is_lost(self) -> bool:
         """Return whether a Unix socket is missing from the file system."""
         return self._server is not None and self._server.is_lost()
+
+    def reason_to_restart(self) -> str:
+        """Return why the process should be restarted, or an empty text. Call it regularly."""
+        silent_s = 0.0 if self._thread is None else self._thread.silent_s()
+        return f"the API has been blocked for {silent_s:.0f} s" if silent_s > SILENT_S_MAX else ""
 
     async def listen_again(self) -> None:
         """Create the missing Unix sockets, if that is possible now."""
@@ -99,7 +112,10 @@ class ApiComponent:
             with contextlib.suppress(asyncio.CancelledError):
                 await task
         if self._thread is not None and self._server is not None:
-            await self._thread.run(self._server.stop())
+            try:
+                await asyncio.wait_for(self._thread.run(self._server.stop()), STOP_S_MAX)
+            except TimeoutError:
+                logger.error("api.blocked", detail="the API does not react; the node stops without it")
             await self._thread.stop()
 
     async def _watch_public_names(self, own: ApiCertificate, public: ApiCertificate) -> None:

@@ -12,6 +12,9 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.routes import find_route
+from node.api.loop_thread import LoopThread
+from node.daemon import api_component
+from node.daemon.systemd import SystemdNotifier
 from node.state.model.command import PutZone
 from node.zone.name import from_text
 from tests.node.api.conftest import SETTINGS
@@ -49,6 +52,43 @@ def test_entries_are_committed_while_a_coroutine_blocks(monkeypatch: pytest.Monk
 
     monkeypatch.setattr(find_route("GET", "/v1/nodes")[0], "handler", block)
     with_node(monkeypatch, act)
+
+
+def test_a_blocked_api_fails_the_watchdog_and_lets_the_node_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+    blocks, may_end, finders = threading.Event(), threading.Event(), []
+
+    async def block(*_: Any) -> Response:
+        blocks.set()
+        may_end.wait(120)
+        return Response()
+
+    async def watch(_: SystemdNotifier, find_problem: Callable[[], Awaitable[str]]) -> None:
+        finders.append(find_problem)
+
+    async def run() -> None:
+        async with asyncio.timeout(60), httpx.AsyncClient(timeout=60, verify=False) as client:
+            async with running_node(monkeypatch) as api:
+                await until(lambda: bool(finders))
+                assert "API" not in await finders[0]()
+                asking = asyncio.create_task(client.get(f"{api.url}/v1/nodes"))
+                await until(blocks.is_set)
+                monkeypatch.setattr(api_component, "SILENT_S_MAX", 0.2)
+                while "the API has been blocked" not in await finders[0]():  # noqa: ASYNC110 - another thread
+                    await asyncio.sleep(0.05)
+                monkeypatch.setattr(api_component, "STOP_S_MAX", 0.1)
+                monkeypatch.setattr(LoopThread, "stop", lambda _: asyncio.sleep(0))  # it is needed once more
+            assert not asking.done()
+            may_end.set()
+            monkeypatch.undo()
+            await api.stop()
+            await asyncio.gather(asking, return_exceptions=True)
+
+    monkeypatch.setattr(find_route("GET", "/v1/nodes")[0], "handler", block)
+    monkeypatch.setattr(SystemdNotifier, "watch", watch)
+    try:
+        asyncio.run(run())
+    finally:
+        may_end.set()
 
 
 def test_waiting_requests_are_woken_in_their_own_thread(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -479,16 +479,16 @@ class Client:
         stream: bool = False,
         read_timeout_s: float = 0.0,
     ) -> requests.Response:
-        """Send a request; a write that is beyond the client's quota waits and is sent again."""
+        """Send a request; one that is beyond the client's quota waits and is sent again."""
         waited_s = 0
         while True:
             response = self._send_once(
                 method, url, params, body, headers, stream=stream, read_timeout_s=read_timeout_s
             )
-            wait_s = _quota_wait_s(response) if method in WRITE_METHODS else 0
+            wait_s = _quota_wait_s(response)
             if not wait_s or waited_s + wait_s > QUOTA_WAIT_S_MAX:
                 return response
-            print(f"the write quota is used up; waiting {wait_s} s", file=sys.stderr)
+            print(f"the quota is used up; waiting {wait_s} s", file=sys.stderr)
             time.sleep(wait_s)
             waited_s += wait_s
             if isinstance(body, Upload):
@@ -541,7 +541,7 @@ class Client:
 
 
 def _quota_wait_s(response: requests.Response) -> int:
-    """Return the seconds after which a write fits into the quota again; 0 for any other response.
+    """Return the seconds after which a request fits into the quota again; 0 for any other response.
 
     A wrong token gets status 429, too, and waiting would not help it.
     """

@@ -190,6 +190,8 @@ class Request:
     """The IP address of this machine to which the client has connected."""
     identity: Identity = LOCAL
     """Who the client is. On a route without a scope, the dispatcher leaves this default: do not trust it there."""
+    authenticated_s: float = 0.0
+    """When that was last checked, by the monotonic clock."""
     form: Mapping[str, str] = field(default_factory=dict)
     """Fields of a dashboard form, after its CSRF token was checked."""
     form_lists: Mapping[str, list[str]] = field(default_factory=dict)

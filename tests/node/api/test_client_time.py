@@ -4,17 +4,20 @@ import asyncio
 import gc
 import threading
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import httpx
 import pytest
 from starlette.responses import Response
 
-from node.api import client_time
+from node.api import client_time, dispatch
+from node.api.http.http_types import Download
 from node.api.http.routes import find_route
 from node.api.loop_thread import LoopThread
-from node.cli.client import _quota_wait_s
+from node.cli.client import Client, _quota_wait_s
 from node.cluster.main_loop import MainLoop
 from node.state.apply import write_rates
 from node.state.apply.tokens import TOKEN
@@ -74,6 +77,12 @@ def test_programs_can_try_again(api: Api, monkeypatch: pytest.MonkeyPatch) -> No
     _, refused, external_dns = api.run(ask)
     assert 503 == external_dns.status_code
     assert _quota_wait_s(refused) > 60
+
+    refused.headers["Retry-After"] = "7"
+    responses, waits = iter([refused, httpx.Response(200)]), []
+    monkeypatch.setattr("node.cli.client.time", SimpleNamespace(sleep=waits.append))
+    sender = SimpleNamespace(_send_once=lambda *_, **__: next(responses))
+    assert (200, [7]) == (Client._send(sender, "GET", "", None).status_code, waits)
 
 
 def test_the_share_grows_with_the_quota(api: Api) -> None:
@@ -153,6 +162,55 @@ def test_few_entries_of_one_client_are_in_the_log_at_once(api: Api, monkeypatch:
         return sorted(response.status_code for response in await asyncio.gather(*writes))
 
     assert [200, 200, 200, 429, 429] == api.run(ask)
+
+
+def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(dispatch, "AUTHENTICATION_S_MAX", 0.0)
+    started, may_end = threading.Event(), threading.Event()
+    replace_listing(monkeypatch, lambda: (started.set(), may_end.wait(60), Response())[-1])
+    propose, may_commit, proposed = api.context.cluster.propose, asyncio.Event(), []
+    entry_slot, slots = client_time.ClientTime.entry_slot, []
+
+    async def propose_later(*words: Any, **options: Any) -> Any:
+        proposed.append(1)
+        await may_commit.wait()
+        return await propose(*words, **options)
+
+    api.context.cluster.propose = propose_later
+    monkeypatch.setattr(client_time, "WAIT_S_MAX", 60.0)
+    monkeypatch.setattr(client_time.ClientTime, "entry_slot", lambda *of: slots.append(1) or entry_slot(*of))
+
+    async def ask(client: httpx.AsyncClient) -> tuple[int, Counter[int]]:
+        read = asyncio.create_task(client.get(RRSETS, headers=SHOP))
+        paths = [f"{RRSETS}/n{number}.example.org/A" for number in range(5)]
+        writes = asyncio.gather(
+            *(client.put(path, json={"rdatas": ["192.0.2.1"]}, headers=SHOP) for path in paths)
+        )
+        await until(lambda: started.is_set() and len(slots) == 5)
+        api.cluster.do(TOKEN.delete("shop"))
+        may_end.set()
+        may_commit.set()
+        return (await read).status_code, Counter(response.status_code for response in await writes)
+
+    assert (401, {200: 3, 401: 2}) == api.run(ask)
+    assert 3 == len(proposed)
+
+
+@pytest.mark.parametrize("query", ["", "?index=0"])
+def test_downloads_are_charged(api: Api, monkeypatch: pytest.MonkeyPatch, query: str) -> None:
+    accounts = []
+
+    def pieces() -> Iterator[bytes]:
+        accounts.append(current_account.get())
+        yield b"; empty"
+
+    download = Download(index=1, file_name="zone", content_type="text/plain", pieces=pieces)
+    path = "/v1/zones/example.org/file"
+    monkeypatch.setattr(find_route("GET", path)[0], "handler", lambda _context, _request: download)
+    assert "; empty" == api.get(path + query, headers=SHOP).text
+    assert isinstance(accounts[0], TimeAccount)
 
 
 @pytest.mark.parametrize("place", ["task", "thread", "main loop"])

@@ -43,6 +43,14 @@ class MainLoop:
             raise
         return result
 
+    async def run_call(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Like ``call``, for coroutines: their event loop goes on meanwhile."""
+
+        async def run() -> T:
+            return work(*args, **kwargs)
+
+        return await self.run(run())
+
     def call(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Return the result of a function that runs in the main loop. It blocks; any thread may call it."""
         if self._loop is None or threading.get_ident() == self._thread_id:

@@ -1,10 +1,18 @@
 """Endpoints say by themselves that they are well, with a token that is good for nothing else."""
 
+import asyncio
 import hashlib
+import threading
 from typing import Any
 
+import httpx
 import msgspec
+import pytest
+from starlette.responses import Response
 
+from node.api import dispatch
+from node.api.http.routes import find_route
+from node.daemon import outer_routes  # noqa: F401 (registers their routes)
 from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.state.apply.tokens import TOKEN
@@ -12,6 +20,7 @@ from node.state.model.command import Member, PutService
 from node.state.model.command_types import ApiToken
 from node.zone.name import Name
 from tests.node.api.conftest import WWW, Api, FakeCluster, service
+from tests.support.api.server import until
 
 PATH = "/v1/services/www.example.org/endpoints/192.0.2.1/heartbeat"
 SECRET = "qdns_jobs_0123456789abcdef0123456789abcdef"
@@ -45,6 +54,31 @@ def test_heartbeat(cluster: FakeCluster) -> None:
     assert ("ns1", 30, "undecided", True) == tuple(
         body[key] for key in ("node", "lease_s", "verdict", "published")
     )
+
+
+def test_heartbeats_pass_while_all_threads_are_busy(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    here, heard = api(cluster, "heartbeat name=www.example.org")
+    started, may_end = threading.Event(), threading.Event()
+
+    def block(*_: Any) -> Response:
+        started.set()
+        may_end.wait(60)
+        return Response()
+
+    monkeypatch.setattr(dispatch, "THREADS", 1)
+    monkeypatch.setattr(find_route("GET", "/login")[0], "handler", block)
+
+    async def ask(client: httpx.AsyncClient) -> None:
+        reading = asyncio.create_task(client.get("/login"))
+        await until(started.is_set)
+        await client.post(PATH, headers={"Authorization": f"Bearer {SECRET}"})
+        assert ([(WWW, "192.0.2.1")], False) == (heard, reading.done())
+        may_end.set()
+        await reading
+
+    here.run(ask)
 
 
 def test_heartbeat_scope(cluster: FakeCluster) -> None:

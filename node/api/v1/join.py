@@ -229,7 +229,7 @@ def _new_member(context: ApiContext, body: JoinBody) -> Member:
         raise Problem("invalid", f"api: {error}") from None
     raft = read_raft_address(body.raft)
     # The log reserves only the host of ``raft``, so the certificate must name no other one.
-    if node_hosts(body.name, raft, api) != node_hosts(body.name, raft, ""):
+    if node_hosts("", raft, api) != node_hosts("", raft, ""):
         raise Problem("invalid", f"api: {api} must have the host of raft, {host_of(raft)}")
     if not is_printable(body.site):
         raise Problem("invalid", "site: use only printable characters")

@@ -270,6 +270,12 @@ def test_name_of_a_replica_is_no_host_of_its_certificates(api: Api, config: Conf
     assert is_valid_for("192.0.2.9", config.base / "tls/ca.pem", pair)
 
 
+def test_replica_cannot_give_its_name_as_the_host_of_its_api(api: Api, config: Config) -> None:
+    machine = {"name": "intranet", "raft": "192.0.2.9:7300", "api": "https://intranet:7380"}
+    refused = join(public_voter(api, config), token="replica", **machine)
+    assert "must have the host of raft" in refused.json().get("detail", "")
+
+
 def test_init_shows_a_fingerprint_and_does_not_advise_an_import(tmp_path: Path) -> None:
     words = ["--name", "ns1", "--address", "127.0.0.1", "--no-start", "--out", str(tmp_path)]
     output = CliRunner().invoke(init, words, obj=Session(environ={})).output

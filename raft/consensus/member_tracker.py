@@ -22,6 +22,7 @@ from raft.membership import (
     MEMBERSHIP,
     Membership,
     MembershipLog,
+    NodeKey,
     RaftMember,
     decode_membership,
     encode_membership,
@@ -80,6 +81,7 @@ class MemberTracker:
         """Last contact with voters that have other initial members, by name."""
         self._learned: tuple[int, Membership | None] = (0, None)
         """The newest committed membership that a peer has sent, with its log index."""
+        self._learned_from: NodeKey | None = None
         self._removed_until_s: dict[Node, float] = {}
         self._recorded_data_dirs: dict[str, str] = {}
         self._connected_data_dirs: dict[str, str] = {}
@@ -183,10 +185,17 @@ class MemberTracker:
     def refuses_key(self, name: str, key_id: str) -> bool:
         """Return whether a node must not connect with this key.
 
-        Only a committed change counts: until then, the node that it removes may become the leader.
+        Only a committed removal counts: until then, the node that it removes may become the leader.
         """
         membership = self.newest_committed
-        return membership is not None and membership.refuses_key(name, key_id)
+        if membership is not None and (name, key_id) in membership.removed_keys:
+            return True
+        # This node may lag, and a learner in its log may be a voter with a later key by now. Then the two may need
+        # each other for a majority. So only the leader holds a learner to the key with which it was admitted.
+        member = self.log.current.member(name)
+        if member is None or (member.role != "replica" and self._engine.role != LEADER):
+            return False
+        return member.is_pinned_to_other(key_id)
 
     @property
     def member(self) -> RaftMember | None:
@@ -226,15 +235,16 @@ class MemberTracker:
 
     def on_members(self, node: Node, message: Message) -> None:
         if self.may_be_voter(node):
-            self.learn_members(message["index"], decode_membership(message["membership"]))
+            sender = str(node.id), self._transport.key_id_of(node)
+            self.learn_members(message["index"], decode_membership(message["membership"]), sender)
 
-    def learn_members(self, index: int, membership: Membership) -> None:
+    def learn_members(self, index: int, membership: Membership, sender: NodeKey | None = None) -> None:
         """Take the members from a peer: a node that is not in this log yet may lead now."""
         if self.cluster_id not in ("", membership.cluster_id):
             return
         self.cluster_exists = True
         if index > max(self._committed_index, self._learned[0]):
-            self._learned = (index, membership)
+            self._learned, self._learned_from = (index, membership), sender
             self.reconfigure()
 
     def send_to_all(self) -> None:
@@ -259,6 +269,10 @@ class MemberTracker:
 
     def reconfigure(self) -> None:
         """Update voters, learners and connections to the current membership."""
+        committed = self.committed
+        if committed is not None and self._learned_from in committed.removed_keys:
+            # A stolen voter may have sent a list with the index 2**40, in which it stays a member for ever.
+            self._learned, self._learned_from = (0, None), None
         members = self._other_members()
         if self._is_replica:  # it hears everything from the leader, and 30 replicas would need 435 connections
             members = {name: member for name, member in members.items() if member.role != "replica"}

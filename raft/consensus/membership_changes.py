@@ -108,7 +108,12 @@ class MembershipChanges:
     def _due(self, node: Node) -> MembershipChange | None:
         core, name = self._core, str(node.id)
         member = core.members.log.current.member(name)
-        record = _due_record(member, core.transport.data_dir_id_of(node), core.transport.key_id_of(node))
+        key_id = core.transport.key_id_of(node)
+        if core.members.refuses_key(name, key_id):
+            return (
+                None  # it is connected until the change is applied, and must not take the place of the new key
+            )
+        record = _due_record(member, core.transport.data_dir_id_of(node), key_id)
         if record is not None or member is None or not member.data_dir_id:
             return record
         matched = core.engine.match_index.get(node, 0)

@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from raft.consensus.member_tracker import initial_membership
 from raft.consensus.pysyncobj_adapter import NO_OPERATION
 from raft.errors import EXIT_WRONG_SETUP, DiskFault, RaftError
-from raft.membership import MEMBERSHIP, Membership, RaftMember, decode_membership, encode_membership
+from raft.identity import NodeIdentity
+from raft.membership import MEMBERSHIP, Membership, NodeKey, RaftMember, decode_membership, encode_membership
+from raft.network.tls import FileCredentials
 from raft.settings import RaftSettings
 from raft.storage.journal import WalJournal
 from raft.storage.set_aside import set_aside
@@ -52,6 +54,7 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
     journal, membership, snapshot_index = _open(settings)
     try:
         recovered = _recover(settings, journal, membership, snapshot_index)
+        removed_keys = _removed_keys_of_others(settings, membership)
         assert settings.data_dir is not None
         try:
             set_aside(settings.data_dir, "force-new-cluster")
@@ -65,14 +68,20 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
         term = recovered.term + 1
         cluster_id = secrets.token_hex(8)  # random: another node may be forced, too
         journal.setCurrentTerm(term, None)
-        alone = Membership(
-            cluster_id, (member,), created_ms=membership.created_ms, removed_keys=membership.removed_keys
-        )
+        alone = Membership(cluster_id, (member,), created_ms=membership.created_ms, removed_keys=removed_keys)
         journal.add(encode_membership(alone), recovered.last_index + 1, term)
         journal.sync()
         return recovered
     finally:
         journal.close()
+
+
+def _removed_keys_of_others(settings: RaftSettings, membership: Membership) -> tuple[NodeKey, ...]:
+    """Return the removed keys without that of this node. If it was removed, new members would refuse their only voter."""
+    if settings.tls is None:
+        return membership.removed_keys
+    own = FileCredentials(settings.tls, NodeIdentity(settings.cluster, settings.node, settings.role))
+    return tuple(key for key in membership.removed_keys if key != (settings.node, own.key_id))
 
 
 def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:

@@ -9,6 +9,7 @@ import pytest
 from cryptography import x509
 
 from node.certificates.issuing import create_ca
+from raft.consensus.membership_changes import MembershipChanges
 from raft.errors import Refusal
 from raft.identity import LocalIdentity, NodeIdentity, Role
 from raft.membership import (
@@ -18,6 +19,7 @@ from raft.membership import (
     RaftMember,
     RefusedChange,
     apply_change,
+    encode_membership,
 )
 from raft.network.certificates import key_id
 from raft.network.handshake import Handshake
@@ -25,6 +27,7 @@ from raft.proposal import Committed
 from raft.settings import RaftSettings, TlsFiles
 from raft.storage.force_new_cluster import force_new_cluster
 from tests.raft.nodes import RaftCluster
+from tests.raft.single_core import Clock, CoreHarness
 from tests.support.raft.certificates import files_of
 from tests.support.wait import wait_until
 
@@ -158,6 +161,24 @@ def test_no_other_key_takes_the_place_of_a_machine_that_joins(cluster: ClusterWi
     cluster.run_second("new")
 
 
+def test_removed_node_can_create_a_new_cluster(cluster: ClusterWithCertificates) -> None:
+    """It may have the only data that is left."""
+    cluster.role = "voter"
+    cluster.add_second()
+    cluster.start_second("old")
+    wait_until(lambda: "n2" in cluster.nodes["n1"].status().voters, "n2 is a voter")
+    assert isinstance(cluster.propose("n1", "needs both"), Committed)
+    # A node that learns of the commit ends, and that would fail this test.
+    with patch("raft.driver.Driver._require_member"):
+        cluster.commit(MembershipChange("remove", "n2"))
+        wait_until(lambda: cluster.nodes["n2"].status().refuses_key("n2", cluster.key("n2")), "n2 knows")
+        cluster.stop("n2")
+    cluster.stop("n1")
+    force_new_cluster(cluster.settings("n2", ()))
+    cluster.bootstrap("n2")
+    assert not cluster.nodes["n2"].status().refuses_key("n2", cluster.key("n2"))
+
+
 def test_leader_records_its_own_new_key(cluster: ClusterWithCertificates) -> None:
     first_key = cluster.key("n1")
     cluster.new_key("n1")
@@ -188,3 +209,57 @@ def test_repeated_joins_cannot_push_out_removed_keys() -> None:
         apply_change(membership, MembershipChange("replace", "n2", key_id="key 0"))
     with pytest.raises(RefusedChange, match="choose another name"):
         apply_change(membership, MembershipChange("replace", "n2", key_id="one more"))
+
+
+THREE_VOTERS = Membership(
+    "c",
+    tuple(
+        RaftMember(name, ADDRESS, "voter", f"data of {name}", (f"key of {name}",))
+        for name in ("n1", "n2", "n3")
+    ),
+)
+N2_JOINS_AGAIN = apply_change(THREE_VOTERS, MembershipChange("replace", "n2", key_id="new"))
+
+
+@pytest.fixture(name="harness")
+def _harness() -> Iterator[CoreHarness]:
+    with Clock().installed() as clock:
+        yield CoreHarness(clock)
+
+
+def test_lagging_voter_accepts_a_later_key_of_a_node_that_was_joining(harness: CoreHarness) -> None:
+    """n2 has become a voter and got another key while n1 was down. Without n3, they need each other."""
+    harness.append("n3", 1, (1, 0), (encode_membership(N2_JOINS_AGAIN), 2, 1), commit=2)
+    assert harness.core.members.refuses_key("n2", "key of n2")
+    assert not harness.core.members.refuses_key("n2", "newer")
+
+
+def test_leader_never_records_a_refused_key(harness: CoreHarness) -> None:
+    """The old machine is connected until the leader has applied the change. Its record would remove the new key."""
+    core = harness.core
+    core.members.data_dir_id = "data of n1"
+    with patch.object(core.members, "first_membership", return_value=THREE_VOTERS):
+        harness.win_election()
+    index, _ = core.leadership.append_membership(N2_JOINS_AGAIN)
+    harness.transport._onNodeConnected(harness.peers["n2"])
+    with (
+        patch.object(harness.transport, "key_id_of", lambda node: f"key of {node.id}"),
+        patch.object(harness.transport, "data_dir_id_of", lambda node: f"data of {node.id}"),
+        patch.object(core.members, "reconfigure"),
+    ):
+        harness.acknowledge("n3", index)
+        changes = MembershipChanges(core)
+        assert not changes.is_pending
+        changes.run()
+    assert N2_JOINS_AGAIN.members == core.members.log.current.members
+
+
+def test_forged_members_end_with_the_removal_of_their_sender(harness: CoreHarness) -> None:
+    members = harness.core.members
+    harness.append("n3", 1, (1, 0), (encode_membership(THREE_VOTERS), 2, 1), commit=2)
+    with patch.object(harness.transport, "key_id_of", lambda node: f"key of {node.id}"):
+        harness.receive("n2", type="members", index=2**40, membership=encode_membership(THREE_VOTERS))
+        without_n2 = apply_change(THREE_VOTERS, MembershipChange("remove", "n2"))
+        harness.append("n3", 1, (2, 1), (encode_membership(without_n2), 3, 1), commit=3)
+    assert members.refuses_key("n2", "key of n2")
+    assert not members.may_be_voter(harness.peers["n2"])

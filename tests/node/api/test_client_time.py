@@ -198,6 +198,20 @@ def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
     assert 3 == len(proposed)
 
 
+@pytest.mark.parametrize(("scope", "status"), [("write", 200), ("write zone=example.com", 403)])
+def test_a_request_that_has_waited_may_gain_rights(
+    api: Api, monkeypatch: pytest.MonkeyPatch, scope: str, status: int
+) -> None:
+    def change_token() -> Response:
+        token = ApiToken("shop", bytes.fromhex(digest_of("qdns_shop_1")), (scope,))
+        api.cluster.do(TOKEN.put(token, force=True))
+        return Response()
+
+    monkeypatch.setattr(dispatch, "AUTHENTICATION_S_MAX", 0.0)
+    replace_listing(monkeypatch, change_token)
+    assert status == api.get(RRSETS, headers=SHOP).status_code
+
+
 @pytest.mark.parametrize("query", ["", "?index=0"])
 def test_downloads_are_charged(api: Api, monkeypatch: pytest.MonkeyPatch, query: str) -> None:
     accounts = []

@@ -210,7 +210,10 @@ class Driver:
             with suppress(DiskFault):
                 self._journal.onOneSecondTimer()  # the next start must find the commit index
             is_replica = self._settings.role == "replica"
-            new_key = f" Before that start, give it a new key: `qdns cert renew {self._settings.node}`."
+            new_key = (
+                f" Before that start, give it a new key: `qdns cert renew {self._settings.node}`. That needs the key "
+                "of the CA; a machine without it must join again instead, with a token from `qdns node join-token`."
+            )
             raise RaftError(
                 f"{self._settings.node} was removed from the cluster at index {removed_at}. To let it join again, "
                 f"{rejoin_advice(self._settings.node, is_replica=is_replica)}."

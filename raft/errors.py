@@ -143,7 +143,7 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "data-directory": "lost its data. Check that its data directory is mounted, or run `qdns node replace` for it; "
     "do not restore an older copy",
     "removed-key": "has the key of a machine that was removed or replaced. If it is the present node of this name, "
-    "give it a new key with qdns cert renew; otherwise stop it",
+    "give it a new key with qdns cert renew or qdns join; otherwise stop it",
     "cluster-id": "has the data of another cluster with the same name; `qdns status` compares the two while both run",
     "initial-members": "lists different voters in its configuration than this node, so the cluster cannot be created. "
     "Correct the wrong configuration and restart that node",

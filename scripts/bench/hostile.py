@@ -51,9 +51,10 @@ _CHANGES = [
     {"method": "PATCH", "path": _FULL_RRSET, "body": {action: ["999 mail.example."]}}
     for action in ("add", "remove")
 ]
-_PATTERNS = {"endpoints": [f"s*/192.0.2.{number}*" for number in range(1, 9)], "action": "drain"}
-ATTACKS = (
-    Attack("waits for a change", 390, "GET", f"{_ZONE}/rrsets?limit=1&index=999999999&wait=10m"),
+# They match 160 endpoints. With more than 500, the request would be refused before the dry run.
+_PATTERNS = {"endpoints": [f"s*{number}.*/192.0.2.{number}*" for number in range(1, 9)], "action": "drain"}
+_WAITING = Attack("waits for a change", 390, "GET", f"{_ZONE}/rrsets?limit=1&index=999999999&wait=10m")
+_REPEATED = (
     Attack("lists 70 CSYNC records with all types", 4, "GET", f"{_ZONE}/rrsets"),
     Attack("dry run with 8 patterns", 4, "POST", "/v1/overrides?dry_run=true&allow_empty=true", _PATTERNS),
     Attack("searches the dashboard", 4, "GET", "/search?q=*a*"),
@@ -61,6 +62,7 @@ ATTACKS = (
     Attack("changes a full RRset 41 times", 4, "POST", "/v1/batch", {"operations": (_CHANGES * 21)[:41]}),
     Attack("writes a wildcard", 4, "PUT", f"{_ZONE}/rrsets/*.hostile.test/A", {"rdatas": ["192.0.2.1"]}),
 )
+ATTACKS = (_WAITING, *_REPEATED)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -129,6 +131,8 @@ def _prepare(api: str) -> None:
     service = {"healthcheck": "none", "endpoints": [f"192.0.2.{number}" for number in range(1, 10)]}
     for number in range(_SERVICES):
         call(_ADMIN, "PUT", f"/v1/services/s{number}.hostile.test", service)
+    for attack in _REPEATED:  # a request that is always refused would attack nothing
+        call(_CLIENT, attack.method, attack.path, attack.body)
 
 
 @contextlib.contextmanager

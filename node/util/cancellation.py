@@ -1,4 +1,4 @@
-"""Stops long work when the client has disconnected.
+"""Stops long work when the client has disconnected, and makes it give way to urgent work.
 
 Only one thread runs Python at a time, and no thread can be stopped from outside. So work on many rows calls
 ``raise_if_cancelled`` between them.
@@ -7,6 +7,8 @@ Only one thread runs Python at a time, and no thread can be stopped from outside
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from math import inf
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -14,6 +16,8 @@ T = TypeVar("T")
 SLICE_S = 0.002
 """After working for this many seconds, a thread sleeps, so that the event loop and Raft can run."""
 PAUSE_S = 0.0002
+URGENT_PAUSES_MAX = 25
+"""Further pauses of ``SLICE_S`` while another thread has urgent work. So a request slows down, but never stands still."""
 _CHECK_INTERVAL_S = 0.0002
 WORK_S_MAX = 30.0
 """Processor time that one request may use."""
@@ -40,13 +44,28 @@ class _ThreadState(threading.local):
 
 _thread = _ThreadState()
 _NEVER = threading.Event()
+_urgent_threads: set[int] = set()
+
+
+@contextmanager
+def urgent_work() -> Iterator[None]:
+    """Let the work of requests pause during the block.
+
+    Threads take equal turns. Beside four busy requests, a log entry would take five times as long, and votes wait for it.
+    """
+    thread_id = threading.get_ident()
+    _urgent_threads.add(thread_id)
+    try:
+        yield
+    finally:
+        _urgent_threads.discard(thread_id)
 
 
 def start_work(cancelled: threading.Event | None) -> None:
-    """Let ``raise_if_cancelled`` raise in this thread once the event is set; None after the work."""
-    _thread.cancelled = cancelled
+    """Let ``raise_if_cancelled`` raise in this thread once the event is set. With None, it only pauses."""
+    _thread.cancelled = cancelled or _NEVER
     _thread.slice_began_s = time.perf_counter()
-    _thread.ends_s = time.thread_time() + WORK_S_MAX
+    _thread.ends_s = inf if cancelled is None else time.thread_time() + WORK_S_MAX
 
 
 def run_briefly(work: Callable[[], T], limit_s: float) -> T:
@@ -81,6 +100,10 @@ def raise_if_cancelled() -> None:
     # Sleeping releases the GIL at once; a waiting thread would otherwise have to force a switch.
     if not _thread.is_brief:
         time.sleep(PAUSE_S)
+        for _ in range(URGENT_PAUSES_MAX):
+            if not _urgent_threads:
+                break
+            time.sleep(SLICE_S)
     _thread.slice_began_s = time.perf_counter()
 
 

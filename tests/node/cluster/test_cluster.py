@@ -1,10 +1,13 @@
 """Proposals, listeners and errors of the cluster's state machine."""
 
 import asyncio
+import threading
 import time
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from structlog.testing import capture_logs
@@ -15,6 +18,7 @@ from node.state.apply import members
 from node.state.model.command import Entry, Member, PutZone, Seed, encode
 from node.state.model.command_types import RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, Changed, Refused, State
+from node.util import cancellation
 from node.util.faults import faults
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
@@ -213,6 +217,31 @@ def test_exception_in_apply_refuses_entry(monkeypatch: pytest.MonkeyPatch) -> No
     assert isinstance(result, Refused)
     assert ("failed", 2, 2) == (result.code, machine_.skipped.index, machine_.state.index)
     assert isinstance(machine_.apply(3, encode(Entry(SEED, 0))), Accepted)
+
+
+@pytest.mark.parametrize("cancelled", [threading.Event(), None])
+def test_requests_pause_while_an_entry_is_applied(
+    monkeypatch: pytest.MonkeyPatch, cancelled: threading.Event | None
+) -> None:
+    pauses: list[float] = []
+    clocks = {"perf_counter": time.perf_counter, "thread_time": time.thread_time}
+    monkeypatch.setattr(cancellation, "time", SimpleNamespace(sleep=pauses.append, **clocks))
+    monkeypatch.setattr(cancellation, "SLICE_S", 0.0)
+    apply_entry, counts = machine.apply_entry, []
+
+    def request() -> None:
+        pauses.clear()
+        cancellation.start_work(cancelled)
+        cancellation.raise_if_cancelled()
+        counts.append(len(pauses))
+
+    with ThreadPoolExecutor(1) as thread:
+        monkeypatch.setattr(
+            machine, "apply_entry", lambda *of: thread.submit(request).result() or apply_entry(*of)
+        )
+        Machine(lambda _: None).apply(1, encode(Entry(SEED, 0)))
+        thread.submit(request).result()
+    assert [1 + cancellation.URGENT_PAUSES_MAX, 1] == counts
 
 
 def test_snapshot_restores_state() -> None:

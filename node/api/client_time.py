@@ -27,8 +27,6 @@ THREADS_PER_CLIENT = 4
 """For its reads, and as many for its writes. A client that may not write everything has one for each."""
 WAIT_S_MAX = 5.0
 """A client whose debt takes longer to pay is refused. Otherwise its request waits."""
-ENTRIES_PER_CLIENT = 3
-"""Log entries at once of a client that may not write everything. Each can take 0.25 s, and votes wait behind them."""
 QUICK_STEP_S = 0.01
 """Processor time of a step that may stay in the event loop. After twice as much, it starts again in a thread."""
 _ACCOUNTS_MIN = 1_000
@@ -40,7 +38,7 @@ class ClientTime:
     def __init__(self) -> None:
         self._accounts: dict[str, TimeAccount] = {}
         self._accounts_max = _ACCOUNTS_MIN
-        self._entry_slots: WeakKeyDictionary[TimeAccount, asyncio.Semaphore] = WeakKeyDictionary()
+        self._entry_slots: WeakKeyDictionary[TimeAccount, asyncio.Lock] = WeakKeyDictionary()
 
     def admit(self, state: State, request: Request) -> None:
         """Charge the rest of the running task to the client of an authenticated request. Raises ``Problem``.
@@ -68,6 +66,9 @@ class ClientTime:
     async def entry_slot(self, request: Request) -> AsyncIterator[None]:
         """Wait until the client of an admitted request may add an entry to the log. Raises ``Problem``.
 
+        A client that may not write everything has one entry at a time on each node. It can take 0.25 s, and votes wait
+        behind it: with three nodes for 0.75 s.
+
         A write that has begun, such as an import in parts, is neither refused nor slowed down.
         """
         account = current_account.get()
@@ -75,11 +76,11 @@ class ClientTime:
             yield
             return
         if account not in self._entry_slots:
-            self._entry_slots[account] = asyncio.Semaphore(ENTRIES_PER_CLIENT)
-        slots, ends_s = self._entry_slots[account], time.monotonic() + WAIT_S_MAX
+            self._entry_slots[account] = asyncio.Lock()
+        slot, ends_s = self._entry_slots[account], time.monotonic() + WAIT_S_MAX
         try:
-            async with asyncio.timeout(WAIT_S_MAX if slots.locked() and not request.commands else None):
-                await slots.acquire()
+            async with asyncio.timeout(WAIT_S_MAX if slot.locked() and not request.commands else None):
+                await slot.acquire()
         except TimeoutError:
             detail = f"too many earlier writes of {request.identity.name} are still waiting"
             raise Problem(
@@ -90,7 +91,7 @@ class ClientTime:
                 await asyncio.sleep(min(wait_s, ends_s - time.monotonic()))
             yield
         finally:
-            slots.release()
+            slot.release()
 
     def _account_of(self, owner: str, share: float) -> TimeAccount:
         if (

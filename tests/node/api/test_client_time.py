@@ -141,7 +141,7 @@ def test_quick_steps_of_administrators_stay_in_the_loop(api: Api, monkeypatch: p
         gc.enable()
 
 
-def test_few_entries_of_one_client_are_in_the_log_at_once(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_entry_of_a_client_is_in_the_log_at_once(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_time, "WAIT_S_MAX", 0.05)
     propose, may_commit = api.context.cluster.propose, asyncio.Event()
 
@@ -157,11 +157,11 @@ def test_few_entries_of_one_client_are_in_the_log_at_once(api: Api, monkeypatch:
             asyncio.create_task(client.put(path, json={"rdatas": ["192.0.2.1"]}, headers=SHOP))
             for path in paths
         ]
-        await until(lambda: sum(write.done() for write in writes) == 2)
+        await until(lambda: sum(write.done() for write in writes) == 4)
         may_commit.set()
         return sorted(response.status_code for response in await asyncio.gather(*writes))
 
-    assert [200, 200, 200, 429, 429] == api.run(ask)
+    assert [200, 429, 429, 429, 429] == api.run(ask)
 
 
 def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
@@ -194,8 +194,8 @@ def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
         may_commit.set()
         return (await read).status_code, Counter(response.status_code for response in await writes)
 
-    assert (401, {200: 3, 401: 2}) == api.run(ask)
-    assert 3 == len(proposed)
+    assert (401, {200: 1, 401: 4}) == api.run(ask)
+    assert 1 == len(proposed)
 
 
 @pytest.mark.parametrize(("scope", "status"), [("write", 200), ("write zone=example.com", 403)])

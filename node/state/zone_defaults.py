@@ -1,16 +1,16 @@
 """The settings that a zone has until someone changes them."""
 
 from node.state.model.command import ZoneSettings
-from node.state.model.zone_settings import zone_settings
 from node.state.state import State
 from node.zone.name import BadName, Name, from_labels, iter_labels
-from node.zone.rrset import DEFAULT_TTL
+from node.zone.rrset import DEFAULT_TTL, SOA
 
 
 def default_ttl(state: State, zone: Name) -> int:
     """Return the TTL of new records in a zone, which may not exist yet."""
     present = state.zones.get(zone)
-    return DEFAULT_TTL if present is None else zone_settings(present).default_ttl
+    soa = None if present is None else present.get(zone, SOA)
+    return DEFAULT_TTL if soa is None else soa.ttl
 
 
 def initial_settings(apex: Name) -> ZoneSettings:

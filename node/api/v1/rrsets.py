@@ -137,12 +137,10 @@ def matching_rows(
     """Return the rows that the query asks for, and ``after`` for the next page, None at the end. Raises ``Problem``."""
     limit = read_limit(request)
     items: list[RRsetRow] = []
-    last = None
     for rrset, index in _iter_matching(context, state, zone, request):
         if len(items) == limit:
-            return items, last
+            return items, f"{items[-1].name}/{items[-1].type}"
         items.append(_row(context, state, zone.name, rrset, index))
-        last = f"{to_text(rrset.name)}/{type_to_text(rrset.type)}"
     return items, None
 
 

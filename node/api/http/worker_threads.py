@@ -6,15 +6,18 @@ A job that waits uses no thread, and leaves the queue when its client disconnect
 import asyncio
 import contextlib
 import threading
+import weakref
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Hashable
-from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
+from functools import partial
+from queue import SimpleQueue
 from typing import Any, NamedTuple, TypeVar
 
 from node.api.http.problem_details import Problem
 from node.util.cancellation import WORK_S_MAX, RequestCancelled, TimeLimitExceeded, start_work
 from node.util.processor_time import TimeAccount, call_charged
+from node.util.threads import start_thread
 
 T = TypeVar("T")
 
@@ -81,6 +84,30 @@ class _Job:
             del error
 
 
+class _Threads:
+    """Threads that are started when needed. ``ThreadPoolExecutor`` costs several locks for each job."""
+
+    def __init__(self) -> None:
+        self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
+        self._count = 0
+        self.close = weakref.finalize(self, self._jobs.put, None)
+        """Ends the threads after their jobs."""
+
+    def submit(self, job: _Job, running_count: int) -> None:
+        """Run a job beside ``running_count`` others. Raises ``RuntimeError`` at a limit of threads."""
+        if self._count <= running_count:
+            start_thread(partial(_run_jobs, self._jobs))
+            self._count += 1
+        self._jobs.put(job)
+
+
+def _run_jobs(jobs: "SimpleQueue[_Job | None]") -> None:
+    while (job := jobs.get()) is not None:
+        job.run()
+        del job  # its result must not stay in memory until the next one
+    jobs.put(None)  # for the next thread
+
+
 class WorkerThreads:
     """Gives its threads to the queues in turn. Use it in one event loop."""
 
@@ -88,7 +115,7 @@ class WorkerThreads:
         """Without ``can_cancel``, a job that has started is never ended by ``raise_if_cancelled``."""
         self._count = count
         self._can_cancel = can_cancel
-        self._threads = ThreadPoolExecutor(count, "api-jobs")
+        self._threads = _Threads()
         self._running: set[_Job] = set()
         self._running_counts: Counter[Hashable] = Counter()
         self._waiting: dict[Hashable, deque[_Job]] = {}
@@ -128,7 +155,7 @@ class WorkerThreads:
         self._closed = True
         for job in [*self._running, *(job for jobs in self._waiting.values() for job in jobs)]:
             self._cancel(job)
-        self._threads.shutdown(wait=False)
+        self._threads.close()
 
     async def _wait(self, job: _Job, wait_disconnected: Callable[[], Awaitable[object]]) -> None:
         job.ended = asyncio.get_running_loop().create_future()
@@ -164,7 +191,7 @@ class WorkerThreads:
         return queue.account is None or not queue.account.wait_s()
 
     def _start(self, job: _Job) -> None:
-        self._threads.submit(job.run)
+        self._threads.submit(job, len(self._running))
         job.has_started = True
         self._running.add(job)
         self._running_counts[job.queue.key] += 1

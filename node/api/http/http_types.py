@@ -73,7 +73,7 @@ class Identity:
     @property
     def has_quota(self) -> bool:
         """Whether the quotas of clients apply to it: they do not to administrators, who could raise them."""
-        return not self.has_scope("cluster:admin")
+        return not _includes(self.scopes, "cluster:admin")
 
     @property
     def has_small_budget(self) -> bool:
@@ -224,6 +224,11 @@ class Request:
         default=_submit_nothing, repr=False
     )
     """``Dispatcher._submit``, for handlers that write several entries. Others return a ``Proposal``."""
+    is_write: bool = field(init=False)
+    """Whether it may change something."""
+
+    def __post_init__(self) -> None:
+        self.is_write = self.method not in SAFE_METHODS or self.route.is_get_write
 
     @property
     def network(self) -> str:
@@ -236,11 +241,6 @@ class Request:
         if self.route.scope is None:
             return Holder(self.network)
         return Holder(owner_of(self.identity.name), is_admin=not self.identity.has_quota)
-
-    @property
-    def is_write(self) -> bool:
-        """Whether it may change something."""
-        return self.method not in SAFE_METHODS or self.route.is_get_write
 
     @property
     def is_dry_run(self) -> bool:

@@ -11,6 +11,7 @@ JSON = "application/json"
 PROBLEM = "application/problem+json"
 _ROWS_PER_PART = 100
 _OBJECT_TYPES = (dict, msgspec.Struct)
+_NESTED_TYPES = (list, *_OBJECT_TYPES)
 
 
 def as_dict(row: msgspec.Struct | Mapping[str, Any]) -> Mapping[str, Any]:
@@ -32,8 +33,9 @@ def _may_be_long(member: object) -> bool:
 def _encoded(value: object) -> Iterator[bytes]:
     raise_if_cancelled()
     members = as_dict(value) if isinstance(value, _OBJECT_TYPES) else {}
-    has_list = any(isinstance(member, list) for member in members.values())
-    if has_list and isinstance(value, msgspec.Struct) and not any(map(_may_be_long, members.values())):
+    nested = [member for member in members.values() if isinstance(member, _NESTED_TYPES)]
+    has_list = any(isinstance(member, list) for member in nested)
+    if has_list and isinstance(value, msgspec.Struct) and not any(map(_may_be_long, nested)):
         yield msgspec.json.encode(members)
     elif has_list:
         for number, (key, member) in enumerate(members.items()):

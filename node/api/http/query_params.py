@@ -94,6 +94,8 @@ Row = Mapping[str, Any]
 
 def check_parameters(request: Request) -> None:
     """Refuse impossible values, and unknown parameters of a list. Raises ``Problem``."""
+    if not request.query:
+        return
     # Else ``hostname=a&hostname=b`` would skip a, and ``dry_run=true&dry_run=false`` would make the change.
     if request.is_write and request.ambiguous_parameter:
         name = request.ambiguous_parameter[:40]

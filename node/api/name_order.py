@@ -30,8 +30,7 @@ class NameOrder:
         """Yield the zone's names from ``name`` on (it included), or all of them."""
         names = self._names(zone)
         start = 0 if name is None else bisect_left(names, sort_key(name), key=sort_key)
-        for position in range(start, len(names)):
-            raise_if_cancelled()
+        for position in until_cancelled(range(start, len(names))):
             yield names[position]
 
     def below(self, zone: Zone, name: Name) -> Iterator[Name]:

@@ -1,6 +1,7 @@
 """Names, types and zones in paths and bodies."""
 
 from collections.abc import Iterable
+from functools import lru_cache
 from heapq import nsmallest
 
 from node.api.http.problem_details import Problem, invalid_body
@@ -24,6 +25,7 @@ from node.zone.zone import Zone
 _SHOWN_ZONES_MAX = 5
 
 
+@lru_cache(maxsize=256)  # most requests name one of a few zones
 def read_name(text: str, origin: Name | None = None) -> Name:
     """Read a name; the final dot may be left out. Raises ``Problem``."""
     try:

@@ -183,6 +183,8 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
     zone = draft.state.zones[zone_name]
     if key.zone != zone_name or not is_within(key.name, zone_name):
         return draft.refused("invalid", f"{describe_lease(key)} is not in the zone {to_text(zone_name)}")
+    if key.type == SUBTREE and key.rdata:
+        return draft.refused("invalid", f"the lease on {describe_lease(key)} cannot name a single record")
     if request.ttl_s is not None and not 0 <= request.ttl_s <= LEASE_S_MAX:
         return draft.refused(
             "invalid", f"a lease must be between 1 and {LEASE_S_MAX} seconds, not {request.ttl_s}"
@@ -294,7 +296,7 @@ def update_directories(draft: Draft) -> None:
 
 def _is_expiring_directory(draft: Draft, key: LeaseKey) -> bool:
     lease = draft.state.leases.get(key)
-    return key.type == SUBTREE and lease is not None and lease.ttl_s > 0
+    return key.type == SUBTREE and not key.rdata and lease is not None and lease.ttl_s > 0
 
 
 def _list_changed_names(draft: Draft, zone: Zone, names: Collection[Name]) -> None:

@@ -264,6 +264,13 @@ def test_invalid_leases(cluster: Cluster, command: ChangeZone, code: str, fragme
     assert (before.zones, before.leases) == (cluster.state.zones, cluster.state.leases)
 
 
+def test_lease_of_a_directory_names_no_record(cluster: Cluster) -> None:
+    request = LeaseRequest(LeaseKey(ZONE, HOST, rdata=b"x"), 30)
+    refused = cluster.do(ChangeZone(ZONE, (), leases=(request,))).result
+    assert isinstance(refused, Refused)
+    assert "cannot name a single record" in refused.detail
+
+
 def test_service_below_lease_is_refused(cluster: Cluster) -> None:
     cluster.do(lease_subtree(30))
     fqdn = from_text("api.host.example.org")

@@ -330,6 +330,9 @@ def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
     """Upgrade a majority behind a snapshot, and go back with the commands of the page."""
     nodes = cluster.nodes
     section = (ROOT / "docs/upgrade.md").read_text().split("## Versions that disagree")[1]
+    for number in (1, 2):
+        api = f"http://{nodes.lab.address(number)}:{API_PORT}"
+        section = section.replace(f"https://ns{number}.example.net:7380", api)
     *backups, repair, diff_old, diff_new = map(shlex.split, re.findall(r"^ +qdns (.*)", section, re.MULTILINE))
     assert ["node", "repair"] == repair[:2]
     config = ("-c", str(nodes.folder / "cluster.toml"))

@@ -62,7 +62,7 @@ def find_name_servers(
         return NameServers([])
     targets: dict[ListenAddress, None] = {}
     left_out = ""
-    permits_private = _has_only_administrators(state.zones, state.zones[name], egress)
+    permits_private = None
     for number, address in enumerate(_iter_records(state.zones, state.zones[name])):
         if number == EXAMINED_MAX:
             return NameServers(list(targets), _TOO_MANY)
@@ -73,6 +73,8 @@ def find_name_servers(
             continue
         if len(targets) == TARGETS_MAX:
             return NameServers(list(targets), _TOO_MANY)
+        if permits_private is None:  # most zones have no target, and each of their changes comes here
+            permits_private = _has_only_administrators(state.zones, state.zones[name], egress)
         if reason := egress.refusal(address, PORT, permits_private=permits_private):
             left_out = left_out or reason
         else:

@@ -201,8 +201,9 @@ def _traits(zone: Zone) -> tuple[object, ...]:
 
 def begins_signing(before: Zone, after: Zone) -> bool:
     """Say whether a large zone gets its first few signatures, which leave most answers as they are."""
-    had_dnssec = before.is_signed or has_chain(before) or before.nsec_owners or before.nsec3_owners
-    if had_dnssec or not has_chain(after):
+    if not has_chain(after):
+        return False
+    if before.is_signed or has_chain(before) or before.nsec_owners or before.nsec3_owners:
         return False
     has_few_proofs = len(ZoneChain(after).owners) * 10 < len(before.nodes)
     return has_few_proofs and _apex_types(before) == _apex_types(after)

@@ -3,7 +3,8 @@
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from functools import partial
 from math import ceil
 from typing import TypeVar
 from weakref import WeakKeyDictionary
@@ -62,8 +63,7 @@ class ClientTime:
             )
         current_account.set(account)
 
-    @asynccontextmanager
-    async def entry_slot(self, request: Request) -> AsyncIterator[None]:
+    def entry_slot(self, request: Request) -> AbstractAsyncContextManager[None]:
         """Wait until the client of an admitted request may add an entry to the log. Raises ``Problem``.
 
         A client that may not write everything has one entry at a time on each node. It can take 0.25 s, and votes wait
@@ -73,8 +73,11 @@ class ClientTime:
         """
         account = current_account.get()
         if account is None or not request.identity.has_small_budget:
-            yield
-            return
+            return nullcontext()
+        return self._only_slot(request, account)
+
+    @asynccontextmanager
+    async def _only_slot(self, request: Request, account: TimeAccount) -> AsyncIterator[None]:
         if account not in self._entry_slots:
             self._entry_slots[account] = asyncio.Lock()
         slot, ends_s = self._entry_slots[account], time.monotonic() + WAIT_S_MAX
@@ -129,21 +132,22 @@ class QuickSteps:
         if not is_trusted or route.is_form or len(request.body) > SHORT_BYTES_MAX:
             return await in_thread(request, work)
         key = route.method, route.pattern, step
-
-        def measured() -> T:
-            began_s = time.thread_time()
-            try:
-                return work()
-            finally:
-                self._is_quick[key] = time.thread_time() - began_s < QUICK_STEP_S
-
         if self._is_quick.get(key) and (account is None or not account.wait_s()):
-            warning_count = len(request.warnings)
+            warning_count, began_s = len(request.warnings), time.thread_time()
             try:
-                return run_briefly(measured, 2 * QUICK_STEP_S)
+                return run_briefly(work, began_s + 2 * QUICK_STEP_S)
             except NeedsThread:
                 del request.warnings[warning_count:]
-        return await in_thread(request, measured)
+            finally:
+                self._is_quick[key] = time.thread_time() - began_s < QUICK_STEP_S
+        return await in_thread(request, partial(self._measure, key, work))
+
+    def _measure(self, key: tuple[str, str, str], work: Callable[[], T]) -> T:
+        began_s = time.thread_time()
+        try:
+            return work()
+        finally:
+            self._is_quick[key] = time.thread_time() - began_s < QUICK_STEP_S
 
 
 def queue_of(request: Request) -> JobQueue:

@@ -27,7 +27,7 @@ class MainLoop:
     def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self._loop = loop
         self._thread_id = threading.get_ident()
-        self._batch = ProposalBatch()
+        self._batch = ProposalBatch(quiet_turns=1)  # a request takes one from its socket to its proposal
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of a coroutine that runs in the main loop. Cancelling the caller cancels it, too."""

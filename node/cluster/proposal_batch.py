@@ -16,7 +16,8 @@ QUIET_TURNS = 3
 class ProposalBatch:
     """Gathers proposals while the turns of the event loop bring more. It uses no timer, so a single one hardly waits."""
 
-    def __init__(self) -> None:
+    def __init__(self, quiet_turns: int = QUIET_TURNS) -> None:
+        self._quiet_turns = quiet_turns
         self._submits: list[Callable[[], None]] = []
         self._turns_left = 0
 
@@ -26,7 +27,7 @@ class ProposalBatch:
             loop = asyncio.get_running_loop()
             loop.call_soon(self._submit_or_wait, loop.time() + GATHER_S_MAX)
         self._submits.append(submit)
-        self._turns_left = QUIET_TURNS
+        self._turns_left = self._quiet_turns
 
     def _submit_or_wait(self, until_s: float) -> None:
         loop = asyncio.get_running_loop()

@@ -4,6 +4,7 @@ The secondaries of ``also_notify`` come from the cluster alone.
 """
 
 from dataclasses import dataclass, replace
+from operator import attrgetter, is_not
 from typing import Any
 
 import structlog
@@ -28,6 +29,7 @@ from node.zone.name import plain
 
 logger = structlog.get_logger()
 _FOLLOWED_KINDS: tuple[Kind[Any], ...] = (*SEALED_KINDS.values(), TARGET, SETTINGS, OIDC, OIDC_SECRET)
+_followed_tables = attrgetter(*(kind.table for kind in _FOLLOWED_KINDS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +78,7 @@ class TableFollower:
         """Use the tables of the newest State."""
         state = self._cluster.state
         # The State is immutable, so a table that did not change is the same object.
-        if any(kind.rows(state) is not kind.rows(self._seen) for kind in _FOLLOWED_KINDS):
+        if any(map(is_not, _followed_tables(state), _followed_tables(self._seen))):
             self._apply()
 
     def _apply(self) -> None:

@@ -68,10 +68,10 @@ def start_work(cancelled: threading.Event | None) -> None:
     _thread.ends_s = inf if cancelled is None else time.thread_time() + WORK_S_MAX
 
 
-def run_briefly(work: Callable[[], T], limit_s: float) -> T:
-    """Do work in an event loop. Raises ``NeedsThread`` between two rows after ``limit_s`` of processor time."""
+def run_briefly(work: Callable[[], T], ends_s: float) -> T:
+    """Do work in an event loop. Raises ``NeedsThread`` between two rows once ``time.thread_time`` is past ``ends_s``."""
     _thread.cancelled, _thread.is_brief = _NEVER, True
-    _thread.slice_began_s, _thread.ends_s = time.perf_counter(), time.thread_time() + limit_s
+    _thread.slice_began_s, _thread.ends_s = time.perf_counter(), ends_s
     try:
         return work()
     finally:

@@ -1,6 +1,5 @@
 """Divides something of which a node has only so much, such as streams or memory, among its clients."""
 
-from collections import Counter
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -51,7 +50,7 @@ class Capacity:
         self._unreserved = unreserved(total) if has_reserve else total
         self._client_share = share or client_share(total)
         self._admin_share = share or self._unreserved
-        self._held: Counter[Holder] = Counter()
+        self._held: dict[Holder, int] = {}
         self._used_by_clients = 0
         self.used = 0
         """The amount that all holders have together."""
@@ -63,7 +62,7 @@ class Capacity:
     def take(self, holder: Holder, amount: int = 1) -> Shortage | None:
         """Take an amount and return None, or take nothing and return why."""
         share = self.share_of(holder)
-        if self._held[holder] + amount > share:
+        if self._held.get(holder, 0) + amount > share:
             return Shortage(
                 True, f"{holder.name} has reached its limit of {self._describe(share)} on this node"
             )
@@ -85,9 +84,8 @@ class Capacity:
         self.used += amount
         if not holder.is_admin:
             self._used_by_clients += amount
-        self._held[holder] += amount
-        if not self._held[holder]:
-            del self._held[holder]
+        if held := self._held.pop(holder, 0) + amount:
+            self._held[holder] = held
 
     def _describe(self, amount: int) -> str:
         return f"{amount / _MIB:.3g} MiB of {self._what}" if self._is_bytes else f"{amount} {self._what}"

@@ -144,7 +144,7 @@ INVALID: Any = object()
 
 def read(model: type[M], value: object, faults: DocumentErrors) -> M | None:
     """Return the value as this model, None if too much is wrong with it. Invalid optional keys get their defaults."""
-    parsed = read_value(readers_of(model), value, (), faults)
+    parsed = read_value(_readers_of_model(model), value, (), faults)
     return None if parsed is INVALID else parsed
 
 
@@ -193,6 +193,9 @@ def readers_of(kind: Any) -> Readers:
     if kind is int:
         return {int: _integer}
     return {object if kind is Any else kind: _same}
+
+
+_readers_of_model: Callable[[type], Readers] = functools.cache(readers_of)
 
 
 def _same(value: Any, _path: Path, _faults: DocumentErrors) -> Any:

@@ -72,7 +72,7 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
     While there are no tokens, clients on this machine may send any: many programs always send one. ``has_caught_up``
     means that a read index was just reached.
     """
-    is_open = context.trusted_loopback and is_loopback(request.client) and not has_tokens(context)
+    is_open = context.trusted_loopback and not has_tokens(context) and is_loopback(request.client)
     secret = request_secret(request)
     if request.route.is_get_write:
         if secret is None:
@@ -385,9 +385,10 @@ class TokenUses:
 
     def _is_unrecorded(self, name: str) -> bool:
         token = find_token(self._context.state(), name)
-        if token is None or not self._context.cluster.status().ready:
+        today = self._today()
+        if token is None or token.used_day == today or not self._context.cluster.status().ready:
             return False
-        return token.used_day < self._today() or self._is_ahead(name)
+        return token.used_day < today or self._is_ahead(name)
 
     def _is_ahead(self, name: str) -> bool:
         """Return whether this node must correct a future day."""

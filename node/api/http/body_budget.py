@@ -45,4 +45,5 @@ class BodyMemory:
 
     def release(self) -> None:
         """Return the memory."""
-        self._capacity.release(self._holder, self._held)
+        if self._held:
+            self._capacity.release(self._holder, self._held)

@@ -2,8 +2,8 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from node.api.http.problem_details import Problem
 from node.util.capacity import Capacity, Holder, Shortage
@@ -25,14 +25,19 @@ def take_or_refuse(capacity: Capacity, holder: Holder, amount: int = 1) -> None:
         raise shortage_problem(shortage)
 
 
-@contextmanager
-def hold(capacity: Capacity, holder: Holder, amount: int = 1) -> Iterator[None]:
-    """Hold an amount. Raises ``Problem``."""
-    take_or_refuse(capacity, holder, amount)
-    try:
-        yield
-    finally:
-        capacity.release(holder, amount)
+class hold:  # noqa: N801 - used like a function, as ``contextlib.suppress`` is
+    """Holds an amount during a ``with`` block. Raises ``Problem``."""
+
+    def __init__(self, capacity: Capacity, holder: Holder, amount: int = 1) -> None:
+        self._capacity = capacity
+        self._holder = holder
+        self._amount = amount
+
+    def __enter__(self) -> None:
+        take_or_refuse(self._capacity, self._holder, self._amount)
+
+    def __exit__(self, *_error: object) -> None:
+        self._capacity.release(self._holder, self._amount)
 
 
 @asynccontextmanager

@@ -133,7 +133,7 @@ def _match_segments(parts: list[str], segments: list[str]) -> Mapping[str, str] 
 def decode_segment(segment: str) -> str:
     """Decode the percent signs of one segment. Raises ``Problem``."""
     try:
-        return unquote(segment, errors="strict")
+        return unquote(segment, errors="strict") if "%" in segment else segment
     except UnicodeDecodeError:
         raise Problem("bad_request", f"{segment} is not percent-encoded UTF-8") from None
 

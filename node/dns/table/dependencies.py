@@ -216,8 +216,7 @@ def _apex_types(zone: Zone) -> list[int]:
 def soa_signatures(zone: Zone) -> tuple[bytes, ...]:
     """Return the rdatas of the RRSIGs of a zone's SOA."""
     apex = zone.node(zone.name)
-    soa = enabled_rrset(apex, SOA)
-    if apex is None or soa is None:
+    if apex is None or apex.get(RRSIG) is None or (soa := enabled_rrset(apex, SOA)) is None:
         return ()
     signed = signatures(apex, soa)
     return signed[0].rdatas if signed else ()

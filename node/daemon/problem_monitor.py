@@ -104,11 +104,11 @@ class ProblemMonitor:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False
         context.findings.counts = Counter((row.code, row.severity) for row in rows)
-        found = {(row.code, row.subject) for row in rows}
+        own_problems = {(row.code, row.subject) for row in rows}
         relayed = [
             row
             for row in chain.from_iterable(self._of_replicas.values())
-            if (row.code, row.subject) not in found
+            if (row.code, row.subject) not in own_problems
         ]
         problems = [
             SeenProblem(row.code, row.subject, row.severity, row.text, " ".join(row.next))
@@ -147,7 +147,7 @@ class ProblemMonitor:
             row = answers.get(name, PeerAnswer()).row
             problems = former if row is None else read_replica_problems(row)
             # A replica speaks only of itself.
-            self._of_replicas[name] = [each for each in problems if each.subject == name][:SHARED_PROBLEMS_MAX]
+            self._of_replicas[name] = [row for row in problems if row.subject == name][:SHARED_PROBLEMS_MAX]
 
     def _find(self, context: NodeContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
         """Return the problems; this runs in a thread.

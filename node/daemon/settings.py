@@ -266,7 +266,8 @@ def notifier_settings(config: Config, environ: Mapping[str, str]) -> NotifierSet
         except SecretError as error:
             references = (table.url, table.secret, table.password)
             if any(
-                isinstance(each, Secret) and _is_left_to_voters(config, each, environ) for each in references
+                isinstance(reference, Secret) and _is_left_to_voters(config, reference, environ)
+                for reference in references
             ):
                 continue
             logger.warning("notification.secret_unreadable", receiver=table.name, detail=str(error))

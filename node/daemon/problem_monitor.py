@@ -104,11 +104,11 @@ class ProblemMonitor:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False
         context.findings.counts = Counter((row.code, row.severity) for row in rows)
-        own_problems = {(row.code, row.subject) for row in rows}
+        reported_here = {(row.code, row.subject) for row in rows}
         relayed = [
             row
             for row in chain.from_iterable(self._of_replicas.values())
-            if (row.code, row.subject) not in own_problems
+            if (row.code, row.subject) not in reported_here
         ]
         problems = [
             SeenProblem(row.code, row.subject, row.severity, row.text, " ".join(row.next))

@@ -343,7 +343,16 @@ def _environment() -> "jinja2.Environment":
     """Return the templates. A node whose dashboard nobody opens does without the memory of jinja2."""
     import jinja2  # noqa: PLC0415
 
-    environment = jinja2.Environment(
+    dict_attributes = frozenset(dir(dict))
+
+    class RowEnvironment(jinja2.Environment):
+        def getattr(self, obj: Any, attribute: str) -> Any:
+            # For `row.name`, Jinja tries the key only after an AttributeError. That takes a tenth of a table's time.
+            if type(obj) is dict and attribute in obj and attribute not in dict_attributes:
+                return obj[attribute]
+            return super().getattr(obj, attribute)
+
+    environment = RowEnvironment(
         loader=jinja2.PackageLoader("node.dashboard"),
         autoescape=True,
         undefined=jinja2.StrictUndefined,

@@ -15,13 +15,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.state import backup, snapshot
 from node.util.version import version
 from raft.formats import FORMAT
 from tests.support.releases import combinations, edge_histories, harvest, histories, limit_cases
 from tests.support.releases.files import (
-    CLUSTER,
-    NODE,
     RELEASES,
     Branch,
     History,
@@ -49,12 +46,11 @@ def find_release_tag(full_version: str, tags: Iterable[str]) -> str | None:
 def record_histories() -> tuple[dict[str, Recorder], bytes]:
     """Return the histories by name, and a backup file."""
     examples, keys = histories.record_examples(), histories.record_keys()
-    state = examples.snapshot_state
-    header = backup.make_header(state, CLUSTER, NODE, version(), histories.START_MS)
-    backup_file = b"".join(backup.encode(header, snapshot.dump(state)))
+    backup_file = histories.make_backup(examples.snapshot_state)
     logs = {
         "examples": examples,
         "restore": histories.record_restore(backup_file),
+        "zone-restore": histories.record_zone_restore(),
         "keys": keys,
         "adoption": histories.record_adoption(keys.snapshot_state),
         "failover": histories.record_failover(),

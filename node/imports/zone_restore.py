@@ -16,7 +16,7 @@ from node.imports.zone_backup import ZoneBackup
 from node.imports.zone_file import pause
 from node.state.apply.leases import describe_lease
 from node.state.apply.quotas import QUOTA
-from node.state.apply.signing import SIGNED_NAMES_MAX, restored_signing_problem
+from node.state.apply.signing import SIGNED_NAMES_MAX, SLACK_S, restored_signing_problem
 from node.state.apply.signing_time import advanced
 from node.state.auto_hints import with_hints
 from node.state.changes.service_kinds import MAINTENANCE, OVERRIDE
@@ -25,7 +25,16 @@ from node.state.draft import KEY_TTL
 from node.state.kinds import Change
 from node.state.machine import apply_entry, bad_name
 from node.state.model.class_types import ChangeClassRRset
-from node.state.model.command import ChangeZone, Command, CommitImport, Entry, PutService, SetZoneMetadata, Step
+from node.state.model.command import (
+    ChangeZone,
+    Command,
+    CommitImport,
+    Entry,
+    FirstHealth,
+    PutService,
+    SetZoneMetadata,
+    Step,
+)
 from node.state.model.command_types import PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
 from node.state.state import Refused, ServiceState, State, ZoneSigning, newest_events
@@ -74,13 +83,14 @@ class ZoneRestore:
             zone = with_serial(zone, serials.add(_last_serial(self.state, zone), serial_step), ())
         if signing is not None:
             zone = _sign(zone, signing, self._keyring)
-        # The parts of a large zone need its quota already.
+        defers_quota = False
         if backup.quota is not None and backup.quota.key not in self.state.quotas:
-            self.staging.append(QUOTA.put(backup.quota))
+            self.steps.append(QUOTA.put(backup.quota, if_index=0))
+            defers_quota = True
         changes = (PutRRset(written_rrset(rrset)) for rrset in zone.iter_rrsets())
         settings = settings_of(at_apex[SOA], nameservers_of(at_apex[NS]))
         parts = list(stage_changes(import_id, apex, changes, None, settings, None))
-        self.staging += parts
+        self.staging += (replace(part, defers_quota=defers_quota) for part in parts)
         encoded = b"" if signing is None else msgspec.msgpack.encode(signing)
         self.steps.append(
             CommitImport(
@@ -102,6 +112,11 @@ class ZoneRestore:
         if problem is not None:
             hint = "the nodes need the [encryption] secret that was set when the backup was made"
             raise ImportRefused("conflict", f"the keys of {plain(apex)} cannot be used: {problem}", hint)
+        now_s = self._now_ms // 1000
+        signing = advanced(signing, now_s)
+        if signing.step in ("withdraw-key", "retire") and not signing.emergency:
+            # The leader needs time to see whether the former DS is back, before the former key goes for good.
+            signing = replace(signing, next_s=max(signing.next_s, now_s + SLACK_S), ds_s=0)
         if signing.step in ("replace-ds", "withdraw-ds"):
             # The former DS may be back by now. The wait starts again when the leader has looked.
             signing = replace(signing, next_s=0, ds_s=0)
@@ -111,10 +126,7 @@ class ZoneRestore:
             )
         # Another node may have dropped a former secret already, and would stop at a key that needs it.
         keys = tuple(self._keyring.with_first_secret(apex, key) for key in signing.keys)
-        now_s = self._now_ms // 1000
-        return replace(
-            advanced(signing, now_s), keys=keys, time_s=now_s, valid_until_s=now_s + VALIDITY_S - SPREAD_S
-        )
+        return replace(signing, keys=keys, time_s=now_s, valid_until_s=now_s + VALIDITY_S - SPREAD_S)
 
     def _build_zone(self, serial: int) -> Zone:
         apex, replacements = self._backup.zone, []
@@ -149,15 +161,12 @@ class ZoneRestore:
                 replace(endpoint, probe_from=tuple(name for name in endpoint.probe_from if name in members))
             )
         service = replace(stored.service, endpoints=tuple(endpoints))
-        verdicts = tuple(
-            (key, row.verdict == "up") for key, row in stored.endpoints if row.verdict != "undecided"
+        health = tuple(_iter_health(stored))
+        command = PutService(
+            service, 0, stored.has_limited_check, stored.limited_with_fallbacks, first_health=health
         )
-        command = PutService(service, 0, stored.has_limited_check, stored.limited, first_verdicts=verdicts)
         if not self._add(f"the service {plain(fqdn)}", command):
             return
-        for key, row in stored.endpoints:
-            if service.failback.kind == "manual" and row.hold is not None and row.hold.kind == "failback":
-                self.problems.append(f"{plain(fqdn)}/{key} no longer waits for a manual failback")
         for key, override in stored.overrides:
             if not 0 < override.until_ms <= self._now_ms:
                 step = OVERRIDE.command(Change(OVERRIDE, (fqdn, key), None, override), self.state)
@@ -192,6 +201,18 @@ class ZoneRestore:
         applied = apply_entry(self.state, self.state.index + 1, entry, self._keyring, pause)
         self.state = applied.state
         return applied.result if isinstance(applied.result, Refused) else None
+
+
+def _iter_health(stored: ServiceState) -> Iterator[FirstHealth]:
+    """Yield the health that each endpoint and address has in the backup."""
+    is_manual = stored.service.failback.kind == "manual"
+    held_hosts = {row.host for _, row in stored.endpoints if row.hold is not None}
+    for key, row in stored.endpoints:
+        # One that was down and is up now has recovered, so it waits as it would in a running service.
+        has_failed = row.verdict == "down" and not row.is_new and not row.is_blind
+        is_held = row.hold is not None or key in held_hosts
+        needs_failback = is_manual and (has_failed or is_held) and key not in stored.published
+        yield FirstHealth(key, row.verdict, row.is_new or row.verdict == "undecided", needs_failback)
 
 
 def _require_restorable(state: State, backup: ZoneBackup) -> None:

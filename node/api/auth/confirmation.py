@@ -31,7 +31,7 @@ from node.state.all_kinds import KINDS
 from node.state.apply.settings import SETTINGS
 from node.state.apply.tokens import TOKEN
 from node.state.apply.users import USER
-from node.state.model.command import BatchCommand, Command
+from node.state.model.command import BatchCommand, Command, CommitImport
 from node.state.model.command_types import Delete, Put
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import State, UserState
@@ -65,6 +65,8 @@ def _step_gives_access(command: Command, state: State) -> bool:
             return False
     if isinstance(command, Put | Delete):
         return command.verb in KINDS[command.kind].needs_confirmation
+    if isinstance(command, CommitImport) and command.signing:
+        return True  # an old backup may have a key that the sender knows
     if command.gives_access is not None:
         return command.gives_access
     # A command that does not declare it is assumed to give access if only an administrator may send it.

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from collections.abc import Iterator
 
 import msgspec
 from starlette.responses import Response
@@ -26,8 +27,8 @@ from node.imports.zone_restore import ZoneRestore
 from node.probe.trials import Trial
 from node.responses.imports import ZoneRestored
 from node.state.apply.health_evaluation import format_some
-from node.state.model.command import BatchCommand, Purpose, PutService, Step
-from node.state.state import Refused, parent_zone
+from node.state.model.command import BatchCommand, FirstHealth, Purpose, PutService, Step
+from node.state.state import Refused, State, parent_zone
 from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.name import Name, plain
 from node.zone.rrset import DS
@@ -66,13 +67,14 @@ async def put_backup(context: ApiContext, request: Request) -> Response:
             await _submit(request, command)
         index = await _submit(request, BatchCommand(await _with_verdicts(context, restore)))
     body.problems = restore.problems + [f"{row.fqdn}: {row.text}" for row in request.missing_addresses]
+    body.problems += _iter_lost_holds(context.state(), restore)
     request.missing_addresses = []
     body.index, body.changed = index, True
     return json_response(body, headers={"Qdns-Index": str(index)})
 
 
 async def _submit(request: Request, command: Step) -> int:
-    result = await request.submit(request, command, Purpose("import"))
+    result = await request.submit(request, command, Purpose("restore"))
     if isinstance(result, Refused):
         raise refusal_problem(result)
     return result.index
@@ -136,16 +138,29 @@ async def _with_verdicts(context: ApiContext, restore: ZoneRestore) -> tuple[Ste
         async with slots:
             if step.service.check.kind != "push" and time.monotonic() < deadline_s:
                 verdicts = await _probe(context, restore, step.service.fqdn)
+        health = {saved.address: saved for saved in step.first_health}
+        for key, is_up in verdicts.items():
+            health[key] = msgspec.structs.replace(
+                health.get(key, FirstHealth(key)), verdict="up" if is_up else "down"
+            )
         if unknown := [endpoint.key for endpoint in step.service.endpoints if endpoint.key not in verdicts]:
             restore.problems.append(
                 f"{plain(step.service.fqdn)}: the health of {format_some(unknown)} is that in the backup, "
-                "until the nodes have a verdict; an endpoint that had none there can be published meanwhile"
+                "until the nodes have a verdict; an endpoint that had none there starts as a new one"
             )
-        return msgspec.structs.replace(
-            step, first_verdicts=tuple((dict(step.first_verdicts) | verdicts).items())
-        )
+        return msgspec.structs.replace(step, first_health=tuple(health.values()))
 
     return tuple(await asyncio.gather(*map(update, restore.steps)))
+
+
+def _iter_lost_holds(state: State, restore: ZoneRestore) -> Iterator[str]:
+    """Report endpoints that did not wait for a failback: nothing else was up, or a host name has other addresses."""
+    for step in restore.steps:
+        if isinstance(step, PutService) and (stored := state.services.get(step.service.fqdn)):
+            waiting = {health.address for health in step.first_health if health.needs_failback}
+            for key, row in stored.endpoints:
+                if key in waiting and row.verdict == "up" and key in stored.published:
+                    yield f"{plain(step.service.fqdn)}/{key} no longer waits for a manual failback"
 
 
 async def _probe(context: ApiContext, restore: ZoneRestore, fqdn: Name) -> dict[str, bool]:

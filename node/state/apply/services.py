@@ -5,6 +5,7 @@ from collections.abc import Collection
 
 import msgspec
 
+from node.health.flap_damping import Hold
 from node.health.selection import managed_types
 from node.health.service import (
     Alias,
@@ -29,6 +30,7 @@ from node.state.model.command import (
     ClearVotes,
     DeleteEndpoint,
     DeleteService,
+    FirstHealth,
     HealthVote,
     PutEndpoint,
     PutService,
@@ -102,8 +104,8 @@ def put_service(draft: Draft, command: PutService) -> Result:
         hosts=hosts.define_hosts(draft, old, command),
     )
     after = _without_former_voters(draft, with_address_rows(draft, after, is_created=old is None))
-    if old is None and command.first_verdicts:
-        after = _with_first_verdicts(draft, after, dict(scan(command.first_verdicts)))
+    if old is None and command.first_health:
+        after = _with_first_health(draft, after, command.first_health)
     if old is not None:
         after = health_evaluation.with_retired(draft, old, after)
         after = _drain_joining_endpoints(draft, old, after)
@@ -124,12 +126,22 @@ def put_service(draft: Draft, command: PutService) -> Result:
     return draft.accepted()
 
 
-def _with_first_verdicts(draft: Draft, stored: ServiceState, is_up: dict[str, bool]) -> ServiceState:
-    rows = dict(stored.endpoints)
-    for key in rows.keys() & is_up.keys():
-        verdict = "up" if is_up[key] else "down"
+def _with_first_health(
+    draft: Draft, stored: ServiceState, first_health: tuple[FirstHealth, ...]
+) -> ServiceState:
+    by_address = {health.address: health for health in scan(first_health)}
+    index, at_ms, is_manual = draft.index, draft.entry.at_ms, stored.service.failback.kind == "manual"
+    rows = {}
+    for key, row in stored.endpoints:
+        health = by_address.get(key, FirstHealth(key))
+        is_up = health.verdict == "up"
         rows[key] = msgspec.structs.replace(
-            rows[key], verdict=verdict, index=draft.index, at_ms=draft.entry.at_ms
+            row,
+            verdict=health.verdict,
+            index=0 if health.verdict == "undecided" else index,
+            at_ms=at_ms,
+            is_new=health.is_new and not is_up,
+            hold=Hold("failback", index, at_ms) if is_up and is_manual and health.needs_failback else None,
         )
     return msgspec.structs.replace(stored, endpoints=tuple(rows.items()))
 

@@ -225,6 +225,7 @@ def settings_problem(signing: ZoneSigning) -> str | None:
     seconds = (
         signing.since_s,
         signing.next_s,
+        signing.ds_s,
         signing.ds_from_s,
         signing.ds_ttl,
         signing.former_key_ttl,

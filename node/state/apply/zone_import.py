@@ -57,7 +57,7 @@ def stage(draft: Draft, command: StageImport) -> Result:
     draft.limit_followers(zone, replacements)
     if zone.rrset_count > IMPORT_RRSETS_MAX:
         return draft.refused("invalid", f"a zone can be imported with at most {IMPORT_RRSETS_MAX} RRsets")
-    error = quotas.refuse_large_copy(draft, zone)
+    error = None if command.defers_quota else quotas.refuse_large_copy(draft, zone)
     if error:
         return error
     # The copy needs no history: the commit starts a new one.

@@ -252,9 +252,7 @@ def _find_limited(draft: Draft) -> Iterator[tuple[Name, bool, tuple[str, ...]]]:
         old = draft.base.services.get(fqdn)
         if old is None or old.service == SERVICE.find(draft.state, fqdn):
             continue
-        # A fallback is not probed, but a host name there is looked up.
-        fallbacks = (key for key in old.service.fallback_keys if key in old.hosts and old.hosts[key].is_limited)
-        limited = (*old.limited, *fallbacks)
+        limited = old.limited_with_fallbacks
         if old.has_limited_check or limited:
             yield fqdn, old.has_limited_check, limited
     for fqdn in sorted(draft.touched_keys("aliases")):

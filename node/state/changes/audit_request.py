@@ -108,6 +108,9 @@ def _for_purpose(purpose: Purpose, requests: list[EventValues]) -> EventValues:
             return EventValues("configuration.applied", subject, {})
         case "convert":
             return EventValues("service.converted", requests[-1].subject, {})
+        case "restore":
+            zones = [request.subject for request in requests if request.kind == "zone.created"]
+            return EventValues("zone.restored", zones[0], {}) if zones else requests[0]
         case "import":
             zones = [request.subject for request in requests if request.kind.startswith(("zone.", "dnssec."))]
             return EventValues("zone.imported", zones[0], {"zones": str(len(zones))}) if zones else requests[0]

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Literal, Self, TypeAlias, TypeVar
 import msgspec
 
 from node.health.service import Endpoint, Service, ServiceDefaults
+from node.health.terms import HealthVerdict
 from node.state.model import class_types, secondary_types  # noqa: F401  # they define commands
 from node.state.model.command_base import BaseCommand, ServiceCommand, ZoneCommand, command_classes
 from node.state.model.command_types import (
@@ -185,6 +186,8 @@ class StageImport(BaseCommand, frozen=True):
     changes: tuple[Change, ...]
     if_serial: int | None = None
     create: ZoneSettings | None = None
+    defers_quota: bool = False
+    """Only the commit checks the zone's quota, because its entry brings that quota back from a backup."""
 
 
 class CommitImport(RecordsCommand, frozen=True):
@@ -241,6 +244,17 @@ class ExpireLeases(BaseCommand, frozen=True):
         return [grant.key.zone for grant in self.grants]
 
 
+class FirstHealth(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The health with which an endpoint, or an address of a host name, comes back from a backup."""
+
+    address: str
+    verdict: HealthVerdict = "undecided"
+    is_new: bool = True
+    """It is not known to have been up before; see ``EndpointState.is_new``."""
+    needs_failback: bool = False
+    """If it is up, it waits for a manual failback."""
+
+
 class PutService(BaseCommand, frozen=True):
     """Create or replace a service; votes on remaining addresses are kept.
 
@@ -260,8 +274,8 @@ class PutService(BaseCommand, frozen=True):
     first_addresses: FirstAddresses = ()
     """New host names have these addresses until the voters agree."""
     first_ttls: FirstTtls = ()
-    first_verdicts: tuple[tuple[str, bool], ...] = ()
-    """For a new service from a backup: whether these endpoints and addresses are up, until the voters decide."""
+    first_health: tuple[FirstHealth, ...] = ()
+    """For a new service from a backup: its health until the voters decide. Addresses that are not listed are new."""
 
     def own_zones(self) -> Iterable[Name]:
         """Return the zone in which the service will be."""
@@ -497,7 +511,7 @@ class RequestId(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Purpose(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a client wants with a command that does not say it; for the audit log."""
 
-    kind: Literal["undo", "import", "apply", "convert"]
+    kind: Literal["undo", "import", "apply", "convert", "restore"]
     """``apply``: a configuration file. ``convert``: records become a service, which is the last step."""
     index: int = 0
     """The log index that is undone."""

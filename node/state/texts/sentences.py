@@ -74,6 +74,7 @@ _SENTENCES: dict[str, Template] = {
     # Only requests have these kinds.
     "change.undone": "{actor} undid a change to {name}",
     "configuration.applied": "{actor} applied a configuration file",
+    "zone.restored": "{actor} restored the zone {name} from a backup",
     "service.converted": "{actor} turned the records of {name} into a service",
     "dnssec.signing_started": "{actor} signed the zone {name}",
     "dnssec.roll_started": "{actor} started to replace the key of {name}",

@@ -11,19 +11,24 @@ from msgspec.structs import replace
 from node.api.v1 import zone_restore
 from node.cluster.parent_ds import ParentDs
 from node.health.flap_damping import Failback
+from node.health.service import HostName
 from node.imports.zone_backup import ZoneBackup, extract_zone
 from node.probe.permissions import CheckPermissions
 from node.responses.probes import NodeOutcomes, ProbeOutcome
 from node.state.apply.classes import CLASS
+from node.state.apply.quotas import QUOTA
 from node.state.backup import BackupReader
+from node.state.changes.audit_log import find_entry
 from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import (
+    AddressReport,
     ChangeZone,
     Command,
     DeleteService,
     DeleteZone,
     PutService,
     PutZone,
+    ReportAddresses,
     SetZoneMetadata,
 )
 from node.state.model.command_types import (
@@ -38,7 +43,9 @@ from node.state.model.command_types import (
     SignZone,
     UnsignZone,
 )
+from node.state.model.quota_types import ALL, Quota
 from node.state.state import Accepted
+from node.state.texts.sentences import describe_request
 from node.zone.check import check_zone
 from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
@@ -201,7 +208,7 @@ def test_signatures_stay_until_the_ds_is_looked_up_again(api: Api, parent_ds: se
     assert "qdns dnssec sign" in problems[0]
 
 
-@pytest.mark.parametrize("fields", [{"step": "signing", "next_s": 1}, {"ds_ttl": 2**64 - 1}])
+@pytest.mark.parametrize("fields", [{"step": "signing", "next_s": 1}, {"ds_ttl": 2**64 - 1}, {"ds_s": 2**62}])
 def test_signing_that_would_stop_the_nodes_is_refused(api: Api, fields: dict[str, Any]) -> None:
     sign(api.cluster)
     saved = replace(back_up(api), signing=replace(api.cluster.state.signing[ZONE], **fields))
@@ -210,7 +217,7 @@ def test_signing_that_would_stop_the_nodes_is_refused(api: Api, fields: dict[str
 
 
 def test_lost_wait_for_a_manual_failback_is_reported(api: Api) -> None:
-    do(api, PutService(replace(api.cluster.state.services[WWW].service, failback=Failback("manual"))))
+    do(api, PutService(make_service("192.0.2.10", "192.0.2.11", failback=Failback("manual"))))
     api.cluster.vote("192.0.2.11", True)
     for is_up in (True, False, True):
         api.cluster.vote("192.0.2.10", is_up)
@@ -222,12 +229,113 @@ def test_lost_wait_for_a_manual_failback_is_reported(api: Api) -> None:
     ]
 
 
-def test_stolen_session_sends_no_privileged_probe(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    do(api, PutService(make_service("169.254.169.254")))
+@pytest.mark.parametrize("votes", [(True, False, True), (True, False)])
+def test_wait_for_a_manual_failback_stays(api: Api, votes: tuple[bool, ...]) -> None:
+    do(api, PutService(make_service("192.0.2.10", "2001:db8::12", failback=Failback("manual"))))
+    for is_up in votes:
+        api.cluster.vote("192.0.2.10", is_up)
+    saved = back_up(api)
+    delete(api)
+    assert [] == restore(api, saved)["problems"]
+    api.cluster.vote("192.0.2.10", True)
+    assert ("2001:db8::12",) == api.cluster.state.services[WWW].published
+
+
+@pytest.mark.parametrize("is_voted_down", [False, True])
+def test_endpoints_that_were_never_up_wait(api: Api, is_voted_down: bool) -> None:
+    unprobed = ("192.0.2.20", "192.0.2.21", "192.0.2.22")
+    if not is_voted_down:
+        do(api, DeleteService(WWW))  # the first endpoints of a service are undecided, but not new
+    do(api, PutService(make_service("192.0.2.10", *unprobed)))
+    for address in unprobed if is_voted_down else ():
+        api.cluster.vote(address, False)
+    saved = back_up(api)
+    delete(api)
+    assert "192.0.2.20" in restore(api, saved)["problems"][0]
+    assert ("192.0.2.10",) == api.cluster.state.services[WWW].published
+    api.cluster.vote("192.0.2.20", True)
+    assert ("192.0.2.10", "192.0.2.20") == api.cluster.state.services[WWW].published
+
+
+@pytest.mark.parametrize("resolves_at_once", [False, True])
+def test_external_hosts_keep_drains_and_limits(
+    api: Api, monkeypatch: pytest.MonkeyPatch, resolves_at_once: bool
+) -> None:
+    host, fallback, addresses = "pool.example.net", "sorry.example.net", ("192.0.2.10", "2001:db8::12")
+    first = ((host, addresses),)
+
+    async def look_up(_context: object, _identity: object, command: Any) -> Any:
+        if resolves_at_once and hasattr(command, "steps"):
+            steps = (
+                replace(step, first_addresses=first) if isinstance(step, PutService) else step
+                for step in command.steps
+            )
+            command = replace(command, steps=tuple(steps))
+        return command, []
+
+    monkeypatch.setattr("node.api.dispatch.add_first_addresses", look_up)
+    service = make_service(host, when_down="fallback", fallback=(HostName(fallback),))
+    do(api, DeleteService(WWW), PutService(service, limited=(fallback,), first_addresses=first))
+    do(api, SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain"))
+    saved = back_up(api)
+    delete(api)
+    restore(api, saved)
+    do(api, *(ReportAddresses(name, (AddressReport(WWW, host, addresses),)) for name, _site in SITES))
+    for address in addresses:
+        api.cluster.vote(address, True)
+    assert (host, "2001:db8::12") == api.cluster.state.services[WWW].published
+    assert api.cluster.state.services[WWW].hosts[fallback].is_limited
+
+
+def test_quota_comes_back_only_with_the_zone(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    quota = Quota("zone", "example.org", (("records", 500),))
+    do(api, QUOTA.put(quota))
+    saved = back_up(api)
+    delete(api)
+    do(api, QUOTA.delete(quota.key))
+
+    async def create_meanwhile(*_: object) -> list[NodeOutcomes]:
+        do(api, PutZone(ZONE, SETTINGS))
+        return []
+
+    monkeypatch.setattr(zone_restore, "run_on_voters", create_meanwhile)
+    restore(api, saved, 412)
+    assert quota.key not in api.cluster.state.quotas
+    monkeypatch.setattr(zone_restore, "run_on_voters", AsyncMock(return_value=[]))
+    do(api, DeleteZone(ZONE), QUOTA.put(Quota("zone", ALL, (("records", 1),))))
+    index = restore(api, saved)["index"]
+    assert quota == QUOTA.find(api.cluster.state, quota.key)
+    entry = find_entry(api.cluster.state.audit, index)
+    assert entry is not None
+    assert describe_request(entry).endswith("restored the zone example.org from a backup")
+    assert "from a backup" in api.get("/activity?topic=zones").text
+
+
+def test_former_key_stays_until_the_leader_can_see_its_ds(api: Api) -> None:
+    sign(api.cluster)
+    signing, now_s = api.cluster.state.signing[ZONE], NOW_MS // 1000
+    keys = (*signing.keys, KEYRING.new_key(ZONE))
+    saved = replace(back_up(api), signing=replace(signing, keys=keys, step="retire", next_s=now_s))
+    delete(api)
+    restore(api, saved)
+    do(api, KeepSignatures(ZONE, now_s, api.cluster.state.signing[ZONE].index))
+    do(api, NoteDs(ZONE, now_s, (keys[0].tag,), 3600))
+    assert "replace-ds" == api.cluster.state.signing[ZONE].step
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+def test_stolen_session_restores_no_key_or_privileged_probe(
+    api: Api, monkeypatch: pytest.MonkeyPatch, has_keys: bool
+) -> None:
+    if has_keys:
+        sign(api.cluster)
+    else:
+        do(api, PutService(make_service("169.254.169.254")))
     saved = back_up(api)
     delete(api)
     do(api, PutUser("alice", ("admin",), password_hash()))
-    api = Api(api.cluster, prober__permissions__refusal=CheckPermissions().refusal)
+    refusal = (lambda *_, **__: None) if has_keys else CheckPermissions().refusal
+    api = Api(api.cluster, prober__permissions__refusal=refusal)
     monkeypatch.setattr(zone_restore, "run_on_voters", probe := AsyncMock(return_value=[]))
     headers = bearer(session_of(api))
     for confirmation, expected in (({}, (403, 0)), ({"Qdns-Confirmation": PASSWORD}, (200, 1))):

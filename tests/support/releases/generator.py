@@ -350,7 +350,6 @@ class Generator:
                 (None, (), *[tuple(sorted(some(_ADDRESSES, 3)))] * 2, *[_ADDRESSES[:1]] * 3)
             ),
             "host": lambda: self._existing(host_names(self._service) if self._service else (), _HOSTS),
-            "first_verdicts": lambda: tuple((address, self._chance(0.5)) for address in some(_ADDRESSES, 3)),
             "first_addresses": lambda: ((pick(_HOSTS), (pick(_ADDRESSES),)),),
             "fallback": lambda: (parse_endpoint(pick(("192.0.2.99", "192.0.2.99", *_HOSTS))),),
             "node": lambda: self._node,

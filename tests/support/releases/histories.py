@@ -11,11 +11,16 @@ from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import ServiceDefaults
 from node.health.verdict import Rule
+from node.imports.zone_backup import extract_zone
+from node.imports.zone_restore import ZoneRestore
+from node.state import snapshot
 from node.state.all_kinds import KINDS
 from node.state.apply.members import MemberNote, encode_note
+from node.state.apply.quotas import QUOTA
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.signing import signing_work
-from node.state.backup import BackupReader, pieces_for_log
+from node.state.backup import BackupReader, make_header, pieces_for_log
+from node.state.backup import encode as encode_backup
 from node.state.model.command import (
     AddressReport,
     BatchCommand,
@@ -29,6 +34,7 @@ from node.state.model.command import (
     ExpireFormerRecords,
     HealthVote,
     Member,
+    Purpose,
     PutZone,
     ReportAddresses,
     RestorePieces,
@@ -66,6 +72,7 @@ from node.state.model.secondary_types import (
 )
 from node.state.model.settings_types import ClusterSettings
 from node.state.state import Accepted, Applied, State
+from node.util.version import version
 from node.zone.catalog import version_rrset
 from node.zone.dnssec.key_algorithms import BY_NUMBER, ED25519, RSA_ALGORITHMS, RSA_BITS_MIN
 from node.zone.name import Name, from_text, to_text
@@ -76,7 +83,7 @@ from raft.membership import MemberRole, Membership, RaftMember, encode_membershi
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.node.state.examples import ENTRIES, HISTORY
 from tests.support.kind_examples import EXAMPLES
-from tests.support.releases.files import KEYRING, Branch, apply_record, describe
+from tests.support.releases.files import CLUSTER, KEYRING, NODE, Branch, apply_record, describe
 from tests.support.releases.generator import ZONES, Generator
 from tests.support.state.classes import for_class
 from tests.support.state.hosts import put_alias
@@ -205,6 +212,38 @@ def record_restore(backup: bytes) -> Recorder:
     log.take_snapshot()
     log.do(last, last, start)
     _generate(log, Generator(0, {}, log.now_ms), 200)
+    return log
+
+
+def make_backup(state: State) -> bytes:
+    """Return a backup file that was taken at ``START_MS``."""
+    return b"".join(encode_backup(make_header(state, CLUSTER, NODE, version(), START_MS), snapshot.dump(state)))
+
+
+def record_zone_restore() -> Recorder:
+    """Record how a zone comes back in a rollover, between two signed zones, with its quota and a service."""
+    log, now_s = Recorder(), START_MS // 1000
+    above, below = from_text("org"), from_text("sub", ZONE)
+    up, held, down, undecided = (f"192.0.2.{number}" for number in range(1, 5))
+    www = service(up, held, down, undecided, failback=Failback("manual"))
+    quota = Quota("zone", "example.org", (("records", 500),))
+    log.require(Seed(_MEMBERS, (PutZone(above, SETTINGS), PutZone(ZONE, SETTINGS)), (www,)), QUOTA.put(quota))
+    log.require(*(SignZone(zone, KEYRING.new_key(zone), now_s) for zone in (above, ZONE)))
+    key = KEYRING.new_key(ZONE)
+    log.require(RollKey(ZONE, key, now_s))
+    for address, is_up in ((up, True), (held, False), (held, True), (down, False)):
+        log.require(*(CastVotes(member.name, (HealthVote(WWW, address, is_up),)) for member in _MEMBERS))
+    saved = extract_zone(BackupReader(io.BytesIO(make_backup(log.state))), ZONE)
+    assert saved is not None
+    log.require(DeleteService(WWW), DeleteZone(ZONE), QUOTA.delete(quota.key))
+    log.require(PutZone(below, SETTINGS), SignZone(below, KEYRING.new_key(below), now_s))
+    log.now_ms += 90 * _DAY_MS
+    restore = ZoneRestore(log.state, saved, KEYRING, log.now_ms, 1_000)
+    log.require(*restore.staging)
+    log.take_snapshot()
+    log.do(Entry(BatchCommand(tuple(restore.steps)), log.now_ms, "test", purpose=Purpose("restore")))
+    _pass_days(log, (key.tag,))
+    assert (key,) == log.state.signing[ZONE].keys
     return log
 
 

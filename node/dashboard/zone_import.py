@@ -146,7 +146,11 @@ def _convert(upload: UploadedFile) -> ConvertedUpload:
             stdout=output,
             stderr=subprocess.DEVNULL,
             cwd=folder,
-            env={**python_environment(), "PYTHONPATH": str(Path(__file__).resolve().parents[2])},
+            env={
+                **python_environment(),
+                "PYTHONPATH": str(Path(__file__).resolve().parents[2]),
+                "TMPDIR": folder,
+            },
         )
         if _wait_and_charge(process) == 0:
             output.seek(0)

@@ -4,7 +4,9 @@ It reads an ``UploadedFile`` from standard input and prints a ``ConvertedUpload`
 """
 
 import contextlib
+import re
 import resource
+import site
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from node.cli.errors import Failure
+from node.dns.worker.sandbox import confine_to_folder
 from node.imports.uploads import ConvertedUpload, UploadedFile
 from node.migrate.import_preview import read_zones, routing_of
 from node.migrate.sources.detect import read_upload
@@ -20,9 +23,18 @@ from node.util.cancellation import WORK_S_MAX
 from node.zone.files.zone_file import open_text
 
 MEMORY_BYTES_MAX = 256 * 1024 * 1024
+FILE_BYTES_MAX = 32 * 1024 * 1024
 RESULT_BYTES_MAX = 8 * 1024 * 1024
 _NEEDS_MAPS = (
     "answers by location are wrong until you load their maps; qdns import FILE --dry-run prints the commands"
+)
+_REWORDINGS = (
+    ("set them with --ns", "enter them in the form"),
+    ("import with the cluster's name servers, --ns NAME --ns NAME", "give the zone the cluster's name servers"),
+    ("add --health-checks FILE", "only the command qdns import can read them"),
+    ("confirm (the zone|or correct it) with --zone", "unpack the archive and choose the zone's file"),
+    ("; --zone sets another|, with --zone|; import some of them: --zone ZONE", ""),
+    (r"is outside of (/[^\s:;]+|\.: name another folder with --root)", "is outside of the uploaded file"),
 )
 
 
@@ -68,17 +80,36 @@ def convert_upload(upload: UploadedFile) -> ConvertedUpload:
     )
 
 
-def main() -> None:
-    """Convert one file, with limits: a few lines of $GENERATE, YAML or ZIP can grow to any size."""
+def reword(text: str) -> str:
+    """Replace the advice for the command line in a message of the readers."""
+    for pattern, replacement in _REWORDINGS:
+        text = re.sub(pattern, replacement, text)
+    return text
+
+
+def restrict_process() -> None:
+    """Limit this process for good. The readers refuse other files themselves, but they or SQLite may have a bug."""
+    # A few lines of $GENERATE, YAML, SQL or ZIP can grow to any size. The unit of systemd forbids the system call
+    # setrlimit, but the C library uses prlimit64.
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+    resource.setrlimit(resource.RLIMIT_FSIZE, (FILE_BYTES_MAX, FILE_BYTES_MAX))
     resource.setrlimit(resource.RLIMIT_CPU, (int(WORK_S_MAX), int(WORK_S_MAX)))
-    with contextlib.suppress(
-        OSError
-    ):  # if the machine runs out of memory, this process must end and not the node
+    # If the machine runs out of memory, this process must end and not the node.
+    with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
-    result = msgspec.json.encode(
-        convert_upload(msgspec.json.decode(sys.stdin.buffer.read(), type=UploadedFile))
-    )
+    # octoDNS and the C libraries that it needs are loaded only for its files.
+    libraries = [*site.getsitepackages(), f"{sys.base_prefix}/lib", "/usr/lib", "/usr/lib64"]
+    libraries.append(str(Path(msgspec.__file__).parents[1]))  # as after pip install --user
+    confine_to_folder(Path.cwd(), map(Path, libraries))
+
+
+def main() -> None:
+    """Convert one file."""
+    restrict_process()
+    converted = convert_upload(msgspec.json.decode(sys.stdin.buffer.read(), type=UploadedFile))
+    for messages in (converted.errors, converted.losses, converted.notes):
+        messages[:] = map(reword, messages)
+    result = msgspec.json.encode(converted)
     if len(result) > RESULT_BYTES_MAX:
         sys.exit(1)
     sys.stdout.buffer.write(result)

@@ -4,6 +4,7 @@ Workers parse packets from the internet in C. Somebody who takes one over must n
 directory, and must not change the answer table. ``docs/security.md`` says what each protection prevents.
 """
 
+import contextlib
 import ctypes
 import fcntl
 import os
@@ -11,7 +12,7 @@ import socket
 import struct
 import sys
 import termios
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from node.dns.worker.seccomp import INSTRUCTION, MACHINES, SyscallRule, build_filter
@@ -25,6 +26,8 @@ _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 """The system calls of landlock(7), on all machines."""
 _ASK_VERSION, _PATH_BENEATH = 1, 1
 _READ_FILE, _READ_DIRECTORY, _CONNECT_UNIX = 1 << 2, 1 << 3, 1 << 16
+_WRITE_FILE, _REMOVE_FILE, _MAKE_FILE, _TRUNCATE = 1 << 1, 1 << 5, 1 << 8, 1 << 14
+_READ = _READ_FILE | _READ_DIRECTORY
 _FILE_RIGHTS = {1: (1 << 13) - 1, 2: 1 << 13, 3: 1 << 14, 5: 1 << 15, 9: _CONNECT_UNIX}
 """The rights on files, by the version of Landlock that added them."""
 _TCP_VERSION, _BIND_AND_CONNECT = 4, 0b11
@@ -48,6 +51,11 @@ _ALWAYS_PERMITTED = (
         "exit_group",
     ),
 )
+_FILE_CALLS = (
+    *("open", "openat", "lstat", "readlink", "readlinkat", "access", "faccessat", "geteuid"),
+    *("pwrite64", "ftruncate", "rename", "renameat", "unlink", "unlinkat"),
+)
+"""What Python and SQLite need to work with files."""
 _SOCKET_TYPE_BITS = 0xF
 
 
@@ -67,10 +75,31 @@ def enter(directory: Path | None, *, needs_open: bool) -> dict[str, str]:
 
     apply("no_new_privs", lambda: _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
     apply("no_capabilities", _drop_capabilities)
-    apply("landlock", lambda: _restrict_files(directory))
+    apply("landlock", lambda: _restrict_files({directory: _CONNECT_UNIX} if directory else {}))
     rules = _permitted_calls(is_udp=directory is not None, may_open=needs_open or "landlock" not in missing)
     apply("seccomp", lambda: _restrict_calls(rules))
     return missing
+
+
+def confine_to_folder(folder: Path, libraries: Iterable[Path]) -> None:
+    """Leave a process with one thread only the files in ``folder`` and its code: no sockets, and no programs.
+
+    This is for the reader of uploaded files. A protection that the kernel lacks is left out; the workers report that.
+    """
+    rights = dict.fromkeys(filter(Path.is_dir, libraries), _READ)
+    rights[folder] = _READ | _WRITE_FILE | _REMOVE_FILE | _MAKE_FILE | _TRUNCATE
+    rules = [SyscallRule(name) for name in (*_ALWAYS_PERMITTED, *_FILE_CALLS)]
+    rules += [
+        SyscallRule("fcntl", 1, (fcntl.F_GETFD, fcntl.F_SETFD, fcntl.F_GETFL, fcntl.F_GETLK, fcntl.F_SETLK)),
+        SyscallRule("ioctl", 1, (termios.FIOCLEX,)),
+    ]
+    with contextlib.suppress(OSError):
+        _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+        _drop_capabilities()
+    with contextlib.suppress(OSError):
+        _restrict_files(rights)
+    with contextlib.suppress(OSError):
+        _restrict_calls(rules)
 
 
 def _call(function: str, *arguments: int | bytes) -> int:
@@ -87,8 +116,8 @@ def _drop_capabilities() -> None:
     _call("capset", struct.pack("=Ii", _CAPABILITY_VERSION_3, 0), bytes(24))
 
 
-def _restrict_files(directory: Path | None) -> None:
-    """Permit only reading the program's code, which Python needs for late imports and tracebacks."""
+def _restrict_files(rights_by_directory: dict[Path, int]) -> None:
+    """Permit only these rights, and reading the program's code, which Python needs for late imports and tracebacks."""
     version = _call("syscall", _CREATE_RULESET, 0, 0, _ASK_VERSION)
     file_rights = sum(rights for since, rights in _FILE_RIGHTS.items() if since <= version)
     tcp_rights = _BIND_AND_CONNECT if version >= _TCP_VERSION else 0
@@ -97,9 +126,10 @@ def _restrict_files(directory: Path | None) -> None:
     ruleset = _call("syscall", _CREATE_RULESET, restricted, len(restricted), 0)
     try:
         for code in (Path(os.__file__).parent, Path(__file__).parents[2]):
-            _permit(ruleset, code, _READ_FILE | _READ_DIRECTORY)
-        if directory is not None and file_rights & _CONNECT_UNIX:
-            _permit(ruleset, directory, _CONNECT_UNIX)
+            _permit(ruleset, code, _READ)
+        for directory, rights in rights_by_directory.items():
+            if rights & file_rights:
+                _permit(ruleset, directory, rights & file_rights)
         _call("syscall", _RESTRICT_SELF, ruleset, 0)
     finally:
         os.close(ruleset)

@@ -1,15 +1,22 @@
 """The dashboard reads the single files that ``qdns import`` does."""
 
 import base64
+import contextlib
 import hashlib
 import io
 import os
+import sqlite3
+import subprocess
+import sys
 import zipfile
+from pathlib import Path
 
 import pytest
 
 from node.api.http.problem_details import Problem
 from node.dashboard import zone_import
+from node.migrate import import_preview, upload
+from node.migrate.sources import exports, route53
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.util.capacity import Holder
@@ -32,7 +39,25 @@ def archive() -> str:
     return "data:application/octet-stream;base64," + base64.b64encode(content.getvalue()).decode()
 
 
+DUMP = """CREATE TABLE domains (id INTEGER, name TEXT, master TEXT, type TEXT);
+CREATE TABLE records (id INTEGER, domain_id INTEGER, name TEXT, type TEXT, content TEXT, ttl INTEGER, prio INTEGER);
+INSERT INTO domains VALUES (1, 'new.test', NULL, 'NATIVE');
+INSERT INTO records VALUES (1, 1, 'new.test', 'SOA', 'ns1.example.net h.new.test 1 3600 600 604800 60', 60, 0);
+INSERT INTO records VALUES (2, 1, 'www.new.test', 'A', '192.0.2.1', 60, 0);
+"""
+
+
+def database() -> str:
+    with contextlib.closing(sqlite3.connect(":memory:")) as connection:
+        connection.executescript(DUMP)
+        content = bytearray(connection.serialize())
+    content[18:20] = 2, 2  # in WAL mode, SQLite creates and locks further files
+    return "data:application/octet-stream;base64," + base64.b64encode(content).decode()
+
+
 FILES = {
+    "dump": DUMP,
+    "sqlite": database(),
     "cloudflare": "www.new.test. 1 IN A 192.0.2.1 ; cf_tags=cf-proxied:false",
     "octodns": "---\r\nwww:\r\n  type: A\r\n  value: 192.0.2.1",
     "tinydns": ".new.test::ns1.example.net\r\n+www.new.test:192.0.2.1",
@@ -57,7 +82,7 @@ def test_weights_become_a_service(api: Api) -> None:
     [
         ("www,A,192.0.2.1", "format is unknown"),
         ('include "/etc/passwd";', "needs further files"),
-        (f"{HEAD}$INCLUDE /etc/passwd", "is outside of"),
+        (f"{HEAD}$INCLUDE /etc/passwd", "is outside of the uploaded file"),
         (f"{HEAD}@ TXT v=spf1 ~all", "accept the losses"),
     ],
     ids=["unknown", "configuration", "include", "loss"],
@@ -92,3 +117,32 @@ def test_clients_leave_a_reader_for_administrators() -> None:
             pass
         with slot(Holder("admin", is_admin=True)):
             pass
+
+
+def test_notes_name_no_options() -> None:
+    constants = [text for module in (import_preview, exports, route53) for text in vars(module).values()]
+    advice = [text for text in constants if isinstance(text, str) and " --" in text and "aws " not in text]
+    assert advice
+    assert [] == [text for text in map(upload.reword, advice) if " --" in text]
+
+
+ESCAPES = """
+import os, socket
+from node.migrate.upload import restrict_process
+restrict_process()
+for attempt in (
+    lambda: open("/etc/passwd"),
+    lambda: open("../outside", "w"),
+    lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM),
+    lambda: socket.socket(socket.AF_UNIX),
+    lambda: os.execv("/bin/true", ["true"]),
+):
+    try:
+        attempt()
+    except OSError:
+        print("refused")
+"""
+
+
+def test_reader_is_confined(tmp_path: Path) -> None:
+    assert b"refused\n" * 5 == subprocess.check_output([sys.executable, "-c", ESCAPES], cwd=tmp_path)

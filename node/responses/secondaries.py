@@ -30,7 +30,7 @@ class SecondaryLag(msgspec.Struct, frozen=True):
 
     zone: str
     secondary: str
-    state: Literal["current", "behind", "ahead", "missing", "unreachable"]
+    state: Literal["current", "behind", "ahead", "missing", "unsigned", "unreachable"]
     serial: int | None
     cluster_serial: int
     behind_s: int | None = None

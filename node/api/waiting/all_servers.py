@@ -20,6 +20,7 @@ from node.api.waiting.nodes import ask_nodes
 from node.api.waiting.progress import ServerProgress
 from node.api.waiting.zones import has_stale_publishers, with_following_zones
 from node.push.desired_rrsets import change_indexes
+from node.responses.builders.secondaries import UNSIGNED_TEXT
 from node.responses.confirmations import Confirmation, ConfirmedServers
 from node.responses.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
@@ -183,6 +184,8 @@ class _SecondaryWait:
 
 def _describe_lag(lag: SecondaryLag, goal_serial: int) -> str:
     """Return why a secondary has not confirmed a serial; an empty text if it has."""
+    if lag.state == "unsigned":
+        return f"it {UNSIGNED_TEXT}"
     if lag.serial is None:
         return "it does not answer" if lag.state == "unreachable" else f"it does not serve {lag.zone}"
     # A secondary that is ahead of the cluster transfers nothing.

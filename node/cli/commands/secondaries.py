@@ -28,6 +28,7 @@ _STATES = {
     "behind": "◐ behind",
     "ahead": "✕ ahead",
     "missing": "◐ missing",
+    "unsigned": "✕ unsigned",
     "unreachable": "✕ unreachable",
 }
 _WARNINGS_SHOWN_MAX = 10

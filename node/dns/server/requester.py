@@ -47,6 +47,10 @@ def _choose_source(family: int, server: ListenAddress, listen: Sequence[ListenAd
     return usable[0] if usable else ""
 
 
+def _pack(host: str) -> bytes:
+    return socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host.partition("%")[0])
+
+
 class Requester:
     """Sends NOTIFY and SOA queries to secondaries. The port stays the same, so no zone data may come this way."""
 
@@ -60,6 +64,7 @@ class Requester:
         self._sockets: dict[_Source, socket.socket] = {}
         self._pending: dict[_RequestKey, tuple[asyncio.Future[bytes | None], asyncio.TimerHandle]] = {}
         self._signed: dict[_RequestKey, tuple[bytes, SharedKey]] = {}
+        self._unsigned: set[tuple[bytes, int]] = set()
 
     def ask(
         self, server: ListenAddress, packet: bytes, key: SharedKey | None, timeout_s: float
@@ -67,7 +72,7 @@ class Requester:
         """Send a message with a new ID. The result is its response; None after the timeout or a network error."""
         loop = asyncio.get_running_loop()
         family = socket.AF_INET6 if ":" in server.host else socket.AF_INET
-        address = socket.inet_pton(family, server.host.partition("%")[0])
+        address = _pack(server.host)
         while (request := (address, server.port, secrets.token_bytes(2))) in self._pending:
             pass  # draw IDs until one is not in use for this server
         response: asyncio.Future[bytes | None] = loop.create_future()
@@ -86,6 +91,10 @@ class Requester:
             self._finish(request, None)
             self._handle_error()
         return response
+
+    def has_answered_unsigned(self, server: ListenAddress) -> bool:
+        """Return whether a response of this server was ignored because it had no valid signature."""
+        return (_pack(server.host), server.port) in self._unsigned
 
     def close(self) -> None:
         """End all requests; the next one opens a new socket."""
@@ -136,14 +145,13 @@ class Requester:
         except OSError:
             self._handle_error()
             return
-        request = socket.inet_pton(opened.family, sender[0].partition("%")[0]), sender[1], data[:2]
-        if (
-            len(data) >= HEADER_BYTES
-            and data[2] & 0x80
-            and request in self._pending
-            and self._is_credible(request, data)
-        ):
+        request = _pack(sender[0]), sender[1], data[:2]
+        if len(data) < HEADER_BYTES or not data[2] & 0x80 or request not in self._pending:
+            return
+        if self._is_credible(request, data):
             self._finish(request, data)
+        else:  # it may be forged, so the request waits for a better one
+            self._unsigned.add(request[:2])
 
     def _is_credible(self, request: _RequestKey, response: bytes) -> bool:
         """A signed request succeeds only with a signed response (RFC 8945 section 5.4).

@@ -100,8 +100,9 @@ class SecondaryMonitor:
                 )
         state, now_ms = self._state(), self._now_ms()
         for target, serials in zip(asked, answers, strict=True):
+            silence: Serial = "unsigned" if requester.has_answered_unsigned(target) else "unreachable"
             for name in filter(state.zones.__contains__, asked[target]):
-                lags[name].append(find_lag(state, name, str(target), serials.get(name, "unreachable"), now_ms))
+                lags[name].append(find_lag(state, name, str(target), serials.get(name, silence), now_ms))
         return lags
 
     async def _ask(self, requester: Requester, target: ListenAddress, names: list[Name]) -> dict[Name, Serial]:

@@ -12,7 +12,9 @@ from node.zone.serial import is_newer
 LATE_S = 60
 """Seconds that a secondary may be behind without a warning; less if the SOA refresh is shorter."""
 
-Serial = int | Literal["missing", "unreachable"]
+UNSIGNED_TEXT = "answers without a valid TSIG signature; check its key and its clock"
+
+Serial = int | Literal["missing", "unsigned", "unreachable"]
 """The serial in a secondary's answer, or why there is none."""
 
 
@@ -23,6 +25,8 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
         return SecondaryLag(text, secondary, "current", zone.serial, zone.serial)
     if serial == "unreachable":
         return SecondaryLag(text, secondary, serial, None, zone.serial, None, f"{secondary} does not answer")
+    if serial == "unsigned":
+        return SecondaryLag(text, secondary, serial, None, zone.serial, None, f"{secondary} {UNSIGNED_TEXT}")
     oldest = zone.history[0].index if zone.history else settings_index(zone)
     index = next((delta.index for delta in zone.history if delta.serial_from == serial), oldest)
     event = next(iter_events_after(state, index - 1), None)

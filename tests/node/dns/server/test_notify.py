@@ -325,3 +325,18 @@ def test_monitor_warns_of_a_secondary_that_is_silent_twice() -> None:
             assert expected == monitor.warnings
 
     run_notifier(test)
+
+
+def test_monitor_tells_an_unsigned_response_from_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(notifier: NotifySender, _secondary: Secondary) -> None:
+        (target,) = configured_targets(notifier.state(), EXAMPLE, notifier.settings)
+        settings = dataclasses.replace(notifier.settings, keys={target: next(iter(KEYS.values()))})
+        monitor = SecondaryMonitor(notifier.state, lambda: settings, wall_clock_ms, EgressPolicy())
+        async with asyncio.timeout(30):  # on a busy machine, a response can come too late
+            while (lag := (await monitor.survey([EXAMPLE]))[EXAMPLE][0]).state == "unreachable":
+                pass
+        assert ("unsigned", None) == (lag.state, lag.serial)
+        assert "without a valid TSIG signature" in lag.warning
+
+    monkeypatch.setattr("node.dns.server.secondary_monitor.ANSWER_S", 0.02)
+    run_notifier(test)

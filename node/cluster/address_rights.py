@@ -1,6 +1,7 @@
 """The names whose addresses limited clients may write, by their scopes and grants."""
 
 from collections.abc import Iterable, Sequence
+from itertools import product
 
 from node.state.model.token_scopes import Scope, includes, iter_valid
 from node.state.state import State, find_publisher
@@ -30,10 +31,17 @@ class AddressRights:
 
     def covers(self, state: State, name: Name) -> bool:
         """Return whether one of the clients can write the addresses of a name."""
+        return bool(self._rights_at(state, name))
+
+    def covers_as_tenant(self, state: State, name: Name) -> bool:
+        """Like ``covers``, but the right to all names of all zones does not count."""
+        return bool(self._rights_at(state, name) - {(None, ROOT)})
+
+    def _rights_at(self, state: State, name: Name) -> set[tuple[Name | None, Name]]:
         # The right to a zone does not extend to the zones below it. But a service can be older than such a zone.
         publisher = find_publisher(state, name)
         zones = {None, find_apex(state, name), publisher and publisher.zone}
-        return any((zone, above) in self._rights for above in iter_ancestors(name) for zone in zones)
+        return self._rights.intersection(product(zones, iter_ancestors(name)))
 
 
 def find_apex(state: State, name: Name) -> Name | None:

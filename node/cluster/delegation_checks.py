@@ -20,8 +20,10 @@ from node.dns_client import NOERROR, NXDOMAIN, BadResponse, LookupFailed, ask, r
 from node.state.name_servers import (
     ADDRESSES_MAX,
     SERVERS_MAX,
+    NodeRecord,
     all_name_servers,
     is_reserved,
+    iter_node_records,
     name_servers_at,
     node_addresses,
     own_addresses,
@@ -40,6 +42,8 @@ INTERVAL_S = 600.0
 """Minimum seconds between two checks of a zone."""
 SHARED_S = 300.0
 """Seconds for which zones share what was learned about a parent or a name server."""
+PROBES_MAX = 32
+"""Maximum number of addresses that are probed for a zone. Each takes a socket, and a zone could name 300."""
 ATTEMPTS = 3
 PORT = 53
 _DS_MAX = 16
@@ -62,8 +66,8 @@ class ParentView:
     """The addresses of the nodes."""
     dead: frozenset[str] = frozenset()
     """Addresses at which no DNS server runs."""
-    has_fault: bool = False
-    """Whether an address is dead, or a name server has none."""
+    faulty: tuple[Name, ...] = ()
+    """The name servers that have a dead address, or none."""
     checked_s: float = 0.0
     """Monotonic time."""
 
@@ -92,17 +96,20 @@ class DelegationChecks:
 
     def __init__(self) -> None:
         self.views: Mapping[Name, ParentView] = {}
+        self.has_tenant: Callable[[Name], bool] = lambda _name: False
+        """Whether a client that is limited to some zones or names can write the addresses of a name."""
         self._shared: dict[Hashable, asyncio.Future[Any]] = {}
         self._shared_until_s = 0.0
         self._has_answered: set[str] = set()
-        self._servers: tuple[object, dict[Name, Name]] = (None, {})
+        self._servers: tuple[object, dict[Name, list[Name]], list[NodeRecord]] = (None, {}, [])
 
-    def name_servers(self, state: State) -> dict[Name, Name]:
-        """Return ``all_name_servers``, which is kept while no zone changes."""
+    def name_servers(self, state: State) -> tuple[dict[Name, list[Name]], list[NodeRecord]]:
+        """Return ``all_name_servers`` and their records that name a node. Both are kept while no zone changes."""
         cached = self._servers
         if cached[0] is not state.zones:
-            cached = self._servers = (state.zones, all_name_servers(state))
-        return cached[1]
+            servers = all_name_servers(state)
+            cached = self._servers = (state.zones, servers, list(iter_node_records(state, servers)))
+        return cached[1:]
 
     async def run(self, cluster: Cluster, egress: EgressPolicy) -> None:
         """Check the zones in turn. Replicas do not, as there may be hundreds of them."""
@@ -190,14 +197,14 @@ class DelegationChecks:
         view = replace(view, resolved=resolved, nodes=frozenset(nodes))
         if view.glue.keys().isdisjoint(own):
             return view  # the servers of another provider are not our problem
-        by_server = [view.addresses(state, server) for server in servers]
-        current = set(chain.from_iterable(filter(None, by_server)))
+        by_server = {server: view.addresses(state, server) for server in servers}
+        current = set(chain.from_iterable(filter(None, by_server.values())))
         # The status knows by itself whether a node runs.
         others = [
             address
-            for address in current.union(*view.glue.values()) - nodes
+            for address in sorted(current.union(*view.glue.values()) - nodes)
             if not egress.refusal(address, PORT)
-        ]
+        ][:PROBES_MAX]
         probes = (self._share(("probe", address), partial(_probe, address, apex)) for address in others)
         is_behind_nat = not nodes or not all(map(_is_public, nodes))
         dead = set()
@@ -208,7 +215,12 @@ class DelegationChecks:
                 self._has_answered.add(address)
             elif is_running is False and (not is_doubtful or address in self._has_answered):
                 dead.add(address)
-        return replace(view, dead=frozenset(dead), has_fault=bool(dead) or [] in by_server)
+        faulty = tuple(
+            server
+            for server, addresses in by_server.items()
+            if addresses == [] or not dead.isdisjoint(chain(addresses or (), view.glue.get(server, ())))
+        )
+        return replace(view, dead=frozenset(dead), faulty=faulty)
 
 
 async def _find_parents(apex: Name) -> list[str]:

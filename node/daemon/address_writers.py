@@ -22,17 +22,26 @@ class AddressWriters:
         self._cluster = cluster
         self._file = file
         self._grants = grants
-        self._inputs: tuple[object, ...] = ()
-        self._rights = AddressRights((), ())
+        self._cached: tuple[tuple[object, ...], AddressRights] | None = None
 
     def is_writable(self, name: bytes) -> bool:
         """Return whether a limited client can write the addresses of a name in wire format."""
         state = self._cluster.state
+        is_secondary = find_apex(state, Name(name)) in state.secondary_zones
+        return is_secondary or self._current_rights(state).covers(state, Name(name))
+
+    def has_tenant(self, name: Name) -> bool:
+        """Return whether a client that is limited to some zones or names can write the addresses of a name."""
+        state = self._cluster.state
+        return self._current_rights(state).covers_as_tenant(state, name)
+
+    def _current_rights(self, state: State) -> AddressRights:
         # A table that did not change is the same object.
         inputs = state.tokens, state.users, state.tsig_keys, self._file.tokens, self._grants()
-        if not self._inputs or not all(map(is_, inputs, self._inputs)):
-            self._rights, self._inputs = self._read_rights(state), inputs
-        return self._rights.covers(state, Name(name)) or find_apex(state, Name(name)) in state.secondary_zones
+        cached = self._cached  # read once, as several threads get here
+        if cached is None or not all(map(is_, inputs, cached[0])):
+            cached = self._cached = inputs, self._read_rights(state)
+        return cached[1]
 
     def _read_rights(self, state: State) -> AddressRights:
         clients = (

@@ -38,6 +38,7 @@ from node.dashboard.record_fields import (
     write_owner,
 )
 from node.dashboard.zones import render_zone_page, zone_path
+from node.monitoring.delegations import drop_needless_findings
 from node.responses.field_types import Row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone
@@ -127,7 +128,7 @@ def _find_problems(state: State, zone: Zone, shown: list[IndexedRecord]) -> list
     check = SpotCheck(state.zones, raise_if_cancelled)
     for name, type_ in dict.fromkeys(places):
         check.check_rrset(zone.name, name, type_)
-    return check.findings
+    return drop_needless_findings(state, zone.name, check.findings)
 
 
 def _row(state: State, zone: Zone, record: IndexedRecord, scopes: tuple[str, ...]) -> Row:

@@ -1,8 +1,10 @@
 """Whether each zone is delegated to this cluster, and the name servers that lead to no running server."""
 
 from collections.abc import Iterable, Iterator
+from functools import cache, partial
 from ipaddress import ip_address
-from itertools import islice
+from itertools import chain
+from typing import NamedTuple
 
 from node.cluster.delegation_checks import DelegationChecks, ParentView, why_internal
 from node.monitoring.problem_rows import problem_row
@@ -10,9 +12,9 @@ from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.zones import DelegationState, DelegationStatus, DsState
 from node.state.name_servers import (
+    SERVERS_MAX,
     addresses_in,
     default_name_servers,
-    iter_node_records,
     name_servers_at,
     node_addresses,
     own_addresses,
@@ -21,14 +23,24 @@ from node.state.name_servers import (
 )
 from node.state.state import State, is_served, parent_zone
 from node.util.addresses import host_of, is_host_name
+from node.util.faults import FaultSeverity
+from node.zone.check import ONE_SERVER_TEXT
 from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.dnssec.keys import DS_DIGESTS
+from node.zone.dnssec.signatures import Finding
 from node.zone.name import Name, is_within, plain
 from node.zone.rrset import DS
 from node.zone.zone import Zone
 
 PROBLEMS_MAX = 10
 """Maximum number of name servers that the status lists."""
+
+
+class _ServerFault(NamedTuple):
+    server: Name
+    zones: list[Name]
+    """The zones whose NS records or parents lead to the fault; none if it is the cluster's in any case."""
+    text: str
 
 
 def delegation_status(checks: DelegationChecks, state: State, zone: Zone) -> DelegationStatus | None:
@@ -96,44 +108,85 @@ def find_name_server_problems(
     """Yield one problem for each name server that leads nowhere, however many zones have it."""
     listening = {host_of(address) for node in nodes for address in node.dns}
     running = {*listening, *node_addresses(state).values()}
-    texts = dict(_iter_dead_servers(checks, state, running)) | dict(_iter_lost_servers(checks, state, running))
-    # The cluster's own come first, so that the name servers of one client cannot displace them.
+    shared, has_tenant = shared_name_servers(state), cache(checks.has_tenant)
+    texts: dict[FaultSeverity, dict[Name, str]] = {"warning": {}, "note": {}}
+    faults = chain(_iter_lost_servers(checks, state, running), _iter_dead_servers(checks, state, running))
+    for server, zones, text in faults:
+        # What a tenant can cause in its own zone must not degrade the cluster.
+        is_ours = not zones or (server in shared and source_zone(state) in zones)
+        is_warning = is_ours or not (all(map(has_tenant, zones)) or has_tenant(server))
+        texts["warning" if is_warning else "note"].setdefault(server, text)
+    texts["note"] = {server: text for server, text in texts["note"].items() if server not in texts["warning"]}
+    for severity, by_server in texts.items():
+        for server in sorted(by_server, key=lambda name: (name not in shared, name))[:PROBLEMS_MAX]:
+            text = f"the name server {plain(server)} {by_server[server]}"
+            yield problem_row("name_server_dead", severity, text, "qdns find", plain(server))
+    yield from _find_exposed_defaults(checks, state)
+
+
+def _find_exposed_defaults(checks: DelegationChecks, state: State) -> Iterator[StatusProblem]:
+    """Report a tenant that can choose the default name servers, or their addresses."""
     shared = shared_name_servers(state)
-    for server in islice(sorted(texts, key=lambda name: (name not in shared, name)), PROBLEMS_MAX):
-        text = f"the name server {plain(server)} {texts[server]}"
-        yield problem_row("name_server_dead", "warning", text, "qdns find", plain(server))
+    if not shared or len(state.zones) == 1:
+        return
+    if name := next(filter(checks.has_tenant, (source_zone(state), *shared[:SERVERS_MAX])), None):
+        text = (
+            f"a limited token, user or TSIG key may write {plain(name)}, and so redirect all zones with the default "
+            "name servers; limit it to other names or types, or keep the name servers in a zone of their own"
+        )
+        yield problem_row("name_servers_writable", "note", text, "qdns token list")
 
 
-def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]) -> Iterator[tuple[Name, str]]:
+def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]) -> Iterator[_ServerFault]:
     """Yield what the State alone shows. So this works for internal zones, and without the Internet."""
-    servers, nodes, source = checks.name_servers(state), node_addresses(state), source_zone(state)
-    for record in iter_node_records(state, servers):
+    servers, records = checks.name_servers(state)
+    nodes, source = node_addresses(state), source_zone(state)
+    for record in records:
         if record.node in nodes and is_host_name(nodes[record.node]):
             continue  # that name may have the same address
         if record.address not in running and record.address in addresses_in(record.rrset):
             advice = (
                 "change its address" if record.node in nodes else "change its address or remove its NS records"
             )
-            yield (
+            yield _ServerFault(
                 record.rrset.name,
+                servers[record.rrset.name],
                 f"has {record.address}, where {record.node} no longer runs; {advice}, also at the registrar",
             )
     if source and source not in state.zones:
-        for server, zone in servers.items():
+        for server, zones in servers.items():
             if is_within(server, source) and not own_addresses(state, server):
-                yield server, f"of {plain(zone)} has no address here, as the zone {plain(source)} was deleted"
+                text = f"of {plain(min(zones))} has no address here, as the zone {plain(source)} was deleted"
+                yield _ServerFault(server, [], text)
 
 
-def _iter_dead_servers(checks: DelegationChecks, state: State, running: set[str]) -> Iterator[tuple[Name, str]]:
+def _iter_dead_servers(checks: DelegationChecks, state: State, running: set[str]) -> Iterator[_ServerFault]:
     """Yield what the checks have found, unless the records were corrected since."""
-    for apex in sorted(apex for apex, view in checks.views.items() if view.has_fault and apex in state.zones):
-        view = checks.views.get(apex, ParentView())
-        dead = view.dead - running
-        for server in {*name_servers_at(state.zones[apex], apex), *view.glue}:
-            addresses = view.addresses(state, server)
+    addresses_of = cache(partial(own_addresses, state))  # thousands of zones may share a name server
+    zones_by_fault: dict[tuple[Name, str], list[Name]] = {}
+    for apex, view in checks.views.items():
+        for server in view.faulty:
+            zone = state.zones.get(apex)
+            if zone is None or (server not in view.glue and server not in name_servers_at(zone, apex)):
+                continue
+            dead, addresses = view.dead - running, addresses_of(server)
+            if addresses is None:
+                addresses = view.resolved.get(server)
             if addresses == []:
-                yield server, f"of {plain(apex)} has no address"
+                text = "has no address"
             elif silent := dead.intersection(addresses or ()):
-                yield server, f"of {plain(apex)} does not answer at {min(silent)}"
+                text = f"does not answer at {min(silent)}"
             elif silent := dead.intersection(view.glue.get(server, ())):
-                yield server, f"has the glue {min(silent)}, where no server answers; change it at the registrar"
+                text = f"has the glue {min(silent)}, where no server answers; change it at the registrar"
+            else:
+                continue
+            zones_by_fault.setdefault((server, text), []).append(apex)
+    for (server, text), zones in sorted(zones_by_fault.items()):
+        yield _ServerFault(server, zones, f"of {plain(min(zones))} {text}")
+
+
+def drop_needless_findings(state: State, apex: Name, findings: list[Finding]) -> list[Finding]:
+    """Leave out the advice to add a name server if there is no second node, and no registrar that asks for one."""
+    if len(state.whole.members) > 1 or not why_internal(state, apex):
+        return findings
+    return [finding for finding in findings if finding.text != ONE_SERVER_TEXT]

@@ -102,12 +102,12 @@ def name_servers_at(zone: Zone, name: Name) -> tuple[Name, ...]:
     return () if rrset is None or rrset.disabled else nameservers_of(rrset)[:SERVERS_MAX]
 
 
-def all_name_servers(state: State) -> dict[Name, Name]:
-    """Return the name servers of all served zones, each with one zone that has it."""
-    users: dict[Name, Name] = {}
+def all_name_servers(state: State) -> dict[Name, list[Name]]:
+    """Return the name servers of all served zones, each with the zones that have it."""
+    users: dict[Name, list[Name]] = {}
     for apex, zone in state.zones.items():
         for server in name_servers_at(zone, apex) if is_served(state, apex) else ():
-            users[server] = min(apex, users.get(server, apex))
+            users.setdefault(server, []).append(apex)
     return users
 
 

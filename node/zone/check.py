@@ -58,6 +58,7 @@ _ALIASES_MAX = 16
 """Maximum number of CNAME records that the search for a loop follows."""
 _HOST_BYTES = bytes((*range(33), *b"-0123456789abcdefghijklmnopqrstuvwxyz"))
 _DAY_S = 86_400
+ONE_SERVER_TEXT = "there is only one name server (RFC 1034 section 4.1)"
 MARKED_DELETED_TEXT = "is deleted or was never set in the PowerDNS API, but DNS still serves it; set it again"
 NEGATIVE_TTL_MAX_S = 300
 """The longest negative TTL that suits a signed zone: resolvers also deny names that they never asked for (RFC 8198)."""
@@ -239,7 +240,7 @@ class _ZoneCheck:
         if servers is None:
             yield Finding("error", self.origin, NS, "there is none, so resolvers cannot find this zone")
         elif len(servers.rdatas) == 1:
-            yield Finding("warning", self.origin, NS, "there is only one name server (RFC 1034 section 4.1)")
+            yield Finding("warning", self.origin, NS, ONE_SERVER_TEXT)
         for rrset in (soa, servers):
             if rrset is not None and rrset.is_marked_deleted:
                 yield Finding("warning", self.origin, rrset.type, MARKED_DELETED_TEXT)

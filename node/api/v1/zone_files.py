@@ -33,6 +33,7 @@ from node.imports.zone_file import (
     pause,
     plan_file,
 )
+from node.monitoring.delegations import drop_needless_findings
 from node.responses.imports import ImportReport
 from node.responses.zones import FindingRow, ZoneCheck
 from node.state.apply.quotas import zone_usage
@@ -129,6 +130,7 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
     if not is_served(state, zone.name):
         return []
     findings = check_zone(zone.iter_rrsets(), zone.name, pause, now_s=int(time.time()), zones=state.zones)
+    findings = drop_needless_findings(state, zone.name, findings)
     findings += islice(iter_hint_findings(state, zone), FINDINGS_MAX)
     if zone.name in state.signing:
         findings += iter_signing_findings(zone.iter_rrsets(), zone.name)

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from node import dns_client
 from node.cli.machine.join_token import parse_join_token
 from node.cluster import delegation_checks, parent_ds
+from node.cluster.address_rights import AddressRights
 from node.cluster.node_records import may_follow, plan_changes
 from node.dashboard import node_pages
 from node.responses.nodes import JoinInfo
@@ -291,3 +292,59 @@ def test_add_node(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     token = parse_join_token(re.findall(r"(qdnsjoin_\w+) --name ns2", page)[0])
     stored = api.cluster.state.join_tokens[token.name].spec
     assert (hashlib.sha256(token.secret.encode()).digest(), "ns2") == (stored.sha256, stored.replaces)
+
+
+def add_client(api: Api, scope: str) -> None:
+    rights = AddressRights([[scope]], ())
+    api.context.delegations.has_tenant = lambda name: rights.covers_as_tenant(api.cluster.state, name)
+
+
+def severities(api: Api, code: str = "name_server_dead") -> list[str]:
+    return [row["severity"] for row in api.get("/v1/status").json()["problems"] if row["code"] == code]
+
+
+@pytest.mark.parametrize(
+    ("scope", "expected"),
+    [("records:write zone=first.com", ["note"]), ("records:write zone=second.com", []), ("write", [])],
+)
+def test_tenant_of_the_default_name_servers_is_reported(api: Api, scope: str, expected: list[str]) -> None:
+    add_client(api, scope)
+    create(api, "second.com")
+    assert expected == severities(api, "name_servers_writable")
+
+
+def test_tenant_cannot_degrade_the_cluster(api: Api, internet: Internet) -> None:
+    create(api, "a.com", nameservers=[*SERVERS, "ns.a.com", "none.first.com"])
+    body = {"rdatas": [OTHER], "comment": f"follows the node gone at {OTHER}"}
+    api.put("/v1/zones/a.com/rrsets/ns.a.com/A", json=body).raise_for_status()
+    internet.check()
+    assert ["warning", "warning"] == severities(api)
+    add_client(api, "records:write zone=a.com")
+    assert ["note", "note"] == severities(api)
+    create(api, "own.com", nameservers=[*SERVERS, "none.first.com"])
+    internet.check()
+    assert ["warning", "note"] == severities(api)
+
+
+def test_lost_default_name_server_is_always_a_warning(api: Api) -> None:
+    add_client(api, "records:write zone=first.com")
+    set_nodes(api, ONE)
+    assert ["warning"] == severities(api)
+
+
+def test_probes_of_a_zone_are_limited(api: Api, internet: Internet, monkeypatch: pytest.MonkeyPatch) -> None:
+    addresses = [[f"11.1.{server}.{number}" for number in range(8)] for server in range(9)]
+    monkeypatch.setattr(delegation_checks, "resolve_addresses", AsyncMock(side_effect=addresses))
+    internet.glue |= {f"ns{server}.other.net.": OTHER for server in range(9)}
+    internet.check()
+    assert delegation_checks.PROBES_MAX == len(api.context.delegations.views[from_text("first.com")].dead)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "zone", "warns"), [([ONE], "a.test", False), ([ONE], "a.com", True), ([ONE, TWO], "a.test", True)]
+)
+def test_single_name_server(api: Api, nodes: list[str], zone: str, warns: bool) -> None:
+    set_nodes(api, *nodes)
+    create(api, zone, nameservers=SERVERS[:1])
+    for path in (f"/zones/{zone}", f"/v1/zones/{zone}/check"):
+        assert warns == ("only one name server" in api.get(path).text)

@@ -8,7 +8,7 @@ import hashlib
 import hmac
 import json
 import secrets
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import cache, partial
@@ -342,6 +342,7 @@ _STATIC = _load_static()
 def _environment() -> "jinja2.Environment":
     """Return the templates. A node whose dashboard nobody opens does without the memory of jinja2."""
     import jinja2  # noqa: PLC0415
+    import markupsafe  # noqa: PLC0415
 
     dict_attributes = frozenset(dir(dict))
 
@@ -352,6 +353,17 @@ def _environment() -> "jinja2.Environment":
                 return obj[attribute]
             return super().getattr(obj, attribute)
 
+    def html_attributes(attributes: Mapping[str, object]) -> str:
+        """Write ``{"aria_label": "Edit", "hidden": True, "id": None}`` as `` aria-label="Edit" hidden``."""
+        parts = []
+        for keyword, value in attributes.items():
+            name = keyword.replace("_", "-")
+            if value is True:
+                parts.append(f" {name}")
+            elif value is not None and value is not False:
+                parts.append(f' {name}="{markupsafe.escape(value)}"')
+        return markupsafe.Markup("".join(parts))  # noqa: S704 - the names are literals of the templates
+
     environment = RowEnvironment(
         loader=jinja2.PackageLoader("node.dashboard"),
         autoescape=True,
@@ -361,6 +373,7 @@ def _environment() -> "jinja2.Environment":
     )
     environment.globals |= {
         "static": _static_url,
+        "html_attributes": html_attributes,
         "ago": time_since,
         "line_chart": line_chart,
         "bar_paths": bar_paths,

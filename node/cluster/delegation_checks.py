@@ -100,6 +100,7 @@ class DelegationChecks:
         """Whether a client that is limited to some zones or names can write the addresses of a name."""
         self._shared: dict[Hashable, asyncio.Future[Any]] = {}
         self._shared_until_s = 0.0
+        self._running: set[str] = set()
         self._has_answered: set[str] = set()
         self._servers: tuple[object, dict[Name, list[Name]], list[NodeRecord]] = (None, {}, [])
 
@@ -155,6 +156,7 @@ class DelegationChecks:
         for future in self._shared.values():
             future.cancel()
         self._shared = {}
+        self._running = set()
 
     async def _share(self, key: Hashable, work: Callable[[], Awaitable[T]]) -> T:
         if key not in self._shared:
@@ -179,6 +181,13 @@ class DelegationChecks:
 
     async def _resolve(self, hosts: Iterable[str]) -> list[list[str] | None]:
         return await asyncio.gather(*(self._share(("host", host), partial(_look_up, host)) for host in hosts))
+
+    async def _is_running(self, address: str, apex: Name) -> bool | None:
+        """Zones share only good news, because some servers, such as tinydns, ignore queries for foreign zones."""
+        is_running = address in self._running or await _probe(address, apex)
+        if is_running:
+            self._running.add(address)
+        return is_running
 
     async def _check_servers(
         self, state: State, apex: Name, view: ParentView, egress: EgressPolicy
@@ -205,7 +214,7 @@ class DelegationChecks:
             for address in sorted(current.union(*view.glue.values()) - nodes)
             if not egress.refusal(address, PORT)
         ][:PROBES_MAX]
-        probes = (self._share(("probe", address), partial(_probe, address, apex)) for address in others)
+        probes = (self._is_running(address, apex) for address in others)
         is_behind_nat = not nodes or not all(map(_is_public, nodes))
         dead = set()
         for address, is_running in zip(others, await asyncio.gather(*probes), strict=True):

@@ -348,3 +348,21 @@ def test_single_name_server(api: Api, nodes: list[str], zone: str, warns: bool) 
     create(api, zone, nameservers=SERVERS[:1])
     for path in (f"/zones/{zone}", f"/v1/zones/{zone}/check"):
         assert warns == ("only one name server" in api.get(path).text)
+
+
+def test_server_that_ignores_one_zone_is_not_dead_for_the_others(
+    api: Api, internet: Internet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def exchange(packet: bytes, server: tuple[str, int], timeout_s: float) -> bytes:
+        if server[0] == OTHER and b"ignored" in packet:
+            raise TimeoutError
+        return await internet.exchange(packet, server, timeout_s)
+
+    monkeypatch.setattr(dns_client, "exchange_udp", exchange)
+    internet.running.add(OTHER)
+    internet.glue = {"ns.other.net.": OTHER}
+    zones = ("ignored.com", "well-served.com")
+    for zone in zones:
+        create(api, zone, nameservers=["ns.other.net"])
+    internet.check()
+    assert [{OTHER}, set()] == [api.context.delegations.views[from_text(zone)].dead for zone in zones]

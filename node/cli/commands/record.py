@@ -276,6 +276,15 @@ def _put_rrset(
         note="; ".join(filter(None, notes)),
     )
     _remark_replaced(session, reply)
+    if before is not None and _has_spf(before.rdatas) and not _has_spf(values):
+        write_stderr(
+            f"warning: this removes the SPF record of {name}, because set replaces all {before.type} records; "
+            "qdns record add keeps the others"
+        )
+
+
+def _has_spf(texts: Iterable[str]) -> bool:
+    return any("v=spf1" in text.lower() for text in texts)
 
 
 def _remark_replaced(session: Session, reply: Json) -> None:

@@ -300,3 +300,12 @@ def test_invalid_api_url(words: tuple[str, ...], qdns: Qdns, serve: Serve) -> No
         result = qdns("node", *words, "--url", url)
         assert (2, 0) == (result.code, len(node.requests))
         assert f"--url: '{url}' is not an API address; write" in result.err
+
+
+@pytest.mark.parametrize(("text", "is_warned"), [("site-verification=abc", True), ("v=spf1 -all", False)])
+def test_set_that_removes_the_spf_record(text: str, is_warned: bool, qdns: Qdns, serve: Serve) -> None:
+    answers = scene("degraded")
+    present = answers[f"GET {RECORD}"] | {"type": "TXT", "rdatas": ['"v=spf1 mx -all"']}
+    serve(answers | {f"GET {TXT}": present, f"PUT {TXT}": {"index": 1, "serial": 1, "changed": True}})
+    done = qdns("record", "set", "example.net", "TXT", text)
+    assert (0, is_warned) == (done.code, "removes the SPF record" in done.err)

@@ -3,6 +3,7 @@
 ``check_zone`` applies the rules to a whole zone. ``SpotCheck`` applies the same rules to single RRsets, for writes and pages.
 """
 
+import re
 import struct
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
@@ -13,7 +14,7 @@ from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.dnssec.signatures import Finding, Level, SignatureCheck
 from node.zone.dnssec.signer import RENEWAL_S
 from node.zone.mail_records import has_dmarc_record, iter_mail_findings
-from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, to_text
+from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, plain, to_text
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -54,6 +55,8 @@ _DELEGATION_TYPES = frozenset({NS, DS, RRSIG, NSEC, NSEC3})
 """The records of the parent at a delegation (RFC 4035 section 2)."""
 _ADDRESS_TYPES = frozenset({A, AAAA, CNAME, ALIAS})
 _WILDCARD = b"\x01*"
+_IPV4_NAME = re.compile(rb"([\x01-\x03][0-9]{1,3}){4}\x00")
+"""An IPv4 address that was read as a name, in wire format."""
 _ALIASES_MAX = 16
 """Maximum number of CNAME records that the search for a loop follows."""
 _HOST_BYTES = bytes((*range(33), *b"-0123456789abcdefghijklmnopqrstuvwxyz"))
@@ -333,7 +336,13 @@ class _ZoneCheck:
                     f"its automatic hints are left out: {to_text(target)} has no A or AAAA records of its own"
                 )
                 yield Finding("warning", rrset.name, rrset.type, text)
-        for target in _targets_of(rrset):
+        targets = _targets_of(rrset)
+        if rrset.type == MX and ROOT in targets and len(targets) > 1:
+            text = (
+                "the target . says that the name accepts no mail, so it must be the only MX record (RFC 7505)"
+            )
+            yield Finding("warning", rrset.name, MX, text)
+        for target in targets:
             if target != ROOT:
                 yield from self.check_target(rrset, target)
 
@@ -343,9 +352,11 @@ class _ZoneCheck:
             yield from self._target(rrset, target)
         elif rrset.type in _HOST_TYPES:
             home = next(filter(None, map(self.zones.get, iter_ancestors(target))), None)
-            alias = None if home is None else home.get(target, CNAME)
-            if alias is not None and not alias.disabled:
-                yield _alias_finding(rrset, target)
+            if home is not None:
+                yield from _StoredZoneCheck(home, self.pause, self.zones).check_host(rrset, target)
+            elif _IPV4_NAME.fullmatch(target):
+                text = f"{plain(target)} is an address, but the target must be a host name"
+                yield Finding("warning", rrset.name, rrset.type, text)
 
     def _target(self, rrset: RRset, target: Name) -> Iterator[Finding]:
         types = self._types_at(target)
@@ -445,6 +456,17 @@ class _StoredZoneCheck(_ZoneCheck):
             if name == self.origin:
                 break
             yield from self._hidden_wildcard(name)
+
+    def check_host(self, rrset: RRset, target: Name) -> Iterator[Finding]:
+        """Yield the problems of an NS, MX or SRV RRset of another zone, whose target lies in this one."""
+        # A secondary zone has only placeholders for SOA and NS until its first transfer.
+        if self._zone.rrset_count <= 2 or self._cut_above(target) is not None:
+            return
+        if CNAME in (self._types_at(target) or {}):
+            yield _alias_finding(rrset, target)
+        elif rrset.type != NS and not self._has_address(target):  # the status reports name servers
+            text = f"{to_text(target)} has no address in the zone {plain(self.origin)}"
+            yield Finding("warning", rrset.name, rrset.type, text)
 
     def _exists(self, name: Name) -> bool:
         node = self._zone.node(name)

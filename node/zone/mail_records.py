@@ -10,7 +10,7 @@ from ipaddress import IPv4Network, IPv6Network
 from itertools import islice
 
 from node.zone.dnssec.signatures import Finding, Level
-from node.zone.name import iter_labels
+from node.zone.name import iter_labels, plain
 from node.zone.rrset import TXT, RRset
 
 SPF_LOOKUPS_MAX = 10
@@ -46,7 +46,7 @@ def has_dmarc_record(rrset: RRset) -> bool:
 
 def _iter_problems(rrset: RRset) -> _Problems:
     texts, labels = list(map(_join_strings, rrset.rdatas)), list(iter_labels(rrset.name))
-    yield from _check_spf(texts)
+    yield from _check_spf(texts, plain(rrset.name))
     if labels[:1] == [b"_dmarc"]:
         yield from _check_dmarc(texts)
     elif b"_domainkey" in labels[1:]:
@@ -67,17 +67,17 @@ def _quote(text: str) -> str:
     return ascii(text if len(text) <= 50 else f"{text[:47]}...")
 
 
-def _check_spf(texts: list[str]) -> _Problems:
+def _check_spf(texts: list[str], domain: str) -> _Problems:
     if sum(1 for text in texts if _SPF_START.match(text)) > 1:
         yield "error", "there are several SPF records, which fails all mail (RFC 7208); merge them into one"
     for text in texts:
         if _SPF_START.match(text):
-            yield from _check_spf_terms([term for term in text.lower().split(" ")[1:] if term])
+            yield from _check_spf_terms([term for term in text.lower().split(" ")[1:] if term], domain)
         elif _SPF_LOOKALIKE.match(text):
             yield "error", f"receivers ignore {_quote(text)}: an SPF record starts with v=spf1 and a space"
 
 
-def _check_spf_terms(terms: list[str]) -> _Problems:
+def _check_spf_terms(terms: list[str], domain: str) -> _Problems:
     lookups, has_all, modifiers = 0, False, set()
     for term in terms:
         if modifier := _SPF_MODIFIER.fullmatch(term):
@@ -103,6 +103,8 @@ def _check_spf_terms(terms: list[str]) -> _Problems:
             has_all = True
             if term in ("all", "+all"):
                 yield "warning", f"{term} in the SPF record lets anybody send mail; use ~all or -all"
+        elif mechanism[1] == "include" and mechanism[2].removesuffix(".") == f":{domain}":
+            yield "error", f"the SPF record includes itself, which is an endless loop; remove {_quote(term)}"
         elif mechanism[1] not in ("ip4", "ip6"):
             lookups += 1
     lookups += "redirect" in modifiers and not has_all

@@ -40,6 +40,7 @@ def checked(api: Api, zone: str = "example.org") -> list[str]:
         ("", ['"v=spf1 include:a.example" "include:b.example -all"'], "not a valid SPF term"),
         ("", ["v=spf1 include=a.example -all"], "with a colon"),
         ("", ["v=spf1 -all mx"], "after all"),
+        ("", ["v=spf1 include:Example.org. -all"], "includes itself"),
         ("", ["v=spf1 +all"], "anybody"),
         ("", ["v=spf1 " + "a " * 10 + "redirect=a.example"], "11 DNS lookups"),
         ("", ["v=DMARC1; p=none"], "belongs at _dmarc"),
@@ -118,3 +119,32 @@ def test_cost_is_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(check, "SPOT_STEPS_MAX", 1)
     (warning,) = put(api, "a.", "MX", "1 b", "2 c")
     assert "too large to check" in warning
+
+
+@pytest.mark.parametrize(
+    ("rdatas", "expected"),
+    [
+        (["10 192.0.2.25"], "must be a host name"),
+        (["0 .", "10 mail.example.net."], "the only MX record"),
+        (["10 mial.example.net."], "has no address in the zone example.net"),
+        (["0 ."], None),
+        (["1 mail.example.net.", "2 a.pool.example.net.", "3 a.sub.example.net.", "4 1.2.3.4.example."], None),
+    ],
+)
+def test_target_of_an_mx_outside_the_zone(api: Api, rdatas: list[str], expected: str | None) -> None:
+    api.cluster.do(PutZone(from_text("example.net"), SETTINGS))
+    for label, type_, rdata in (
+        ("mail", "A", "192.0.2.1"),
+        ("*.pool", "A", "192.0.2.1"),
+        ("sub", "NS", "a.example."),
+    ):
+        api.put(
+            f"/v1/zones/example.net/rrsets/{label}.example.net/{type_}", json={"rdatas": [rdata]}
+        ).raise_for_status()
+    warnings = put(api, "", "MX", *rdatas)
+    if expected is None:
+        assert [] == warnings
+    else:
+        (warning,) = warnings
+        assert expected in warning
+        assert warning in checked(api)

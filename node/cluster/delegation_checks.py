@@ -39,7 +39,7 @@ from node.zone.rrset import AAAA, NS, SOA, A, BadRdata
 PERIOD_S = 5.0
 ZONES_PER_ROUND = 8
 INTERVAL_S = 600.0
-"""Minimum seconds between two checks of a zone."""
+"""Minimum seconds between two checks of a zone, unless a node leaves its address."""
 SHARED_S = 300.0
 """Seconds for which zones share what was learned about a parent or a name server."""
 PROBES_MAX = 32
@@ -81,6 +81,8 @@ def why_internal(state: State, apex: Name) -> str:
     """Return why the Internet cannot delegate a zone; empty if it can."""
     if apex == ROOT or is_reserved(apex):
         return "its name is reserved, so no registrar has it"
+    if parent(apex) == ROOT and apex not in state.signing:  # a template or a local name, not a top-level domain
+        return "its name has only one label, so no registrar has it"
     by_server = [own_addresses(state, server) for server in name_servers_at(state.zones[apex], apex)]
     if all(addresses and not any(map(_is_public, addresses)) for addresses in by_server):
         return "its name servers have no public address"
@@ -103,6 +105,9 @@ class DelegationChecks:
         self._running: set[str] = set()
         self._has_answered: set[str] = set()
         self._servers: tuple[object, dict[Name, list[Name]], list[NodeRecord]] = (None, {}, [])
+        self._node_hosts: set[str] = set()
+        self._node_left_s = float("-inf")
+        """When a node last left an address. Earlier checks took for granted that a server runs there."""
 
     def name_servers(self, state: State) -> tuple[dict[Name, list[Name]], list[NodeRecord]]:
         """Return ``all_name_servers`` and their records that name a node. Both are kept while no zone changes."""
@@ -125,6 +130,10 @@ class DelegationChecks:
 
     async def check_once(self, state: State, egress: EgressPolicy, now_s: float) -> None:
         """Check the zones that have waited longest. Others choose the addresses, so ``egress`` applies."""
+        hosts = set(node_addresses(state).values())
+        if self._node_hosts - hosts:
+            self._node_left_s = self._shared_until_s = now_s
+        self._node_hosts = hosts
         if now_s >= self._shared_until_s:
             self._forget_shared()
             self._shared_until_s = now_s + SHARED_S
@@ -138,7 +147,9 @@ class DelegationChecks:
         """Return the views of the zones that still exist, and the zones to check now."""
         views = {apex: view for apex, view in self.views.items() if apex in state.zones}
         waiting = [
-            (view.checked_s, apex) for apex, view in views.items() if now_s - view.checked_s >= INTERVAL_S
+            (view.checked_s, apex)
+            for apex, view in views.items()
+            if now_s - view.checked_s >= INTERVAL_S or view.checked_s < self._node_left_s
         ]
         waiting += [(float("-inf"), apex) for apex in state.zones if apex not in views]
         heapq.heapify(waiting)
@@ -169,6 +180,9 @@ class DelegationChecks:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 parents = await self._share(("parent", parent(apex)), partial(_find_parents, apex))
                 allowed = [server for server in parents if not egress.refusal(host_of(server), port_of(server))]
+                if parents and not allowed:
+                    refusal = egress.refusal(host_of(parents[0]), port_of(parents[0]))
+                    return ParentView(f"this node may not ask the name servers above {plain(apex)}: {refusal}")
                 for server in allowed[:ATTEMPTS]:
                     try:
                         view = await _ask_parent(apex, server)

@@ -141,7 +141,7 @@ def _show(row: SignedZone, out: Printer) -> None:
             ("denial", "NSEC3" if row.nsec3 else "NSEC"),
             ("next step", row.next_at and utc_minute(row.next_at)),
             *(("expected DS", text) for text in row.ds),
-            ("DS seen", f"{seen}, at {row.ds_seen_at[:16]}Z" if row.ds_seen_at else "not yet"),
+            ("DS seen", f"{seen}, at {row.ds_seen_at[:16]}Z" if row.ds_seen_at else "not checked yet"),
             (
                 "signatures",
                 row.signatures_end_at and f"expire {until(row.signatures_end_at)} at the earliest",

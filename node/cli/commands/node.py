@@ -231,6 +231,10 @@ def join_token(
     session.prints_secret = True
     session.undo_command = f"qdns node join-token --revoke {token.name}"
     write_stderr("Run this as root on the new machine. Keep it secret; it works once.")
+    if replaces:
+        write_stderr(
+            f"If {replaces} is a name server and gets a new address, also change its glue record at your registrar."
+        )
     session.out.line(command)
 
 

@@ -366,3 +366,26 @@ def test_server_that_ignores_one_zone_is_not_dead_for_the_others(
         create(api, zone, nameservers=["ns.other.net"])
     internet.check()
     assert [{OTHER}, set()] == [api.context.delegations.views[from_text(zone)].dead for zone in zones]
+
+
+def test_glue_is_checked_as_soon_as_a_node_has_moved(api: Api, internet: Internet) -> None:
+    internet.check()
+    set_nodes(api, ONE, NEW)
+    internet.check(after_s=5)
+    (problem,) = problems(api)
+    assert f"has the glue {TWO}, where no server answers" in problem
+    internet.asked.clear()
+    internet.check(after_s=5)
+    assert not internet.asked
+
+
+def test_template_needs_no_registrar(api: Api, internet: Internet) -> None:
+    create(api, "customer")
+    internet.check()
+    assert ("internal", "none") == delegation(api, "customer")
+
+
+def test_parent_that_may_not_be_asked(api: Api, internet: Internet, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(parent_ds, "resolve_parent_servers", AsyncMock(return_value=[["127.0.0.1"]]))
+    internet.check()
+    assert re.search("may not ask .*127.0.0.1", api.get("/v1/zones").text)

@@ -81,7 +81,13 @@ def visible_zones(state: State, zone: Name | None = None) -> tuple[str, ...] | N
 
 async def read_own_report(context: ApiContext, question: TrafficQuestion) -> Report:
     """Return the traffic of this node; a report with an error if too many reads are waiting."""
-    read = partial(read_report, context.dns.stats_directory, context.node, question)
+    read = partial(
+        read_report,
+        context.dns.stats_directory,
+        context.node,
+        question,
+        is_paused=context.dns.is_collector_paused,
+    )
     try:
         return await context.statistics_reads.run(read, context.holder)
     except Problem:

@@ -237,6 +237,7 @@ class SelfCheck:
         addresses: Callable[[], Sequence[str]],
         zone: Callable[[], Name | None],
         datagram_count: Callable[[], int] = int,
+        before_query: Callable[[], None] = lambda: None,
     ) -> None:
         """``zone`` returns the zone whose SOA is queried, None if there is none.
 
@@ -248,6 +249,7 @@ class SelfCheck:
         """The addresses at which nothing listened during the last test. No flood explains that."""
         self.unassigned: tuple[str, ...] = ()
         """The addresses that the machine lacked during the last test. They are not silent: a restart would not help."""
+        self._before_query = before_query
         self._datagram_count = datagram_count
         self._addresses = addresses
         self._zone = zone
@@ -290,6 +292,7 @@ class SelfCheck:
     async def _ask(self, address: str, zone: Name, closed: set[str]) -> bool:
         """Query once, and again if the datagram may be lost. Add the address to ``closed`` if the kernel refuses it."""
         for _ in range(2):
+            self._before_query()
             try:
                 async with asyncio.timeout(PATIENCE_S / 2):
                     await _query_soa(address, zone)

@@ -1,7 +1,8 @@
 """The collector: a process that reads what the others have recorded, feeds the statistics, and sends dnstap.
 
 Its standard input is a connection with the main process, and it ends with that. The first message has the memory of
-``memory.py``. Each message has the settings, and the reply says what does not work. The last one is ``STOP``.
+``memory.py``. Each message has the settings, and the reply says what does not work, and whether a flush has ended.
+The last message is ``STOP``.
 """
 
 import fcntl
@@ -13,7 +14,7 @@ import socket
 import sys
 import threading
 import time
-from collections import Counter
+from collections import Counter, deque
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -21,7 +22,7 @@ from typing import Any
 from node.stats.dnstap import DnstapSender
 from node.stats.memory import RECORD, STOP, WORD_DAY, WORD_NEW_BITS, CaptureMemory
 from node.stats.samples import DAY_S, NAME_FIELD_BYTES, NO_ZONE, PROTOCOLS, RCODES, Counts, Sample
-from node.stats.store import Store, StoreError
+from node.stats.store import GAP_S_MAX, Store, StoreError
 from node.zone.name import Name, is_canonical, is_within, plain
 
 MESSAGE_BYTES_MAX = 65_536
@@ -115,6 +116,29 @@ def take_name_bits(memory: CaptureMemory, now_s: float) -> dict[int, bytes]:
     return fields
 
 
+def save_pause(store: Store, samples: list[Sample], counts: Counts, began_s: float, now_s: float) -> None:
+    """Make up for the flushes since ``began_s``, so that the charts have neither a gap nor a peak.
+
+    Counts have no time, but on a quiet node each query is a sample. The newest queries are left in the store for
+    its next flush, and so are all later ones when this raises ``StoreError``.
+    """
+    waiting, unsaved = deque(sorted(samples)), Counter(counts)
+    flush_s = max(began_s, now_s - GAP_S_MAX)
+    try:
+        while (flush_s := flush_s + _IDLE_FLUSH_INTERVAL_S) < now_s:
+            while waiting and waiting[0].time_s <= flush_s:
+                sample = waiting.popleft()
+                key = sample.zone, sample.rcode
+                queries = min(sample.weight, unsaved[key])
+                unsaved[key] -= queries
+                store.add_samples([sample])
+                store.add_counts({key: queries})
+            store.flush(flush_s)
+    finally:
+        store.add_samples(waiting)
+        store.add_counts(unsaved)
+
+
 class Flusher:
     """Flushes the store in a thread, so that a slow disk does not hold up dnstap."""
 
@@ -123,7 +147,7 @@ class Flusher:
         self._thread: threading.Thread | None = None
         self._started_s = -_IDLE_FLUSH_INTERVAL_S
         self._interval_s = _FLUSH_INTERVAL_S_MIN
-        self.has_news = False
+        self.has_news = self.has_flushed = False
         self.error = ""
         """Why the last flush has failed; empty if it has not."""
 
@@ -137,6 +161,15 @@ class Flusher:
             self._started_s, self.has_news = now_s, False
             self._thread = threading.Thread(target=self._flush)
             self._thread.start()
+
+    def catch_up(self, samples: list[Sample], counts: Counts, paused_s: float) -> None:
+        """Save the time in which no collector was needed. Call it before ``proceed``."""
+        now_s = time.time()
+        try:
+            save_pause(self._store, samples, counts, now_s - paused_s, now_s)
+        except StoreError as error:
+            # The next flush waits, or it could clear the error before the main process has seen it.
+            self.error, self._started_s = str(error), time.monotonic()
 
     def close(self) -> None:
         if self._thread is not None:
@@ -152,6 +185,7 @@ class Flusher:
             self.error = str(error)
         else:
             self.error = ""
+        self.has_flushed = True
         interval_s = (time.thread_time() - began_s) / _FLUSH_SHARE
         self._interval_s = min(max(interval_s, _FLUSH_INTERVAL_S_MIN), _FLUSH_INTERVAL_S_MAX)
 
@@ -177,9 +211,12 @@ class Collector:
         self._flusher = Flusher(store)
         memory.words[WORD_NEW_BITS] = 1  # a killed collector may not have saved the bits that it took
 
-    def run(self) -> None:
-        """Work until the main process stops, and then save all."""
-        while self._read_messages():
+    def run(self, paused_s: float) -> None:
+        """Work until ``STOP``, and then save all. No collector was needed in the last ``paused_s`` seconds."""
+        is_running = self._read_messages()  # first, as samples need the names of the classes
+        samples = take_samples(self._memory, self._classes, time.time())
+        self._flusher.catch_up(samples, take_counts(self._memory), paused_s)
+        while is_running and self._read_messages():
             now_s = time.monotonic()
             if now_s - self._collected_at_s >= _COLLECT_INTERVAL_S:
                 self._collected_at_s = now_s
@@ -221,8 +258,9 @@ class Collector:
                 if message == STOP:
                     return False
                 self._apply(json.loads(message))
+                has_flushed = self._flusher.has_flushed  # before its error, which the thread sets first
                 errors = {"dnstap": self._dnstap.error if self._dnstap else "", "store": self._flusher.error}
-                self._link.send(json.dumps(errors).encode())
+                self._link.send(json.dumps([errors, has_flushed]).encode())
         except BlockingIOError:
             return True
         except ConnectionError:
@@ -248,7 +286,7 @@ class Collector:
 
 
 def main(arguments: list[str]) -> int:
-    """Run the collector. Arguments: the directory of the statistics, and the version that dnstap names."""
+    """Run the collector. Arguments: the directory of the statistics, the version that dnstap names, and ``paused_s``."""
     directory, version = Path(arguments[0]), arguments[1]
     # systemd signals all processes of a service. This one must save its data after the others have stopped.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
@@ -265,5 +303,5 @@ def main(arguments: list[str]) -> int:
     except OSError as error:
         print(f"cannot use {directory}: {error.strerror}", file=sys.stderr)  # noqa: T201 - the main process logs it
         return 1
-    Collector(link, CaptureMemory(fds[0]), Store(directory), version).run()
+    Collector(link, CaptureMemory(fds[0]), Store(directory), version).run(float(arguments[2]))
     return 0

@@ -206,6 +206,10 @@ class CaptureMemory:
         start = day % 2 * NAME_FIELD_BYTES
         return self._fields[start : start + NAME_FIELD_BYTES]
 
+    def count_answers(self) -> int:
+        """Return the number of responses that were ever recorded in this memory."""
+        return sum(self._column(LINE_ANSWERS))
+
     def dnstap_dropped(self) -> int:
         """Return the number of queries that are missing in dnstap because a ring was full."""
         return sum(self._column(_LINE_DNSTAP + _DROPPED))

@@ -78,13 +78,16 @@ class Report(Struct):
     """The last day on which a bit was set, by bit."""
 
 
-def read_report(directory: Path, node: str, question: TrafficQuestion) -> Report:
-    """Answer a question. This reads the disk, so call it in a thread. An unusable file gives a report with an error."""
+def read_report(directory: Path, node: str, question: TrafficQuestion, *, is_paused: bool = False) -> Report:
+    """Answer a question. This reads the disk, so call it in a thread. An unusable file gives a report with an error.
+
+    While the collector ``is_paused``, the time since its last flush counts as time without queries.
+    """
     path = directory / FILE_NAME
     try:
         with contextlib.closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True)) as connection:
             connection.execute("BEGIN")  # a minute that moves between tiers meanwhile would count twice
-            return _Reader(connection, question).read(node)
+            return _Reader(connection, question).read(node, is_paused=is_paused)
     except (sqlite3.Error, OSError, ValueError) as error:
         reason = f"its statistics cannot be read: {error}" if path.exists() else "it has no statistics yet"
         return Report(node, error=reason)
@@ -108,16 +111,18 @@ class _Reader:
         rows = self._execute(statement, (json.dumps(list(created_s)),))
         return {zone: created_s[zone] + _FLUSH_DELAY_S for zone, first_s in rows if first_s < created_s[zone]}
 
-    def read(self, node: str) -> Report:
+    def read(self, node: str, *, is_paused: bool) -> Report:
         question = self._question
         progress = self._execute("SELECT complete_since_s, flushed_s FROM progress").fetchone()
         if progress is None:
             return Report(node, error="it has no statistics yet")
         report = Report(node, complete_since_s=progress[0])
-        if question.now_s - progress[1] > STALE_S:
+        if question.now_s - progress[1] > STALE_S and not is_paused:
             report.error = f"its statistics ended {(question.now_s - progress[1]) / 60:.0f} min ago"
         if question.span_s:
             self._add_counts(report)
+            if is_paused:
+                self._add_pause(report, progress[1])
             report.tops = [self._read_top(topic, rcode) for topic, rcode in question.tops]
         if question.after is not None:
             self._add_samples(report, question.after.get(node))
@@ -137,6 +142,12 @@ class _Reader:
             if self._question.rcode in ("", rcode):
                 by_step, step = report.counts.setdefault(rcode, {}), self._step_of(start_s)
                 by_step[step] = by_step.get(step, 0) + queries
+
+    def _add_pause(self, report: Report, began_s: float) -> None:
+        for start_s in self._starts_s:
+            seconds = min(start_s + self._starts_s.step, self._question.now_s) - max(start_s, began_s)
+            if seconds > 0:
+                report.seconds[start_s] = report.seconds.get(start_s, 0) + seconds
 
     def _select_counts(self) -> Iterator[tuple[int, str, str, int]]:
         # With all starts listed, SQLite jumps to the rows of the zones. With a range it would read those of all zones.

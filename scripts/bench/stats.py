@@ -68,7 +68,7 @@ class Bench:
     def __init__(self, node: Process) -> None:
         assert node.process is not None
         self._node, self._main = node, node.process.pid
-        self._worker, self._collector = (worker_pid(self._main, name) for name in ("udp_worker", "collector"))
+        self._worker = worker_pid(self._main, "udp_worker")
         paths = Path(f"/proc/{self._main}/fd").iterdir()
         with next(path for path in paths if "quorumdns-capture" in os.path.realpath(path)).open("r+b") as file:
             self._memory = CaptureMemory(file.fileno())
@@ -78,6 +78,8 @@ class Bench:
         for pid in process_tree(self._main):
             os.sched_setaffinity(pid, {cores[0]})
         wait_until(lambda: self._send("mixed", 0.2) and self._line.words[LINE_ANSWERS], "the worker answers")
+        self._send("mixed", 2)  # a collector that has paused starts within a second
+        self._collector = worker_pid(self._main, "collector")
 
     def _send(self, queries: str, seconds: float, rate: int | None = None) -> int:
         """Return the number of responses."""

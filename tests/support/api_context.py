@@ -78,6 +78,7 @@ def _stub_components() -> dict[str, Any]:
             monitor=SimpleNamespace(
                 survey=survey, warnings=(), has_secondaries=lambda _zone: False, find_ns_host=lambda *_: None
             ),
+            is_collector_paused=False,
             stats_directory=Path("/nonexistent"),
             answer_counts=dict,
             worker_problem=str,

@@ -6,6 +6,7 @@ import json
 import socket
 import subprocess
 import time
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -37,6 +38,11 @@ _UNANSWERED_PINGS_MAX = 10
 _STARTING_PINGS = 20
 _BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.25, 10.0
 _STOP_S = 3.0
+_HUNG_S = _UNANSWERED_PINGS_MAX * _PING_INTERVAL_S
+_QUIET_S = 60.0
+"""The collector pauses after this time without a query of a client: its process ends, which frees 8 MB."""
+_PAUSE_S_MAX, _PAUSE_ANSWERS_MAX = 300.0, 2000
+"""After this time or this many test queries, it runs briefly to save them and to delete expired figures."""
 _POLL_S = 0.01
 _REPLY_BYTES_MAX = 4096
 _ERRORS = {
@@ -60,6 +66,12 @@ class Capture:
         self._dropped = self.memory.dnstap_dropped()  # adopted workers have counted before
         self._errors = dict.fromkeys(_ERRORS, "")
         self.process: subprocess.Popen[bytes] | None = None
+        self.test_queries = 0
+        """The number of queries that the node has sent to itself. They alone keep no collector running."""
+        self.is_paused = False
+        """Whether the file lacks the time since its last flush only because no client has sent a query."""
+        self._client_answers = deque([self.memory.count_answers()], maxlen=3)
+        self._needed_until_s = 0.0
         self.apply_settings()
 
     def apply_settings(self) -> None:
@@ -83,14 +95,15 @@ class Capture:
         self._recorder.record(answered, time.time_ns(), address, client_class)
 
     async def run(self) -> None:
-        """Keep a collector running until cancelled; then let it save its data."""
-        back_off_s = _BACK_OFF_S_MIN
+        """Keep a collector running while it is needed. When cancelled, let it save all data."""
+        back_off_s, paused_s = _BACK_OFF_S_MIN, 0.0
         while True:
             started_s = time.monotonic()
-            try:
-                ending = await self._run_collector()
-            except OSError as error:
-                ending = f"cannot start: {error.strerror}"
+            ending = await self._run_collector(paused_s)
+            if not ending:
+                paused_s = await self._pause()
+                continue
+            self.is_paused, paused_s = False, 0.0
             logger.warning("collector.replaced", detail=ending)
             text = "the collector of query statistics hung or ended; statistics may have a gap; see the log"
             faults.begin(Fault("collector_replaced", "warning", text), for_s=REPORT_S)
@@ -98,21 +111,52 @@ class Capture:
             back_off_s = min(2 * back_off_s, _BACK_OFF_S_MAX) if is_early else _BACK_OFF_S_MIN
             await asyncio.sleep(back_off_s)
 
-    async def _run_collector(self) -> str:
-        """Return how a collector has ended. Raises ``OSError`` if it cannot start."""
-        link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with link:
-            with theirs:
-                socket.send_fds(link, [b"M"], [self._fd])
-                arguments = [str(self._directory.absolute()), f"quorumdns {version()}"]
-                process = self.process = start_module("node.stats.collector", arguments, theirs.fileno())
+    def _is_needed(self) -> bool:
+        """Return whether a collector has work. Call it once in each ping interval."""
+        now_s, client_answers = time.monotonic(), self.memory.count_answers() - self.test_queries
+        # A test query lowers this number until it is answered, or for ever if it is lost. So only the last few count.
+        if client_answers > max(self._client_answers):
+            self._needed_until_s = now_s + _QUIET_S
+        self._client_answers.append(client_answers)
+        has_dnstap = self._view().settings.table.dnstap is not None
+        return now_s < self._needed_until_s or has_dnstap or any(self._errors.values())
+
+    async def _pause(self) -> float:
+        """Wait until the next collector is due; return the seconds that it must add to the history."""
+        self.is_paused = True
+        began_s, answers_max = time.monotonic(), self.memory.count_answers() + _PAUSE_ANSWERS_MAX
+        try:
+            while time.monotonic() - began_s < _PAUSE_S_MAX and self.memory.count_answers() < answers_max:
+                await next_period(_PING_INTERVAL_S)
+                if self._is_needed():
+                    break
+        except asyncio.CancelledError:
+            if ending := await self._run_collector(time.monotonic() - began_s, is_last=True):
+                logger.error("collector.failed", detail=ending)
+            raise
+        return time.monotonic() - began_s
+
+    async def _run_collector(self, paused_s: float, *, is_last: bool = False) -> str:
+        """Return how a collector has failed, or an empty text if it has done its work. The last one only saves."""
+        with contextlib.ExitStack() as stack:
+            try:
+                link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+                stack.enter_context(link)
+                with theirs:
+                    socket.send_fds(link, [b"M"], [self._fd])
+                    link.send(self._settings_message())
+                    arguments = [str(self._directory.absolute()), f"quorumdns {version()}", str(paused_s)]
+                    process = self.process = start_module("node.stats.collector", arguments, theirs.fileno())
+            except OSError as error:
+                return f"cannot start: {error.strerror}"
             link.setblocking(False)
             try:
-                await self._ping(link, process)
+                if is_last or await self._ping(link, process):
+                    await _stop(link, process, _STOP_S if is_last else _HUNG_S)
+                    if process.returncode == 0:
+                        return ""
             except asyncio.CancelledError:
-                with contextlib.suppress(OSError):
-                    link.send(STOP)
-                await _until_ended(process, _STOP_S)
+                await _stop(link, process, _STOP_S)
                 raise
             finally:
                 has_hung = process.poll() is None
@@ -124,9 +168,12 @@ class Capture:
                 process.stderr.close()
         return "it hung" if has_hung else describe_exit(process.returncode)
 
-    async def _ping(self, link: socket.socket, process: "subprocess.Popen[bytes]") -> None:
-        """Return when the collector has ended or hangs. Pings count, not seconds: this process may not have run."""
-        unanswered = -_STARTING_PINGS
+    async def _ping(self, link: socket.socket, process: "subprocess.Popen[bytes]") -> bool:
+        """Return True when the collector is no longer needed, and False when it has ended or hangs.
+
+        Pings count, not seconds: this process may not have run.
+        """
+        unanswered, has_flushed = -_STARTING_PINGS, False
         while unanswered < _UNANSWERED_PINGS_MAX and process.poll() is None:
             unanswered += 1
             with contextlib.suppress(OSError):
@@ -135,8 +182,14 @@ class Capture:
             with contextlib.suppress(OSError):
                 while reply := link.recv(_REPLY_BYTES_MAX):
                     unanswered = 0
-                    self._report_errors(json.loads(reply))
+                    errors, has_flushed = json.loads(reply)
+                    self._report_errors(errors)
             self._report_drops()
+            if has_flushed:
+                self.is_paused = False
+            if not self._is_needed() and has_flushed:
+                return True
+        return False
 
     def _settings_message(self) -> bytes:
         self.apply_settings()
@@ -183,6 +236,12 @@ def _find_class(packet: bytes, client: QueryClient, view: View) -> int:
 def _log_stderr(process: "subprocess.Popen[bytes]") -> None:
     if text := read_stderr(process):
         logger.error("collector.failed", detail=text)
+
+
+async def _stop(link: socket.socket, process: "subprocess.Popen[bytes]", timeout_s: float) -> None:
+    with contextlib.suppress(OSError):
+        link.send(STOP)
+    await _until_ended(process, timeout_s)
 
 
 async def _until_ended(process: "subprocess.Popen[bytes]", timeout_s: float) -> None:

@@ -17,7 +17,7 @@ import requests
 
 from node.dns.worker.process import start_ticks
 from node.zone.name import from_text
-from tests.live.processes import worker_pid
+from tests.live.processes import child_pids, worker_pid
 from tests.node.dns.tables import packet
 from tests.support.ports import free_port
 from tests.support.process import Process
@@ -161,6 +161,22 @@ def test_collector_saves_at_a_stop_and_ends_after_a_crash(tmp_path: Path) -> Non
     assert any(b"at-the-end" in path.read_bytes() for path in (tmp_path / "data/stats").iterdir())
     with node:
         assert node.process is not None
+        ask(node, "before-the-crash")
+        url = f"http://127.0.0.1:{node.api}/v1/stats"
+        wait_until(lambda: "before-the-crash" in requests.get(url, timeout=30).text, "a collector runs")
         collector = collector_pid(node)
         node.process.kill()
         wait_until(lambda: not start_ticks(collector), "the collector has ended")
+
+
+def test_idle_node_has_only_its_udp_worker(tmp_path: Path) -> None:
+    """The test queries of ``/healthz`` and the watchdog must not keep the collector running."""
+    with Process(tmp_path, CONFIG.format(workers=1, dnstap="")) as node:
+
+        def has_one_child() -> bool:
+            assert node.process is not None
+            requests.get(f"http://127.0.0.1:{node.api}/healthz", timeout=30)
+            return any((tmp_path / "data/stats").glob("*")) and len(child_pids(node.process.pid)) == 1
+
+        wait_until(has_one_child, "the collector has paused", every_s=0.1)
+        assert [] == node.events("collector.replaced")

@@ -91,7 +91,7 @@ def test_reads_beyond_the_limit_are_refused(
 ) -> None:
     have_begun = threading.Event()
     monkeypatch.setattr(
-        "node.api.traffic.read_report", lambda *words: have_begun.wait(60) and read_report(*words)
+        "node.api.traffic.read_report", lambda *words, **_: have_begun.wait(60) and read_report(*words)
     )
     add_traffic(store)
     context = replace(make_api().context, holder=Holder("shop"))

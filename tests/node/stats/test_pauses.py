@@ -1,0 +1,90 @@
+"""The collector runs only while clients send queries, and the history does not show its pauses."""
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+import pytest
+
+from node.dns.query_types import RespondSettings, View
+from node.dns.server import capture as capture_module
+from node.dns.server.capture import Capture
+from node.dns.table.shared_memory import create_memory
+from node.stats.collector import save_pause
+from node.stats.memory import size_bytes
+from node.stats.reader import TrafficQuestion, read_report
+from node.stats.samples import Sample
+from node.stats.store import Store
+
+START_S = 1_700_000_040
+MINUTES_S = range(START_S, START_S + 240, 60)
+
+
+def test_pause_leaves_no_gap_and_no_peak(tmp_path: Path) -> None:
+    question = TrafficQuestion(MINUTES_S.stop, 3_600)
+    with contextlib.closing(Store(tmp_path)) as store:
+        store.flush(START_S - 1)
+        assert "its statistics ended 4 min ago" == read_report(tmp_path, "ns1", question).error
+        during = read_report(tmp_path, "ns1", question, is_paused=True)
+        samples = [Sample(start_s + 5, "a", 6, "NOERROR", "a", "", "", "udp", 1) for start_s in MINUTES_S]
+        save_pause(store, samples, {("a", "NOERROR"): 4, ("", "FORMERR"): 1}, START_S - 1, question.now_s)
+        store.flush(question.now_s)
+        after = read_report(tmp_path, "ns1", question)
+    for report in (during, after):
+        assert ("", [60] * 4) == (report.error, [report.seconds[start_s] for start_s in MINUTES_S])
+    assert {"NOERROR": dict.fromkeys(MINUTES_S, 1), "FORMERR": {question.now_s: 1}} == after.counts
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(30):
+        while not condition():  # noqa: ASYNC110 - no event tells
+            await asyncio.sleep(0.01)
+
+
+def count_saved(directory: Path) -> int:
+    report = read_report(directory, "ns1", TrafficQuestion(int(time.time()), 3_600))
+    return sum(report.counts.get("NOERROR", {}).values())
+
+
+@contextlib.asynccontextmanager
+async def paused_capture(directory: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Capture]:
+    monkeypatch.setattr(capture_module, "_PING_INTERVAL_S", 0.02)
+    monkeypatch.setattr(capture_module, "_UNANSWERED_PINGS_MAX", 1_500)
+    monkeypatch.setattr(capture_module, "_STOP_S", 30)
+    monkeypatch.setattr(capture_module, "_QUIET_S", 0.1)
+    fd, view = create_memory("capture", size_bytes(lines=1)), View({}, True, "ns1", RespondSettings())
+    capture = Capture(fd, directory, lambda: view, "ns1")
+    running = asyncio.create_task(capture.run())
+    try:
+        await until(lambda: capture.is_paused)
+        yield capture
+    finally:
+        running.cancel()
+        await asyncio.wait([running])
+        os.close(fd)
+
+
+def test_query_ends_the_pause_and_a_stop_saves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        async with paused_capture(tmp_path, monkeypatch) as capture:
+            capture.memory.lines[0].count(0, 0)
+            await until(lambda: count_saved(tmp_path) == 1)
+            await until(lambda: capture.is_paused and capture.process and capture.process.returncode == 0)
+            capture.memory.lines[0].count(0, 0)
+        assert 2 == count_saved(tmp_path)
+
+    asyncio.run(scenario())
+
+
+def test_own_queries_are_saved_after_the_longest_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        async with paused_capture(tmp_path, monkeypatch) as capture:
+            capture.test_queries += 1
+            capture.memory.lines[0].count(0, 0)
+            monkeypatch.setattr(capture_module, "_PAUSE_S_MAX", 0)
+            await until(lambda: count_saved(tmp_path) == 1)
+
+    asyncio.run(scenario())

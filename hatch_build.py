@@ -1,12 +1,13 @@
 """Puts the compiled reader of answers into the wheel.
 
 An installation from source does without it if there is no C compiler. Builds for others set ``QDNS_REQUIRE_READER=1``:
-they fail without it on the machines that it is for.
+they fail without it on the machines that it is for. ``QDNS_MACHINE=aarch64`` builds for that machine, with a cross
+compiler.
 """
 
 import importlib.util
 import os
-import sysconfig
+import platform
 from pathlib import Path
 from typing import Any
 
@@ -25,10 +26,11 @@ class CompiledReader(BuildHookInterface):  # type: ignore[type-arg]
             raise FileNotFoundError(path)
         native = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(native)
-        if not native.build():
+        machine = os.environ.get("QDNS_MACHINE", platform.machine())
+        if not native.build(machine=machine):
             if os.environ.get("QDNS_REQUIRE_READER") and native.is_supported():
                 raise RuntimeError("the compiled reader was not built: install a C compiler, or name one in CC")
             return
         build_data["artifacts"].append(f"/{native.LIBRARY.relative_to(native.ROOT)}")
         build_data["pure_python"] = False
-        build_data["tag"] = f"py3-none-{sysconfig.get_platform().replace('-', '_').replace('.', '_')}"
+        build_data["tag"] = f"py3-none-linux_{machine}"

@@ -3,6 +3,7 @@
     pip install -r requirements/build.txt
     python -m scripts.build_dist --output dist
 
+For each other machine whose cross compiler is installed, there is a further wheel.
 Each file is built from the one before, so a file that the archive or the wheel lacks cannot go unnoticed.
 The package needs dpkg-deb and the Python that it is to run with. With SOURCE_DATE_EPOCH, two builds are equal.
 """
@@ -17,10 +18,10 @@ import tempfile
 from pathlib import Path
 
 from scripts.build_deb import ROOT, build_package, run
-from scripts.build_native import is_supported
+from scripts.build_native import MACHINES, cross_compiler, is_supported
 
 MANYLINUX = "manylinux_2_17"
-"""The wheel runs with this version of glibc and later ones. auditwheel fails if the compiled reader needs more."""
+"""The wheel runs with this version of glibc and later ones. The build fails if the compiled reader needs more."""
 
 
 def main() -> None:
@@ -35,9 +36,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         work = Path(folder)
         archive = build_archive(work / "archive")
-        wheel = build_wheel(archive, work / "wheel")
+        wheel = build_wheel(archive, work / "wheel", platform.machine())
         package = build_package(wheel, work / "package", options.python)
-        files = [archive, wheel, package]
+        files = [archive, wheel, *build_other_wheels(archive, work), package]
         checksums = work / "SHA256SUMS"
         checksums.write_text("".join(map(format_checksum, files)))
         options.output.mkdir(parents=True, exist_ok=True)
@@ -52,17 +53,41 @@ def build_archive(folder: Path) -> Path:
     return archive
 
 
-def build_wheel(archive: Path, folder: Path) -> Path:
+def build_other_wheels(archive: Path, folder: Path) -> list[Path]:
+    """Build the wheels for other machines below a folder, and say which are left out."""
+    wheels = []
+    for machine in sorted(MACHINES.keys() - {platform.machine()}):
+        if is_supported() and shutil.which(cross_compiler(machine)):
+            wheels.append(build_wheel(archive, folder / machine, machine))
+        else:
+            print(f"no wheel for {machine} is built: that needs {cross_compiler(machine)}", file=sys.stderr)
+    return wheels
+
+
+def build_wheel(archive: Path, folder: Path, machine: str) -> Path:
     """Build the wheel in a new folder. On the machines that the compiled reader is for, it must be included."""
     pip = (sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation", "--no-cache-dir")
-    run(*pip, f"--wheel-dir={folder}", str(archive), environ={"QDNS_REQUIRE_READER": "1"})
+    run(
+        *pip,
+        f"--wheel-dir={folder}",
+        str(archive),
+        environ={"QDNS_REQUIRE_READER": "1", "QDNS_MACHINE": machine},
+    )
     (wheel,) = folder.iterdir()
     if not is_supported():
         return wheel
-    auditwheel = (sys.executable, "-m", "auditwheel", "repair", f"--plat={MANYLINUX}_{platform.machine()}")
+    auditwheel = (
+        sys.executable,
+        "-m",
+        "auditwheel",
+        "repair",
+        "--plat=auto",
+    )  # it takes no tag of another machine
     path_of_patchelf = {"PATH": f"{sysconfig.get_path('scripts')}:/usr/bin:/bin"}
     run(*auditwheel, f"--wheel-dir={folder / 'audited'}", str(wheel), environ=path_of_patchelf)
     (audited,) = (folder / "audited").iterdir()
+    if f"{MANYLINUX}_{machine}" not in audited.name:
+        sys.exit(f"{audited.name} needs a newer glibc than {MANYLINUX}: use older functions in the C files")
     return audited
 
 

@@ -5,7 +5,6 @@ is built and nothing fails. ``hatch_build.py`` calls this for every wheel, ``mak
 """
 
 import argparse
-import hashlib
 import os
 import platform
 import shlex
@@ -14,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from zlib import crc32
 
 ROOT = Path(__file__).resolve().parent.parent
 FOLDER = ROOT / "node" / "dns" / "worker"
@@ -28,9 +28,13 @@ _WORDS = (
     "-Wextra",
     "-U_FORTIFY_SOURCE",
     "-fstack-protector-strong",
-    "-fcf-protection",
     "-Wl,-z,relro,-z,now,-z,noexecstack",
 )
+MACHINES = {
+    "x86_64": ("-fcf-protection",),
+    "aarch64": ("-mbranch-protection=standard", "-Wl,-z,max-page-size=65536"),
+}
+"""The machines that the library is for, with their own flags."""
 _HARDENED = ("-D_FORTIFY_SOURCE=3",)
 """Flags that are left out with the sanitizers, which check more."""
 SANITIZED = (
@@ -53,18 +57,30 @@ def compiler() -> list[str]:
 
 
 def checksum() -> str:
-    """Return the checksum of the sources that is built into the library; native.py computes the same."""
-    return hashlib.sha256(b"".join(source.read_bytes() for source in SOURCES)).hexdigest()
+    """Return the checksum of the sources that is built into the library; native_library.py computes the same."""
+    return "".join(f"{crc32(source.read_bytes()):08x}" for source in SOURCES)
+
+
+def cross_compiler(machine: str) -> str:
+    """Return the name of Debian's compiler for another machine."""
+    return f"{machine}-linux-gnu-gcc"
 
 
 def is_supported() -> bool:
     """Return whether the library supports this machine."""
-    return sys.platform == "linux" and platform.machine() in ("x86_64", "AMD64")
+    return sys.platform == "linux" and platform.machine() in MACHINES and sys.maxsize > 2**32
 
 
-def build(library: Path = LIBRARY, more: tuple[str, ...] = _HARDENED, *, only_if_changed: bool = False) -> bool:
+def build(
+    library: Path = LIBRARY,
+    more: tuple[str, ...] = _HARDENED,
+    *,
+    only_if_changed: bool = False,
+    machine: str = platform.machine(),
+) -> bool:
     """Build the library and return whether it exists. An identical one is left untouched."""
-    if not is_supported() or not compiler():
+    command = compiler() if machine == platform.machine() else [cross_compiler(machine)]
+    if not is_supported() or not command:
         return False
     if only_if_changed and library.exists() and checksum().encode() in library.read_bytes():
         return True
@@ -73,7 +89,7 @@ def build(library: Path = LIBRARY, more: tuple[str, ...] = _HARDENED, *, only_if
             fresh = Path(folder) / library.name
             told = f'-DSOURCE="{checksum()}"'
             files = [source.name for source in SOURCES if source.suffix == ".c"]
-            words = [*compiler(), *_WORDS, *more, told, "-o", str(fresh), *files]
+            words = [*command, *_WORDS, *MACHINES[machine], *more, told, "-o", str(fresh), *files]
             subprocess.run(words, cwd=FOLDER, check=True, capture_output=True, text=True, timeout=_PATIENCE_S)
             if library.exists() and library.read_bytes() == fresh.read_bytes():
                 library.touch()

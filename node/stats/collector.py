@@ -23,6 +23,7 @@ from node.stats.dnstap import DnstapSender
 from node.stats.memory import RECORD, STOP, WORD_DAY, WORD_NEW_BITS, CaptureMemory
 from node.stats.samples import DAY_S, NAME_FIELD_BYTES, NO_ZONE, PROTOCOLS, RCODES, Counts, Sample
 from node.stats.store import GAP_S_MAX, Store, StoreError
+from node.util.shared_words import fence
 from node.zone.name import Name, is_canonical, is_within, plain
 
 MESSAGE_BYTES_MAX = 65_536
@@ -110,8 +111,9 @@ def take_name_bits(memory: CaptureMemory, now_s: float) -> dict[int, bytes]:
             fields[today - 1] = bits
             yesterday[:] = empty
         memory.words[WORD_DAY] = today
-    if memory.words[WORD_NEW_BITS]:
-        memory.words[WORD_NEW_BITS] = 0  # first: a bit that is set during the copy must not count as seen
+    if memory.ordered.load(WORD_NEW_BITS):
+        memory.ordered.store(WORD_NEW_BITS, 0)
+        fence()  # a bit that is set during the copy must not count as seen
         fields[today] = bytes(memory.name_field(today))
     return fields
 
@@ -209,7 +211,7 @@ class Collector:
         self._dnstap_settings: dict[str, Any] | None = None
         self._collected_at_s = self._bits_at_s = 0.0
         self._flusher = Flusher(store)
-        memory.words[WORD_NEW_BITS] = 1  # a killed collector may not have saved the bits that it took
+        memory.ordered.store(WORD_NEW_BITS, 1)  # a killed collector may not have saved the bits that it took
 
     def run(self, paused_s: float) -> None:
         """Work until ``STOP``, and then save all. No collector was needed in the last ``paused_s`` seconds."""

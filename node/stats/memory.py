@@ -9,6 +9,7 @@ layout. A page costs memory only after its first use.
 
 The collector keeps its progress here, too. So the next collector, also that of the next main process, counts
 nothing twice. Workers can write all of this memory: readers trust none of it.
+``node/dns/table/layout.py`` says which words need ordered loads and stores.
 """
 
 import mmap
@@ -17,6 +18,7 @@ import struct
 from collections.abc import Iterator
 
 from node.stats.samples import NAME_FIELD_BYTES, RCODES
+from node.util.shared_words import OrderedWords
 
 MAIN_LINE, TCP_LINE, FIRST_UDP_LINE = 0, 1, 2
 LINES_MAX = FIRST_UDP_LINE + 64
@@ -79,6 +81,7 @@ class Ring:
 
     def __init__(self, words: memoryview, data: memoryview) -> None:
         self.words = words
+        self._ordered = OrderedWords(words)
         self._data = data
 
     @property
@@ -89,21 +92,24 @@ class Ring:
     def put(self, record: bytes) -> None:
         """Add a record, or drop it if the ring is full."""
         head, size = self.words[_HEAD], len(self._data)
-        if ((head - self.words[_TAIL]) & _WORD_MASK) + len(record) > size:
+        if ((head - self._ordered.load(_TAIL)) & _WORD_MASK) + len(record) > size:
             self.words[_DROPPED] = (self.dropped + 1) & _WORD_MASK
             return
         start = head % size
         first, rest = record[: size - start], record[size - start :]
         self._data[start : start + len(first)] = first
         self._data[: len(rest)] = rest
-        self.words[_HEAD] = (head + len(record)) & _WORD_MASK
+        self._ordered.store(_HEAD, (head + len(record)) & _WORD_MASK)
 
     def peek(self, bytes_max: int) -> tuple[list[bytes], int]:
         """Return copies of the oldest records, and the position to ``release`` when they are done.
 
         ``bytes_max`` must exceed the longest record. If the ring is corrupt, the position skips all that it holds.
         """
-        head, tail, size = self.words[_HEAD], self.words[_TAIL], len(self._data)
+        tail, size = self.words[_TAIL], len(self._data)
+        if self.words[_HEAD] == tail:  # most rings are empty, and a plain load is cheaper
+            return [], tail
+        head = self._ordered.load(_HEAD)
         waiting = (head - tail) & _WORD_MASK
         if not 0 < waiting <= size:
             return [], head
@@ -121,7 +127,8 @@ class Ring:
 
     def release(self, position: int) -> None:
         """Give the space up to a position from ``peek`` back to the writer."""
-        self.words[_TAIL] = position
+        if position != self.words[_TAIL]:
+            self._ordered.store(_TAIL, position)
 
     def clear(self) -> None:
         """Discard all records."""
@@ -133,6 +140,7 @@ class CaptureLine:
 
     def __init__(self, words: memoryview, data: memoryview) -> None:
         self.words = words
+        self._ordered = OrderedWords(words)
         samples_at = _INDEX_BYTES + _ROWS_BYTES
         dnstap_at = samples_at + _SAMPLES_BYTES
         self._row_bytes = data[_INDEX_BYTES:samples_at]
@@ -142,7 +150,7 @@ class CaptureLine:
 
     def rows(self) -> range:
         """Return the numbers of the rows in use."""
-        return range(min(self.words[LINE_ZONES] + 1, ZONES_MAX))
+        return range(min(self._ordered.load(LINE_ZONES) + 1, ZONES_MAX))
 
     def zone_of(self, row: int) -> bytes:
         """Return the wire name of a row's zone; empty for no zone."""
@@ -156,18 +164,18 @@ class CaptureLine:
             return 0
         at = (row * _ROW_WORDS + _NAME_WORD) * 8
         self._row_bytes[at : at + 1 + len(zone)] = bytes((len(zone),)) + zone
-        self.words[LINE_ZONES] = row
+        self._ordered.store(LINE_ZONES, row)
         return row
 
     def count(self, row: int, rcode: int) -> None:
         """Count a response; ``rcode`` is an index of ``RCODES``."""
         place = row * _ROW_WORDS + rcode
         self._row_words[place] = (self._row_words[place] + 1) & _WORD_MASK
-        self.words[LINE_ANSWERS] = (self.words[LINE_ANSWERS] + 1) & _WORD_MASK
+        self._ordered.store(LINE_ANSWERS, (self.words[LINE_ANSWERS] + 1) & _WORD_MASK)
 
     def take_counts(self) -> Iterator[tuple[bytes, str, int]]:
         """Yield zone, rcode and the number of responses since the last call, where there were any."""
-        answers, words = self.words[LINE_ANSWERS], self._row_words
+        answers, words = self._ordered.load(LINE_ANSWERS), self._row_words
         if answers == self.words[_LINE_ANSWERS_SEEN]:
             return
         for row in self.rows():
@@ -193,6 +201,7 @@ class CaptureMemory:
         self.buffer = mmap.mmap(fd, size)
         data = memoryview(self.buffer)
         self.words = data[:_HEADER_BYTES].cast("Q")
+        self.ordered = OrderedWords(self.words)
         self._fields = data[_HEADER_BYTES:_LINES_AT]
         self.lines = []
         for number, start in enumerate(range(_LINES_AT, size, _LINE_BYTES)):

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, WORD_NEW_BITS, CaptureMemory
 from node.stats.samples import DAY_S, PROTOCOLS, RCODES, name_bit
+from node.util.shared_words import set_bits
 
 _INTERVAL_MAX = 1 << 24
 
@@ -97,5 +98,5 @@ class Recorder:
     def _set_bit(self, bit: int, day: int) -> None:
         field, mask = self._memory.name_field(day), 1 << bit % 8
         if not field[bit // 8] & mask:
-            field[bit // 8] |= mask
-            self._memory.words[WORD_NEW_BITS] = 1
+            set_bits(field, bit // 8, mask)
+            self._memory.ordered.store(WORD_NEW_BITS, 1)

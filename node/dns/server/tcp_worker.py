@@ -219,18 +219,13 @@ class _TcpWorker:
         self._table = MappedTable(table, epochs, READER)
         os.close(table)
         os.close(epochs)
-        self._reader.use_table(self._table.buffer)
-        self._table.leave_epoch()
+        self._reader.use_table(self._table.buffer, self._table.epoch)
 
     def _answer_prepared(self, data: bytearray, address: bytes, over: "Transport") -> tuple[int, bytes]:
-        """Answer within an epoch, so that the writer reuses no block that is being read."""
         table = self._table
         if table is None or not data or expiry.has_expired(table.words):
             return 0, b""
-        table.enter_epoch()
-        answered = self._reader.answer_stream(data, address, over)
-        table.leave_epoch()
-        return answered
+        return self._reader.answer_stream(data, address, over)
 
     def _must_fail(self) -> bool:
         is_main_silent = time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S

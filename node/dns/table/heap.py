@@ -2,7 +2,7 @@
 
 Readers take no locks, so the writer cannot reuse a block as soon as it has replaced it: a reader may be in the
 middle of it. Epochs tell when that is over. The table has a counter, which the writer increases after each change.
-A reader copies the counter into its own word before it reads, and stores ``IDLE`` there before it sleeps.
+A reader copies the counter into its own word before it reads, and stores ``IDLE`` there afterwards.
 
 Example: in epoch 7 the writer replaces the block of ``www``, retires the old one, and advances to epoch 8. A reader
 whose word says 7 may have found the old block. One whose word says 8 began after the replacement, and can only find
@@ -18,12 +18,16 @@ import secrets
 import time
 import weakref
 from collections import deque
+from itertools import compress
 
 from node.dns.table import layout
 from node.dns.table.shared_memory import create_memory, reopen
+from node.util.shared_words import OrderedWords, fence
 
 _GRACE_S = 0.05
-"""Delay before a block is reused, for stores that a processor has not made visible yet."""
+"""Delay before a block is reused. Epochs suffice without it; it is a margin of safety."""
+_EXACT_BYTES_MAX = 4096
+"""The size of a larger block is rounded up."""
 _LARGE_BYTES = 2**20
 """The memory of a free block of at least this size goes back to the system."""
 
@@ -50,6 +54,9 @@ class Heap:
         self.epochs = memoryview(mmap.mmap(self.reader_fds[1], layout.EPOCHS_BYTES)).cast("Q")
         self.buffer = mmap.mmap(self.fd, layout.MAPPED_BYTES)
         self.words = memoryview(self.buffer).cast("Q")
+        self.publish = OrderedWords(self.words).store
+        """Stores a value in the word with an index. A reader that sees it also sees all that was written before."""
+        self._ordered_epochs = OrderedWords(self.epochs)
         self.end = layout.HEAP_OFFSET
         self._free: dict[int, list[int]] = {}
         """The offsets of the free blocks, by size."""
@@ -72,7 +79,7 @@ class Heap:
     def put(self, data: bytes) -> int:
         """Write a block and return its offset. Readers see it when a word points to it."""
         size = layout.padded_size(layout.BLOCK_HEAD.size + len(data))
-        if size > mmap.PAGESIZE:
+        if size > _EXACT_BYTES_MAX:
             # A free block is reused only for the same size, so a block that keeps growing would never find one.
             # Round up to one of eight sizes between two powers of two: 5,000 and 5,100 bytes both take 5,120.
             step = _LARGE_BYTES if size > _LARGE_BYTES else 1 << (size.bit_length() - 4)
@@ -90,16 +97,9 @@ class Heap:
         """Allocate new memory filled with zeros. It has no head, so ``retire`` needs its size."""
         return self._extend(layout.padded_size(size))
 
-    def publish(self, word: int, value: int) -> None:
-        """Store one aligned word atomically.
-
-        On x86-64 other processors see stores in the order they were made. ``is_supported`` excludes the others.
-        """
-        self.words[word] = value
-
     def add_notice(self) -> None:
         """Let readers read the list of zones and the constants again."""
-        self.words[layout.WORD_NOTICES] += 1
+        self.publish(layout.WORD_NOTICES, self.words[layout.WORD_NOTICES] + 1)
 
     def withdraw(self) -> None:
         """Let readers forward every query."""
@@ -112,14 +112,15 @@ class Heap:
 
     def advance(self) -> None:
         """Start the next epoch after a change, and free the blocks that no reader can still use."""
-        self.words[layout.WORD_EPOCH] += 1
-        if not self._retired:
+        self.publish(layout.WORD_EPOCH, self.words[layout.WORD_EPOCH] + 1)
+        now = time.monotonic()
+        if not self._retired or now - self._retired[0][3] <= _GRACE_S:
             return
-        oldest_in_use, now = self._oldest_epoch_in_use(), time.monotonic()
+        # With the fence in the reader's ``enter_epoch``: a reader that still looks idle cannot find a retired block.
+        fence()
+        oldest_in_use = self._oldest_epoch_in_use()
         while self._retired:
             offset, size, epoch, retired_at = self._retired[0]
-            # The epoch alone is not enough. A reader that has just woken up may already be reading while its
-            # processor has not made its epoch visible, so that it still looks idle here.
             if epoch >= oldest_in_use or now - retired_at <= _GRACE_S:
                 break
             self._retired.popleft()
@@ -138,8 +139,10 @@ class Heap:
 
     def _oldest_epoch_in_use(self) -> int:
         """Return the oldest epoch that a reader may still use; ``IDLE``, which is above all epochs, if none reads."""
-        epochs = self.epochs[:: layout.READER_WORDS].tolist()
-        return min(filter(None, epochs), default=layout.IDLE)
+        readers = compress(
+            range(0, len(self.epochs), layout.READER_WORDS), self.epochs[:: layout.READER_WORDS].tolist()
+        )
+        return min(map(self._ordered_epochs.load, readers), default=layout.IDLE)
 
     def _take(self, size: int) -> int:
         free = self._free.get(size)
@@ -171,8 +174,9 @@ def withdraw(fd: int) -> None:
 
 
 def _withdraw(words: memoryview) -> None:
-    words[layout.WORD_CONSTANTS] = 0
-    words[layout.WORD_NOTICES] += 1
+    ordered = OrderedWords(words)
+    ordered.store(layout.WORD_CONSTANTS, 0)
+    ordered.store(layout.WORD_NOTICES, words[layout.WORD_NOTICES] + 1)
 
 
 def _random_prime() -> int:

@@ -1,6 +1,6 @@
 """Binary layout of the answer table. ``writer.py`` writes it, and the C files in ``node/dns/worker`` read it.
 
-The table is one buffer of little-endian words: a page of header words, and the heap of blocks. Readers cannot
+The table is one buffer of little-endian words: 4 KiB of header words, and the heap of blocks. Readers cannot
 write it. A published block never changes: a change writes a new block and stores its offset in one aligned word.
 
 ``lookup`` and ``message`` render all answers when they are written. A reader only adjusts compression pointers to
@@ -30,13 +30,53 @@ Example: zone number 1 is ``example.``, and has ``www 300 A 192.0.2.1``. A query
 If there is no such block, the reader looks for the names above, then for the wildcard of the closest one. Without
 that, the response comes from a template in the zone's row: the negative answer that shares the longest suffix with
 the question. Referrals have such templates, too. ``respond`` answers whatever is not prepared.
+
+These are all words that processes share. Each is aligned, and is loaded and stored in one piece.
+
+**Stored with release, loaded with acquire**, in Python through ``node.util.shared_words``. A process that sees the value
+also sees what is named on the right. The only writer of a word may load it plainly::
+
+    word                           writer     what comes before it
+    WORD_SLOTS                     main       the whole array
+    each slot                      main       the node
+    WORD_ZONES, WORD_CLASSES       main       the block
+    WORD_CONSTANTS                 main       the block, and the first content of the table
+    WORD_HASH_*                    main       nothing; they are set once
+    first word of the zones' list  main       the added rows
+    a zone's serial word           main       the SOA's RRSIG
+    a zone's chain word            main       the chain and its names; readers load it again after the names
+    WORD_NOTICES                   main       the list of zones and WORD_CONSTANTS
+    WORD_LEASES                    main       the removal of expired answers
+    WORD_EPOCH (*)                 main       the replacement of all blocks that were retired
+    a reader's epoch (*)           worker     the end of its earlier reads
+    in node/stats/memory.py:
+    head of a ring                 its line   the records
+    tail of a ring                 collector  the end of its reads
+    LINE_ZONES                     its line   the name in the row
+    LINE_ANSWERS                   its line   the counts in the rows
+    WORD_NEW_BITS (*)              all        the bit of the name, which is set with an atomic OR
+
+(*) A full fence separates the store from later loads: of the readers' epochs, of the table, and of the bits after the
+collector has cleared the word.
+
+**Relaxed**, because no other memory depends on them. Python loads and stores them through a ``memoryview``:
+
+- ``WORD_EXPIRY``, and ``WORD_PAUSED`` and ``WORD_DNSTAP_INTERVAL`` of ``node/stats/memory.py``
+- the counters of ``node/dns/worker/stats.py``, the counts by zone, and the numbers of dropped records
+- the accounts of ``node/dns/rate_limit.py``, where one word has both the second and its count
+
+**Ordered by the kernel**, as a message or the end of a process lies between the store and the load:
+
+- ``WORD_MAGIC`` and ``WORD_FORMAT``: workers get each new table as a descriptor
+- the cleared epoch of a worker that has ended, and the index of its line
+- what a collector leaves for the next: ``WORD_DAY``, and the counts that it saw
 """
 
 import struct
 
 MAGIC = int.from_bytes(b"qdnstabl", "little")
 FORMAT = 9
-"""Increase it with every change of this file: a worker with another format is replaced, not adopted."""
+"""Increase it with every change of the layout: a worker with another format is replaced, not adopted."""
 
 # --- header words (indexes into the buffer seen as 64-bit words) ----------------------------------
 WORD_MAGIC, WORD_FORMAT = 0, 1
@@ -60,7 +100,6 @@ NEVER = 0
 WORD_HASH_MODULUS, WORD_HASH_MULTIPLIER = 10, 11
 """The secret numbers of ``Slots.hash``."""
 
-PAGE_BYTES = 4096
 READERS_MAX = 64
 READER_WORDS = 8
 EPOCHS_BYTES = READERS_MAX * READER_WORDS * 8
@@ -68,10 +107,13 @@ EPOCHS_BYTES = READERS_MAX * READER_WORDS * 8
 IDLE = 2**64 - 1
 """Epoch of a reader that uses no part of the table."""
 
-HEAP_OFFSET = PAGE_BYTES
+HEAP_OFFSET = 4096
 
 MAPPED_BYTES = 16 * 2**30
-"""Reserved address space; memory is allocated as the heap grows."""
+"""Reserved address space; memory is allocated as the heap grows.
+
+Many ARM kernels give a process only 39 bits, or 512 GiB. That is enough: a second table is mapped only to replace one.
+"""
 
 # --- slots: 32 bits of hash, 32 bits of offset in units -------------------------------------------
 UNIT_BYTES = 16

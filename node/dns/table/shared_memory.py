@@ -48,10 +48,7 @@ def reopen(fd: int, mode: int) -> int:
 
 
 class MappedTable:
-    """The answer table in a worker, from ``Heap.reader_fds``. Raises ``BadTable``.
-
-    It begins in the current epoch; ``node.dns.table.heap`` explains epochs.
-    """
+    """The answer table in a worker, from ``Heap.reader_fds``. Raises ``BadTable``."""
 
     def __init__(self, table: int, epochs: int, reader: int) -> None:
         self.buffer = mmap.mmap(table, layout.MAPPED_BYTES, access=mmap.ACCESS_READ)
@@ -61,14 +58,7 @@ class MappedTable:
         format_ = self.words[layout.WORD_FORMAT]
         if format_ != layout.FORMAT:
             raise BadTable(f"the answer table has format {format_}, this program reads {layout.FORMAT}")
-        self._epochs = memoryview(mmap.mmap(epochs, layout.EPOCHS_BYTES)).cast("Q")
-        self._place = reader * layout.READER_WORDS
-        self.enter_epoch()
-
-    def enter_epoch(self) -> None:
-        """Keep the writer from reusing the blocks that are in the table now. Call it before reading."""
-        self._epochs[self._place] = self.words[layout.WORD_EPOCH]
-
-    def leave_epoch(self) -> None:
-        """Tell the writer that no block is in use."""
-        self._epochs[self._place] = layout.IDLE
+        self.epoch = memoryview(mmap.mmap(epochs, layout.EPOCHS_BYTES)).cast("Q")[
+            reader * layout.READER_WORDS :
+        ]
+        """Starts with the word in which the compiled reader announces its epoch; see ``node.dns.table.heap``."""

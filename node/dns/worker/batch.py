@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from node.dns.worker.backlog import NO_TICKET, Backlog, datagram_flow
 from node.dns.worker.native import BATCH, PACKET_BYTES_MAX, BatchHeader, NativeReader
+from node.util.native_library import address_of
 
 _NAME_BYTES, _CONTROL_BYTES = 32, 64
 _HEADER_WORDS = 8
@@ -78,7 +79,7 @@ class SocketBatch:
         self.number = number
         self._fd = bound.fileno()
         self._forward = forward
-        self._buffers = [mmap.mmap(-1, PACKET_BYTES_MAX) for _ in range(BATCH)]
+        self._packets = mmap.mmap(-1, BATCH * PACKET_BYTES_MAX)  # one mapping, as a page may have 64 KiB
         self._has_control = _has_pktinfo(bound)
         self._zeroes_interface = self._has_control and bound.family == socket.AF_INET
         self._lay_out(bound.family)
@@ -114,7 +115,8 @@ class SocketBatch:
         return max(count, 0)
 
     def _packet(self, number: int) -> bytes:
-        return self._buffers[number][: self._words[_HEADER_WORDS * number + _LENGTH_WORD]]
+        start = number * PACKET_BYTES_MAX
+        return self._packets[start : start + self._words[_HEADER_WORDS * number + _LENGTH_WORD]]
 
     def _sender(self, number: int, ticket: int) -> Sender:
         word = _HEADER_WORDS * number
@@ -138,7 +140,7 @@ class SocketBatch:
         sizes = (64, 64, 16, 16, _NAME_BYTES, _CONTROL_BYTES)
         places = [BATCH * sum(sizes[:number]) for number in range(len(sizes))]
         head = mmap.mmap(-1, BATCH * sum(sizes))
-        base = ctypes.addressof(ctypes.c_char.from_buffer(head))
+        base = address_of(head)
         received, replies, reads, writes, names, controls = places
         words = memoryview(head).cast("Q")
         name_bytes = 16 if family == socket.AF_INET else 28
@@ -152,7 +154,7 @@ class SocketBatch:
                 header = (name, name_bytes, base + vector, 1, *shared)
                 first_word = start // 8 + 8 * number
                 words[first_word : first_word + 8] = memoryview(struct.pack("8Q", *header)).cast("Q")
-                words[vector // 8] = ctypes.addressof(ctypes.c_char.from_buffer(self._buffers[number]))
+                words[vector // 8] = address_of(self._packets) + number * PACKET_BYTES_MAX
                 words[vector // 8 + 1] = PACKET_BYTES_MAX
         self._head = memoryview(head)
         self._words = words

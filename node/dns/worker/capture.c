@@ -43,6 +43,7 @@ struct capture_memory {
 };
 
 #define LOAD(place) __atomic_load_n(&(place), __ATOMIC_ACQUIRE)
+#define LOAD_RELAXED(place) __atomic_load_n(&(place), __ATOMIC_RELAXED)
 #define STORE(place, value) __atomic_store_n(&(place), value, __ATOMIC_RELEASE)
 
 size_t native_capture_size(uint32_t lines) { return sizeof(struct capture_memory) + lines * sizeof(struct line); }
@@ -68,7 +69,7 @@ static struct zone_row *find_row(struct line *line, struct line_words *words, co
     if (!zone) return line->rows;
     uint64_t first = hash_name(zone->apex, zone->apex_bytes) >> (64 - INDEX_BITS);
     for (uint64_t probe = 0; probe < PROBES_MAX; probe++) {
-        uint16_t *place = line->index + (first + probe) % (1 << INDEX_BITS), number = LOAD(*place);
+        uint16_t *place = line->index + (first + probe) % (1 << INDEX_BITS), number = LOAD_RELAXED(*place);
         struct zone_row *row = line->rows + number;
         if (number && row->name_bytes == zone->apex_bytes && !memcmp(row->name, zone->apex, zone->apex_bytes)) return row;
         if (number) continue;
@@ -87,7 +88,7 @@ static struct zone_row *find_row(struct line *line, struct line_words *words, co
 /* Start loading the bit of a queried name. It is rarely in the cache, and arrives while the name is looked up. */
 void capture_prefetch(const struct capture *capture, const struct question *q, uint32_t now_s)
 {
-    if (!capture->memory || capture->memory->is_paused) return;
+    if (!capture->memory || LOAD_RELAXED(capture->memory->is_paused)) return;
     uint64_t bit = hash_name(q->name, q->bytes) >> (64 - NAME_HASH_BITS);
     __builtin_prefetch(capture->memory->name_fields[now_s / DAY_S % 2] + bit / 8);
 }
@@ -96,8 +97,8 @@ static void set_name_bit(struct capture_memory *memory, const uint8_t *name, int
 {
     uint64_t bit = hash_name(name, bytes) >> (64 - NAME_HASH_BITS);
     uint8_t *byte = memory->name_fields[now_s / DAY_S % 2] + bit / 8, mask = (uint8_t)(1 << bit % 8);
-    if (LOAD(*byte) & mask) return; /* a write would take the cache line from all other workers */
-    __atomic_fetch_or(byte, mask, __ATOMIC_RELAXED);
+    if (LOAD_RELAXED(*byte) & mask) return; /* a write would take the cache line from all other workers */
+    __atomic_fetch_or(byte, mask, __ATOMIC_SEQ_CST);
     STORE(memory->has_new_bits, 1);
 }
 
@@ -169,7 +170,7 @@ static void put_sample(const struct capture *capture, const struct answered_quer
 bool capture_query(struct capture *capture, const struct answered_query *answered, uint32_t now_s)
 {
     struct capture_memory *memory = capture->memory;
-    if (!memory || memory->is_paused) return false;
+    if (!memory || LOAD_RELAXED(memory->is_paused)) return false;
     struct line *line = memory->lines + capture->line;
     struct line_words *words = memory->words + capture->line;
     uint64_t *count = find_row(line, words, answered->zone)->counts + answered->rcode;
@@ -178,7 +179,8 @@ bool capture_query(struct capture *capture, const struct answered_query *answere
     if (answered->owner) set_name_bit(memory, answered->owner, answered->owner_bytes, now_s);
     uint32_t weight = weigh(capture, now_s);
     if (weight) put_sample(capture, answered, weight);
-    if (!memory->dnstap_interval || ++capture->since_dnstap < memory->dnstap_interval) return false;
+    uint64_t dnstap_interval = LOAD_RELAXED(memory->dnstap_interval);
+    if (!dnstap_interval || ++capture->since_dnstap < dnstap_interval) return false;
     capture->since_dnstap = 0;
     if (!has_space(&words->dnstap, DNSTAP_BYTES, sizeof(struct ring_record) + 2 * PACKET_BYTES_MAX)) return false;
     capture->pending = new_record(capture, answered);

@@ -5,11 +5,11 @@
  * table/layout.py for the format, and dns/rate_limit.py for the rate limit.
  *
  * Another process writes the table meanwhile. Words that may change are loaded with acquire, so the data that a word
- * points to is complete. Blocks never change, and are not reused before this process has entered a later epoch, which
- * udp_worker.py does between two calls. No pointer into a block outlives a call, except for the list of zones, which
- * is read again after a notice, and the constants, which are never freed.
+ * points to is complete. Blocks never change, and are not reused during a call: each one runs within an epoch.
+ * No pointer into a block outlives a call, except for the list of zones, which is read again after a notice, and the
+ * constants, which are never freed.
  *
- * SOURCE is the checksum of the C files here. native.py uses it to check that the library was built from them.
+ * SOURCE is the checksum of the C files here. native_library.py uses it to check that the library was built from them.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -21,7 +21,7 @@
 #include "native.h"
 
 enum { TABLE_FORMAT = 9, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
-enum { WORD_CONSTANTS = 4, WORD_HASH_MODULUS = 10, WORD_HASH_MULTIPLIER = 11 };
+enum { WORD_CONSTANTS = 4, WORD_EPOCH = 5, WORD_HASH_MODULUS = 10, WORD_HASH_MULTIPLIER = 11 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { HAS_SLOTS = 64, STICKY = 128 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
@@ -70,6 +70,7 @@ struct batch {
 /* The table, the policy and the counters, set by native.py. */
 struct reader {
     const uint8_t *table;
+    uint64_t *epoch; /* NULL: nobody writes the table during a call */
     uint64_t *line;
     uint32_t *zones; /* offsets in the list by the hash of the apex, open addressing; 0: none */
     uint64_t zones_word, noticed;
@@ -111,6 +112,19 @@ struct answer {
 static uint64_t word_of(const struct reader *r, uint64_t number)
 {
     return __atomic_load_n((const uint64_t *)(const void *)r->table + number, __ATOMIC_ACQUIRE);
+}
+
+/* Keep the writer from reusing the blocks that are in the table now; table/heap.py explains epochs. */
+static void enter_epoch(const struct reader *r)
+{
+    if (r->epoch) __atomic_store_n(r->epoch, word_of(r, WORD_EPOCH), __ATOMIC_RELEASE);
+    /* With the fence in `Heap.advance`: either the writer sees our epoch, or we see all that it has replaced. */
+    __atomic_thread_fence(__ATOMIC_SEQ_CST);
+}
+
+static void leave_epoch(const struct reader *r)
+{
+    if (r->epoch) __atomic_store_n(r->epoch, UINT64_MAX, __ATOMIC_RELEASE); /* layout.IDLE */
 }
 
 static void count(struct reader *r, int place, uint64_t more)
@@ -603,9 +617,9 @@ static uint64_t now_ns(void)
 
 /* --- sockets -------------------------------------------------------------------------------------------------- */
 
-uint32_t native_refresh(struct reader *r);
+static uint32_t refresh(struct reader *r);
 
-/* Return whether the list of zones or the constants changed since `native_refresh`. */
+/* Return whether the list of zones or the constants changed since `refresh`. */
 static bool is_outdated(const struct reader *r) { return word_of(r, WORD_NOTICES) != r->noticed; }
 
 /* Give a datagram a ticket for the main process and return FORWARD, or shed it: return DROP or the size of a response. */
@@ -641,7 +655,7 @@ static int serve(struct reader *r, struct batch *batch)
     int messages = recvmmsg(batch->fd, received, BATCH, MSG_DONTWAIT, NULL);
     if (messages <= 0) return 0;
     uint64_t began = now_ns();
-    if (is_outdated(r)) native_refresh(r); /* after receiving: a query that follows a change must get the new answer */
+    if (is_outdated(r)) refresh(r); /* after receiving: a query that follows a change must get the new answer */
     for (int i = 0; i < messages; i++) {
         const struct msghdr *reply = &replies[i].msg_hdr;
         const struct sockaddr_in *ipv4 = reply->msg_name;
@@ -684,7 +698,7 @@ const char *native_source(void) { return SOURCE; }
  * Read the constants and the list of zones again. Return 0, or the number of places that `zones` needs, a power of two.
  * Until it has them, all queries are left to the main process.
  */
-uint32_t native_refresh(struct reader *r)
+static uint32_t refresh(struct reader *r)
 {
     r->noticed = word_of(r, WORD_NOTICES); /* first: the notice of a change meanwhile must not count as seen */
     uint64_t constants = word_of(r, WORD_CONSTANTS);
@@ -692,8 +706,7 @@ uint32_t native_refresh(struct reader *r)
     r->constants = NULL;
     if (!constants || !r->zones_word) return 0;
     const uint8_t *list = r->table + r->zones_word, *at = list + 8;
-    uint32_t zones, places = 2;
-    memcpy(&zones, list + 4, 4);
+    uint32_t zones = (uint32_t)(word_of(r, r->zones_word / 8) >> 32), places = 2; /* the number grows in place */
     while (places <= 2 * zones) places *= 2;
     if (r->zones_mask + 1 < places) return places;
     r->hash_modulus = word_of(r, WORD_HASH_MODULUS), r->hash_multiplier = word_of(r, WORD_HASH_MULTIPLIER);
@@ -718,10 +731,21 @@ uint32_t native_refresh(struct reader *r)
     return 0;
 }
 
+uint32_t native_refresh(struct reader *r)
+{
+    enter_epoch(r);
+    uint32_t places = refresh(r);
+    leave_epoch(r);
+    return places;
+}
+
 /* Answer one packet without a socket. Return the size of the answer, DROP or FORWARD. The caller refreshes. */
 int native_answer(struct reader *r, const uint8_t *packet, int bytes, const uint8_t *address, int address_bytes, uint8_t *out)
 {
-    return respond(r, packet, bytes, address, address_bytes, now_ns() / 1000000, out);
+    enter_epoch(r);
+    int length = respond(r, packet, bytes, address, address_bytes, now_ns() / 1000000, out);
+    leave_epoch(r);
+    return length;
 }
 
 /*
@@ -731,11 +755,12 @@ int native_answer(struct reader *r, const uint8_t *packet, int bytes, const uint
 int native_serve(struct reader *r, struct batch *batch, int batches)
 {
     int messages, total = 0;
-    __atomic_thread_fence(__ATOMIC_SEQ_CST); /* the writer must see our epoch before we read the table */
+    enter_epoch(r);
     do {
         messages = serve(r, batch);
         total += messages;
     } while (messages == BATCH && !batch->left_count && --batches > 0);
+    leave_epoch(r);
     return total;
 }
 
@@ -750,7 +775,8 @@ int native_answer_stream(struct reader *r, const uint8_t *in, int bytes, const u
     uint64_t now_ms = now_ns() / 1000000;
     int at = 0;
     *written = 0;
-    if (is_outdated(r)) return -1;
+    enter_epoch(r);
+    if (is_outdated(r)) return leave_epoch(r), -1;
     while (bytes - at >= 2 + HEADER_BYTES && out_bytes - *written >= 2 + PACKET_BYTES_MAX) {
         const uint8_t *query = in + at + 2;
         int size = in[at] << 8 | in[at + 1];
@@ -761,5 +787,6 @@ int native_answer_stream(struct reader *r, const uint8_t *in, int bytes, const u
         *written += 2 + length;
         at += 2 + size;
     }
+    leave_epoch(r);
     return at;
 }

@@ -4,7 +4,6 @@ It answers usual queries and leaves the others to ``respond`` in the main proces
 """
 
 import ctypes
-import hashlib
 import mmap
 import struct
 import time
@@ -18,9 +17,8 @@ from node.dns.worker import stats
 from node.dns.worker.policy import Policy
 from node.stats.memory import RECORD, CaptureMemory
 from node.util.addresses import Network
+from node.util.native_library import LIBRARY, Unusable, address_of, open_checked
 
-SOURCES = tuple(sorted(Path(__file__).parent.glob("*.[ch]")))
-LIBRARY = Path(__file__).with_name("libnative.so")
 PACKET_BYTES_MAX = 4096
 """Longer datagrams are dropped: no normal query is that long."""
 BATCH = 64
@@ -38,7 +36,6 @@ _TRANSPORTS = {"tcp": 1, "tls": 2}
 """``enum transport``."""
 _PY_BUFFER_WORDS = 10
 """Size of ``Py_buffer`` in the stable ABI. Its first field is the address."""
-_ELF_64, _ELF_HEADER_BYTES = b"\x7fELF\x02", 64
 
 
 class _Network(ctypes.Structure):
@@ -78,6 +75,7 @@ class _Reader(ctypes.Structure):
 
     _fields_ = (
         ("table", ctypes.c_void_p),
+        ("epoch", ctypes.c_void_p),
         ("line", ctypes.c_void_p),
         ("zones", ctypes.POINTER(ctypes.c_uint32)),
         ("zones_word", ctypes.c_uint64),
@@ -123,19 +121,6 @@ class BatchHeader(ctypes.Structure):
     )
 
 
-class Unusable(Exception):
-    """No library fits this program; the message says why."""
-
-
-@cache
-def checksum() -> str:
-    """Return the checksum of the C sources, which the library must contain. Raises ``OSError``.
-
-    It is cached: later changes of the files do not belong to this process.
-    """
-    return hashlib.sha256(b"".join(source.read_bytes() for source in SOURCES)).hexdigest()
-
-
 def load_library(path: Path = LIBRARY) -> ctypes.PyDLL | None:
     """Return the library, or None if none fits this program."""
     try:
@@ -153,36 +138,11 @@ def rejection_reason(path: Path = LIBRARY) -> str:
     return ""
 
 
-def _is_whole(data: bytes) -> bool:
-    """Say whether the file is complete: the section headers at its end exist."""
-    if data[:5] != _ELF_64:
-        return True  # the linker rejects it with a reason
-    if len(data) < _ELF_HEADER_BYTES:
-        return False
-    # These are e_shoff, e_shentsize and e_shnum of elf(5).
-    start, size, count = struct.unpack_from("<40xQ10xHH", data)
-    return bool(start + size * count <= len(data))
-
-
 @cache
 def open_library(path: Path) -> ctypes.PyDLL:
     """Load a library; it stays loaded if the file is replaced. Raises ``Unusable``."""
-    if not path.exists():
-        raise Unusable(f"there is not a compiled reader at {path}: install quorumdns with a C compiler")
-    try:
-        source, data = checksum().encode(), path.read_bytes()
-        # Check before loading: the linker caches libraries by name, and a truncated file ends the process.
-        if not _is_whole(data):
-            raise Unusable(f"{path} is cut off: install the package again")
-        is_ours = source in data
-        if is_ours:
-            library = ctypes.PyDLL(str(path))
-            library.native_source.restype = ctypes.c_char_p
-            built_with = library.native_source(), library.native_format(), library.native_size()
-            is_ours = built_with == (source, layout.FORMAT, ctypes.sizeof(_Reader))
-    except (OSError, AttributeError) as error:
-        raise Unusable(f"{path} is not a compiled reader of this version: {error}") from None
-    if not is_ours:
+    library = open_checked(path)
+    if (library.native_format(), library.native_size()) != (layout.FORMAT, ctypes.sizeof(_Reader)):
         raise Unusable(f"{path} was built from another source than {LIBRARY.parent}")
     pointer, integer = ctypes.c_void_p, ctypes.c_int
     library.native_answer.argtypes = [pointer, ctypes.c_char_p, integer, ctypes.c_char_p, integer, pointer]
@@ -220,21 +180,25 @@ class NativeReader:
         self._answer = ctypes.create_string_buffer(PACKET_BYTES_MAX)
         self._answer_at = ctypes.addressof(self._answer)
 
-    def use_table(self, table: mmap.mmap) -> None:
-        """Use another table. The caller keeps it open, and sets its epoch before this call and each that answers."""
+    def use_table(self, table: mmap.mmap, epoch: memoryview | None = None) -> None:
+        """Use another table. ``epoch`` is this reader's word; only the thread that writes the table needs none.
+
+        The caller keeps both open.
+        """
+        self._reader.epoch = None if epoch is None else address_of(epoch)
         self._reader.table = _address_of_read_only(table)
         self.refresh()
 
     def use_counters(self, line: memoryview) -> None:
         """Count in this line of ``stats``."""
-        self.line, self._reader.line = line, _address_of(line)
+        self.line, self._reader.line = line, address_of(line)
 
     def use_capture(self, memory: CaptureMemory, line: int) -> None:
         """Record responses in a line of this memory, for statistics and dnstap."""
         assert line < len(memory.lines)
         self._capture_memory = memory  # keeps the memory alive to which the library points
         capture = self._reader.capture
-        capture.memory, capture.line, capture.random = _address_of(memory.buffer), line, time.time_ns()
+        capture.memory, capture.line, capture.random = address_of(memory.buffer), line, time.time_ns()
 
     def use_limiter(self, limiter: Limiter | None) -> None:
         """Limit the rate of responses with the accounts of this limiter; None removes the limit."""
@@ -244,7 +208,7 @@ class NativeReader:
         reader.accounts = None
         if limiter is not None:
             settings = limiter.settings
-            reader.accounts = _address_of(limiter.words)
+            reader.accounts = address_of(limiter.words)
             reader.modulus, reader.multiplier = limiter.modulus, limiter.multiplier
             reader.limit, reader.slip = limiter.limit, settings.slip
             reader.rows, reader.row = limiter.rows, limiter.row
@@ -298,7 +262,7 @@ class NativeReader:
 
 
 class StreamReader(NativeReader):
-    """Answers usual queries over TCP and TLS. The caller sets its epoch before each call."""
+    """Answers usual queries over TCP and TLS."""
 
     def __init__(self, library: ctypes.PyDLL | None = None) -> None:
         super().__init__(library)
@@ -323,9 +287,9 @@ class StreamReader(NativeReader):
         if self._reader.table is None or len(data) < 2:
             return 0, b""
         self._follow_clock()
-        self._reader.line = _address_of(self.counters[transport])
+        self._reader.line = address_of(self.counters[transport])
         self._options.transport = _TRANSPORTS[transport]
-        arguments = _address_of(data), len(data), address, len(address)
+        arguments = address_of(data), len(data), address, len(address)
         results = self._responses_at, _STREAM_BYTES, self._written_at
         answered = -1
         while answered < 0:  # again after each change of the zones
@@ -335,11 +299,6 @@ class StreamReader(NativeReader):
         if not answered:
             return 0, b""
         return answered, ctypes.string_at(self._responses_at, self._written.value)
-
-
-def _address_of(buffer: object) -> int:
-    """Return the address of a writable buffer; the caller keeps the buffer alive."""
-    return ctypes.addressof(ctypes.c_char.from_buffer(buffer))  # type: ignore[arg-type]
 
 
 def _address_of_read_only(buffer: mmap.mmap) -> int:

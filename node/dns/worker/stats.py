@@ -54,6 +54,7 @@ TIME_BUCKETS = 24
 LINE_WORDS = 256
 LINES_MAX = 64
 BYTES = LINES_MAX * LINE_WORDS * 8
+"""A multiple of the largest page size, 64 KiB: the accounts of the rate limit are mapped from this offset."""
 
 
 def answer_place(type_: int, rcode: int) -> int:

@@ -24,9 +24,10 @@ from node.dns.table.shared_memory import BadTable, MappedTable
 from node.dns.worker import expiry, ipc, sandbox, stats
 from node.dns.worker.backlog import NO_TICKET, Backlog, limited_shed_response
 from node.dns.worker.batch import Sender, SocketBatch, send_one
-from node.dns.worker.native import BATCH, BATCHES, NativeReader, checksum, rejection_reason
+from node.dns.worker.native import BATCH, BATCHES, NativeReader, rejection_reason
 from node.dns.worker.policy import Policy, from_row
 from node.stats.memory import FIRST_UDP_LINE, CaptureMemory
+from node.util.native_library import checksum
 
 _CONNECT_INTERVAL_S = 0.05
 _POLL_TIMEOUT_MS = 1000
@@ -83,17 +84,12 @@ class UdpWorker:
             if self._link is None:
                 self._connect()
             timeout_ms = _POLL_TIMEOUT_MS if self._link is not None else _CONNECT_INTERVAL_S * 1000
-            # A worker that slept within an epoch would keep the writer from reusing any block.
-            self._leave_epoch()
-            ready = self._poll.poll(timeout_ms)
-            self._enter_epoch()
-            for fd, _ in ready:
+            for fd, _ in self._poll.poll(timeout_ms):
                 served = self._sockets.get(fd)
                 if served is None:
                     self._read_messages()
                     continue
                 self._serve(served[1])
-        self._leave_epoch()
 
     def _serve(self, batch: SocketBatch) -> None:
         if self._reader is None or self._has_expired():
@@ -102,7 +98,6 @@ class UdpWorker:
         for _ in range(_ROUNDS):
             if batch.serve(self._reader) < BATCH * BATCHES:
                 break
-            self._enter_epoch()
 
     def _has_expired(self) -> bool:
         return self._table is not None and expiry.has_expired(self._table.words)
@@ -112,15 +107,6 @@ class UdpWorker:
         if self._link is None:
             print(text, file=sys.stderr)  # noqa: T201 - the main process logs it
         self._send(ipc.FAILED + text.encode()[-ipc.TEXT_BYTES_MAX :])
-
-    def _enter_epoch(self) -> None:
-        """Enter the current epoch between two batches, when no part of the table is in use."""
-        if self._table is not None:
-            self._table.enter_epoch()
-
-    def _leave_epoch(self) -> None:
-        if self._table is not None:
-            self._table.leave_epoch()
 
     # --- the main process ---------------------------------------------------------------------
 
@@ -249,7 +235,7 @@ class UdpWorker:
         self._reader.use_capture(self._capture, FIRST_UDP_LINE + self._number)
         self._reader.set_policy(self._policy)
         self._reader.use_limiter(self._limiter)
-        self._reader.use_table(self._table.buffer)
+        self._reader.use_table(self._table.buffer, self._table.epoch)
 
     def _report_reader(self, refusal: str) -> None:
         """Report a changed reason to the main process, which logs it."""
@@ -266,7 +252,7 @@ class UdpWorker:
         """Answer from another table."""
         self._table = MappedTable(table, epochs, self._number)
         if self._reader is not None:
-            self._reader.use_table(self._table.buffer)
+            self._reader.use_table(self._table.buffer, self._table.epoch)
         for fd in self._fds[1:3]:
             os.close(fd)
         self._fds[1:3] = table, epochs

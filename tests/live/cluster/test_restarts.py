@@ -22,7 +22,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
 needs_workers = pytest.mark.skipif(
-    not is_supported() or load_library() is None, reason="the workers need x86-64 and the compiled reader"
+    not is_supported() or load_library() is None, reason="the workers need the compiled reader"
 )
 
 NAMES = ("ns1", "ns2", "ns3")

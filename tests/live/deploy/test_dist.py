@@ -1,15 +1,18 @@
 """The source archive, the wheel and the checksums of ``make dist``. The package has its own tests."""
 
+import platform
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
+import zipfile
 from pathlib import Path
 
 import pytest
 
 from node.util.version import version
-from scripts.build_native import is_supported
+from scripts.build_native import cross_compiler
 from tests.live.deploy.conftest import CHECK_READER, check_demo
 from tests.live.release import run
 from tests.support.repository import ROOT, list_files
@@ -20,7 +23,7 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(1800), pytest.mark.xdist_gro
 def test_checksums_cover_all_files(dist: Path) -> None:
     checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=dist, text=True)
     names = re.findall(r"^(.+): OK$", checked, re.MULTILINE)
-    assert [".gz", ".whl", ".deb"] == [Path(name).suffix for name in names]
+    assert {".gz", ".whl", ".deb"} == {Path(name).suffix for name in names}
     assert {*names, "SHA256SUMS"} == {file.name for file in dist.iterdir()}
 
 
@@ -31,12 +34,16 @@ def test_archive_has_all_files_of_the_repository(dist: Path) -> None:
     assert "node/dns/worker/libnative.so" not in names
 
 
-def test_wheel_has_a_portable_tag(dist: Path) -> None:
-    (wheel,) = dist.glob("*.whl")
-    assert ("manylinux_2_17_x86_64" if is_supported() else "py3-none-any") in wheel.name
+@pytest.mark.parametrize(("machine", "elf_number"), [("x86_64", 62), ("aarch64", 183)])
+def test_wheel_has_a_portable_tag_and_the_reader(dist: Path, machine: str, elf_number: int) -> None:
+    if machine != platform.machine() and not shutil.which(cross_compiler(machine)):
+        pytest.skip(f"needs {cross_compiler(machine)}")
+    (wheel,) = dist.glob(f"*manylinux_2_17_{machine}*.whl")
+    with zipfile.ZipFile(wheel) as files:
+        assert elf_number == files.read("node/dns/worker/libnative.so")[18]  # e_machine of elf(5)
 
 
-@pytest.mark.parametrize("pattern", ["*.tar.gz", "*.whl"])
+@pytest.mark.parametrize("pattern", ["*.tar.gz", f"*{platform.machine()}.whl"], ids=["source", "wheel"])
 def test_installation_in_a_new_environment_answers(dist: Path, tmp_path: Path, pattern: str) -> None:
     (artefact,) = dist.glob(pattern)
     python = tmp_path / "venv/bin/python"

@@ -19,7 +19,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(not is_supported(), reason="the fast path wants Linux on x86-64"),
+    pytest.mark.skipif(not is_supported(), reason="the fast path wants Linux on x86-64 or aarch64"),
 ]
 
 DNS = '[dns]\nlisten = ["127.0.0.1:{port}"]\nudp_workers = 1\n'

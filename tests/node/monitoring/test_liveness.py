@@ -182,7 +182,7 @@ def test_stopped_or_late_prober_fails_liveness() -> None:
 
 
 @pytest.mark.live
-@pytest.mark.skipif(not is_supported(), reason="UDP workers want Linux on x86-64")
+@pytest.mark.skipif(not is_supported(), reason="UDP workers want Linux on x86-64 or aarch64")
 def test_hanging_udp_worker_fails_health_endpoints(tmp_path: Path) -> None:
     with Process(tmp_path, '[dns]\nlisten = ["127.0.0.1:{port}"]\nudp_workers = 1\n') as node:
         base = f"http://127.0.0.1:{node.api}"

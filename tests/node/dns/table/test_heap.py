@@ -21,11 +21,10 @@ import sys
 from node.dns.table.shared_memory import MappedTable
 from node.dns.worker.native import NativeReader
 table, reader = MappedTable(int(sys.argv[1]), int(sys.argv[2]), 0), NativeReader()
-reader.use_table(table.buffer)
+reader.use_table(table.buffer, table.epoch)
 query, missing = map(bytes.fromhex, sys.argv[3:])
 seen, kinds = 0, set()
 while seen < 20_000 or len(kinds) < 50:
-    table.enter_epoch()
     for _ in range(20):
         response = reader.answer(query, bytes(4))
         body, mark, count = response[len(query) :], response[-1], response[7]

@@ -33,7 +33,7 @@ def call(function: str, *arguments: int) -> None:
 def make_actions(folder: Path, victim: int) -> dict[str, Callable[[], object]]:
     heap = Heap()
     table = os.dup(heap.reader_fds[0])  # the actions outlive the heap
-    mapped = mmap.mmap(table, layout.PAGE_BYTES, access=mmap.ACCESS_READ)
+    mapped = mmap.mmap(table, layout.HEAP_OFFSET, access=mmap.ACCESS_READ)
     secret = folder / "secret"
     secret.write_text("secret")
     api, tcp = socket.socket(socket.AF_UNIX), socket.create_server(("127.0.0.1", 0))
@@ -55,7 +55,7 @@ def make_actions(folder: Path, victim: int) -> dict[str, Callable[[], object]]:
         "fork": lambda: os.fork() or os._exit(0),
         "reopen the table": lambda: os.open(f"/proc/self/fd/{table}", os.O_RDWR),
         "write by /proc/self/mem": lambda: os.open("/proc/self/mem", os.O_RDWR),
-        "map the table writable": lambda: mmap.mmap(table, layout.PAGE_BYTES),
+        "map the table writable": lambda: mmap.mmap(table, layout.HEAP_OFFSET),
         "mprotect the table": lambda: call("mprotect", _address_of_read_only(mapped), 1, mmap.PROT_WRITE),
         "punch a hole": lambda: call("madvise", _address_of_read_only(mapped), 1, mmap.MADV_REMOVE),
         "connect to the API": lambda: socket.socket(socket.AF_UNIX).connect(api.getsockname()),

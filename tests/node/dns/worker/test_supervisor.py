@@ -25,6 +25,7 @@ from node.dns.worker import ipc, native, process, stats, supervisor
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, is_supported
 from node.state.state import Changed
+from node.util.native_library import checksum
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
@@ -44,7 +45,7 @@ from tests.support.dns.workers import (
 from tests.support.repository import ROOT
 
 pytestmark = [
-    pytest.mark.skipif(not is_supported(), reason="the fast path wants Linux on x86-64"),
+    pytest.mark.skipif(not is_supported(), reason="the fast path wants Linux on x86-64 or aarch64"),
     pytest.mark.usefixtures("reader"),
 ]
 
@@ -200,7 +201,7 @@ def test_matching_library_is_loaded_later(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(supervisor, "_PING_INTERVAL_S", 0.05)
     library = tmp_path / "node" / "dns" / "worker" / native.LIBRARY.name
     matching = library.read_bytes()
-    library.write_bytes(matching.replace(native.checksum().encode(), b"0" * 64))
+    library.write_bytes(matching.replace(checksum().encode(), b"0" * len(checksum())))
 
     async def scenario() -> None:
         main = MainProcess(tmp_path / "meeting")

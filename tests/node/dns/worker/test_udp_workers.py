@@ -24,7 +24,7 @@ from tests.support.dns.classes import Server, by_weight, question
 from tests.support.dns.table import apply_changes, compare, random_changes
 from tests.support.sleeps import replace_sleep
 
-pytestmark = pytest.mark.skipif(not is_supported(), reason="the answer table wants Linux on x86-64")
+pytestmark = pytest.mark.skipif(not is_supported(), reason="the answer table wants Linux on x86-64 or aarch64")
 SMALL, LARGE = from_text("small."), from_text("large.")
 
 

@@ -1,0 +1,39 @@
+"""Ordered words, with and without the compiled reader. ``test_ordering.py`` checks the order itself."""
+
+import pytest
+
+from node.util import shared_words
+from node.util.shared_words import OrderedWords, set_bits
+
+
+@pytest.fixture(autouse=True, params=["compiled", "lock"])
+def _use_both_ways(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "lock":
+        monkeypatch.setattr(shared_words, "_load_library", lambda: None)
+
+
+def test_all_bits_of_one_word_are_stored() -> None:
+    words = memoryview(bytearray(32)).cast("Q")
+    ordered = OrderedWords(words[1:])
+    ordered.store(1, 2**64 - 2)
+    assert [0, 0, 2**64 - 2, 0] == words.tolist()
+    assert 2**64 - 2 == ordered.load(1)
+
+
+def test_other_memory_is_never_touched() -> None:
+    words = memoryview(bytearray(8)).cast("Q")
+    ordered = OrderedWords(words)
+    for index in (-1, 1):
+        with pytest.raises(IndexError):
+            ordered.store(index, 1)
+        with pytest.raises(IndexError):
+            ordered.load(index)
+    words.release()
+    with pytest.raises(ValueError, match="released"):
+        ordered.store(0, 1)
+
+
+def test_other_bits_stay() -> None:
+    data = bytearray(b"\0\1\0")
+    set_bits(memoryview(data), 1, 0x80)
+    assert b"\0\x81\0" == data

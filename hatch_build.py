@@ -8,6 +8,7 @@ compiler.
 import importlib.util
 import os
 import platform
+import runpy
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ class CompiledReader(BuildHookInterface):  # type: ignore[type-arg]
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Build it, and say for which machines the wheel is."""
         del version
+        runpy.run_path(str(Path(self.root) / "node" / "__init__.py"))  # it exits on an unsupported system
         path = Path(self.root) / "scripts" / "build_native.py"
         spec = importlib.util.spec_from_file_location("build_native", path)
         if spec is None or spec.loader is None:

@@ -1,6 +1,8 @@
 """The Debian package: our wheel and the locked libraries in an environment below /usr/lib/quorumdns.
 
-``make dist`` builds it.
+``make dist`` builds it. The environment runs with /usr/bin/python3, which may be any of ``PYTHONS``. They share one
+folder of libraries: the file name of a compiled module says which Python it is for (PEP 3149), and the rest is equal.
+The build runs none of these modules, so it needs neither those interpreters nor a machine of the package's kind.
 """
 
 import gzip
@@ -11,19 +13,29 @@ import shutil
 import subprocess
 import sys
 import tomllib
+import zipfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 HOME = "usr/lib/quorumdns"
+LIBRARIES = f"{HOME}/lib/python3/site-packages"
+PYTHONS = ("3.11", "3.12", "3.13")
+"""The versions of Debian 12, Ubuntu 24.04 and Debian 13. Each compiled library must have a wheel for each of them."""
+GLIBC = "2.34"
+"""The libraries may need this version of the C library, but no later one."""
+ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+"""The name of a machine in wheels -> its name in Debian."""
+_INSTALLER_FILES = re.compile(r"\.lock|bin/.*|[^/]+\.dist-info/(RECORD|WHEEL|INSTALLER|REQUESTED|uv_\w+\.json)")
+"""Files that describe one installation, or have the paths of the build."""
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/qdns",
     "zsh": "usr/share/zsh/vendor-completions/_qdns",
     "fish": "usr/share/fish/vendor_completions.d/qdns.fish",
 }
 COPIES = {
-    "deploy/quorumdns.service": "lib/systemd/system/quorumdns.service",
-    "deploy/quorumdns-backup.service": "lib/systemd/system/quorumdns-backup.service",
-    "deploy/quorumdns-backup.timer": "lib/systemd/system/quorumdns-backup.timer",
+    "deploy/quorumdns.service": "usr/lib/systemd/system/quorumdns.service",
+    "deploy/quorumdns-backup.service": "usr/lib/systemd/system/quorumdns-backup.service",
+    "deploy/quorumdns-backup.timer": "usr/lib/systemd/system/quorumdns-backup.timer",
     "deploy/debian/copyright": "usr/share/doc/quorumdns/copyright",
     "deploy/alerts.yml": "usr/share/doc/quorumdns/examples/alerts.yml",
     "deploy/credentials.conf": "usr/share/doc/quorumdns/examples/credentials.conf",
@@ -31,54 +43,73 @@ COPIES = {
 }
 
 
-def build_package(wheel: Path, work: Path, python: str) -> Path:
-    """Build the package in the new folder ``work``, for the interpreter at the path ``python``."""
+def build_package(wheel: Path, work: Path) -> Path:
+    """Build the package in the new folder ``work``, for the machine that the wheel is for."""
+    machine = next((name for name in ARCHITECTURES if wheel.stem.endswith(name)), None)
+    if machine is None:
+        sys.exit("the Debian package is only for x86-64 and aarch64; on this machine, run: pip install .")
     stage = work / "stage"
-    install(stage / HOME, wheel, collect_libraries(work, python), python)
+    for python in PYTHONS:
+        install_libraries(
+            work / python,
+            f"--python-version={python}",
+            f"--python-platform={machine}-manylinux_{GLIBC.replace('.', '_')}",
+            # A library would be compiled for the Python of the build. PySyncObj has no wheel, but also no C.
+            "--only-binary=:all:",
+            "--no-binary=pysyncobj",
+        )
+        merge_libraries(work / python, stage / LIBRARIES)
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(stage / LIBRARIES)
+    create_environment(stage / HOME)
     copy(stage)
-    documents(stage)
-    control(stage, python)
+    install_libraries(work / "host")
+    documents(stage, work / "host")
+    control(stage, ARCHITECTURES[machine])
     version = debian_version(project()["version"])
-    package = work / f"quorumdns_{version}_{architecture()}.deb"
+    package = work / f"quorumdns_{version}_{ARCHITECTURES[machine]}.deb"
     settle(stage)
     run("dpkg-deb", "--root-owner-group", "-Zzstd", "-z12", "--build", str(stage), str(package))
     return package
 
 
-def collect_libraries(work: Path, python: str) -> list[Path]:
-    """Return the wheels of the locked libraries. Those that come as source are built with the locked tools."""
-    tools, wheels = work / "tools", work / "wheels"
-    pip = create_environment(tools, python)
-    run(*pip, "install", "--no-compile", "--require-hashes", "-r", str(ROOT / "requirements/build.txt"))
-    options = ("--no-build-isolation", "--no-cache-dir", "--require-hashes", f"--wheel-dir={wheels}")
-    run(*pip, "wheel", *options, "-r", str(ROOT / "requirements/runtime.txt"))
-    return sorted(wheels.iterdir())
+def install_libraries(folder: Path, *options: str) -> None:
+    """Install the locked libraries. Unlike pip, uv evaluates the lock's markers for the Python that it is told."""
+    uv = (sys.executable, "-m", "uv", "pip", "install", f"--python={sys.executable}", "--no-build-isolation")
+    lock = ("--no-deps", "--require-hashes", "-r", str(ROOT / "requirements/runtime.txt"))
+    run(*uv, *lock, f"--target={folder}", *options)
 
 
-def create_environment(folder: Path, python: str) -> tuple[str, ...]:
-    """Create an empty virtual environment, and return the command of a pip that works on it."""
-    run(python, "-m", "venv", "--without-pip", "--symlinks", str(folder))
-    return (sys.executable, "-m", "pip", "--quiet", "--python", str(folder / "bin/python3"))
+def merge_libraries(source: Path, target: Path) -> None:
+    """Add the libraries for one Python to those for the others; exit if two different files have one name."""
+    for file in source.rglob("*"):
+        name = file.relative_to(source)
+        if file.is_dir() or _INSTALLER_FILES.fullmatch(str(name)):
+            continue
+        merged = target / name
+        if not merged.exists():
+            merged.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(file, merged)
+        elif merged.read_bytes() != file.read_bytes():
+            sys.exit(f"{name} differs between versions of Python; lock another version of its library")
 
 
-def install(home: Path, wheel: Path, libraries: list[Path], python: str) -> None:
-    """Create the package's environment, with the paths that it will have when installed."""
-    pip = create_environment(home, python)
-    run(*pip, "install", "--no-compile", "--no-index", f"{wheel}[octodns]", *map(str, libraries))
-    for path in (home / "bin").iterdir():
-        if path.name not in ("qdns", "python", "python3") and not path.name.startswith("python3."):
-            path.unlink()
-    program = home / "bin" / "qdns"
-    program.write_text(re.sub(r"^#!.*", f"#!/{HOME}/bin/python3", program.read_text(), count=1))
-    settings = home / "pyvenv.cfg"
-    kept = [line for line in settings.read_text().splitlines() if not line.startswith("command")]
-    settings.write_text("\n".join(kept) + "\n")
-    for recorded in home.glob("lib/*/site-packages/*.dist-info/direct_url.json"):
-        recorded.unlink()  # says in which folder it was built
-    # The lines of the files above have hashes that depend on that folder.
-    for record in home.glob("lib/*/site-packages/*.dist-info/RECORD"):
-        lines = record.read_text().splitlines(keepends=True)
-        record.write_text("".join(line for line in lines if not re.match(r"\.\./|.*/direct_url\.json,", line)))
+def create_environment(home: Path) -> None:
+    """Write a virtual environment (PEP 405). That of ``venv`` would be tied to one version of Python."""
+    (home / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
+    for python in PYTHONS:
+        (home / f"lib/python{python}").symlink_to("python3")
+    (home / "bin").mkdir()
+    (home / "bin/python3").symlink_to("/usr/bin/python3")
+    (home / "bin/qdns").write_text(
+        fill_template("qdns.in", OLDEST_PYTHON=PYTHONS[0], NEWEST_PYTHON=PYTHONS[-1])
+    )
+    (home / "bin/qdns").chmod(0o755)
+
+
+def fill_template(name: str, **values: str) -> str:
+    """Return a file of deploy/debian with a value for each ``@NAME@``."""
+    return re.sub(r"@(\w+)@", lambda match: values[match[1]], (ROOT / "deploy/debian" / name).read_text())
 
 
 def copy(stage: Path) -> None:
@@ -92,9 +123,9 @@ def copy(stage: Path) -> None:
         shutil.copy(page, stage / "usr/share/doc/quorumdns")
 
 
-def documents(stage: Path) -> None:
+def documents(stage: Path, host_libraries: Path) -> None:
     """Write the generated files: shell completions, the manual page and the changelog."""
-    python = (str(stage / HOME / "bin/python3"), "-I", "-B")
+    python = ("env", f"PYTHONPATH={host_libraries}:{stage / LIBRARIES}", sys.executable, "-S", "-P")
     for shell, target in SHELLS.items():
         (stage / target).parent.mkdir(parents=True, exist_ok=True)
         (stage / target).write_text(run(*python, "-m", "node", "completion", shell))
@@ -105,22 +136,24 @@ def documents(stage: Path) -> None:
         (stage / target).write_bytes(gzip.compress(text.encode(), mtime=0))
 
 
-def control(stage: Path, python: str) -> None:
+def control(stage: Path, architecture: str) -> None:
     """Write the control files for dpkg."""
     folder = stage / "DEBIAN"
     folder.mkdir()
-    major, minor = own_version(python)
+    major, minor = PYTHONS[-1].split(".")
     size_bytes = sum(
         file.stat().st_size for file in stage.rglob("*") if file.is_file() and not file.is_symlink()
     )
-    values = {
-        "VERSION": debian_version(project()["version"]),
-        "ARCHITECTURE": architecture(),
-        "SIZE": str(size_bytes // 1024),
-        "PYTHON": f"python3 (>= {major}.{minor}), python3 (<< {major}.{minor + 1})",
-    }
-    text = (ROOT / "deploy/debian/control.in").read_text()
-    (folder / "control").write_text(re.sub(r"@(\w+)@", lambda match: values[match[1]], text))
+    text = fill_template(
+        "control.in",
+        VERSION=debian_version(project()["version"]),
+        ARCHITECTURE=architecture,
+        SIZE=str(size_bytes // 1024),
+        PYTHON=f"python3 (>= {PYTHONS[0]}), python3 (<< {major}.{int(minor) + 1}~)",
+        GLIBC=GLIBC,
+    )
+    (folder / "control").write_text(text)
+    shutil.copy(ROOT / "deploy/debian/triggers", folder)
     for script in ("postinst", "prerm", "postrm"):
         shutil.copy(ROOT / "deploy/debian" / script, folder / script)
         (folder / script).chmod(0o755)
@@ -148,20 +181,9 @@ def project() -> dict[str, str]:
     return dict(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"])
 
 
-def architecture() -> str:
-    """Return Debian's name for the architecture of this machine."""
-    return run("dpkg", "--print-architecture").strip()
-
-
 def debian_version(version: str) -> str:
     """Return ``1.0.0~rc1`` for ``1.0.0rc1``. Without the tilde, dpkg would take 1.0.0 for the older version."""
     return re.sub(r"(?<=\d)(?=(a|b|rc)\d)", "~", version)
-
-
-def own_version(python: str) -> tuple[int, int]:
-    """Return the major and minor version of this interpreter."""
-    major, minor = run(python, "-c", "import sys; print(*sys.version_info[:2])").split()
-    return int(major), int(minor)
 
 
 def run(*words: str, cwd: Path | None = None, environ: dict[str, str] | None = None) -> str:

@@ -3,9 +3,9 @@
     pip install -r requirements/build.txt
     python -m scripts.build_dist --output dist
 
-For each other machine whose cross compiler is installed, there is a further wheel.
+For each other machine whose cross compiler is installed, there is a further wheel and package.
 Each file is built from the one before, so a file that the archive or the wheel lacks cannot go unnoticed.
-The package needs dpkg-deb and the Python that it is to run with. With SOURCE_DATE_EPOCH, two builds are equal.
+The package needs dpkg-deb. With SOURCE_DATE_EPOCH, two builds are equal.
 """
 
 import argparse
@@ -28,17 +28,15 @@ def main() -> None:
     """Build all files and print their paths. If one fails, the output folder stays as it was."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--output", type=Path, default=Path("dist"), help="folder of the files (dist)")
-    parser.add_argument("--python", default="/usr/bin/python3", help="Python of the package (/usr/bin/python3)")
     options = parser.parse_args()
-    for program in ("dpkg-deb", options.python):
-        if shutil.which(program) is None:
-            sys.exit(f"{program} is missing: build the release on Debian, with the package python3")
+    if shutil.which("dpkg-deb") is None:
+        sys.exit("dpkg-deb is missing: build the release on Debian")
     with tempfile.TemporaryDirectory() as folder:
         work = Path(folder)
         archive = build_archive(work / "archive")
-        wheel = build_wheel(archive, work / "wheel", platform.machine())
-        package = build_package(wheel, work / "package", options.python)
-        files = [archive, wheel, *build_other_wheels(archive, work), package]
+        wheels = [build_wheel(archive, work / "wheel", platform.machine()), *build_other_wheels(archive, work)]
+        packages = [build_package(wheel, work / wheel.stem) for wheel in wheels]
+        files = [archive, *wheels, *packages]
         checksums = work / "SHA256SUMS"
         checksums.write_text("".join(map(format_checksum, files)))
         options.output.mkdir(parents=True, exist_ok=True)
@@ -60,7 +58,10 @@ def build_other_wheels(archive: Path, folder: Path) -> list[Path]:
         if is_supported() and shutil.which(cross_compiler(machine)):
             wheels.append(build_wheel(archive, folder / machine, machine))
         else:
-            print(f"no wheel for {machine} is built: that needs {cross_compiler(machine)}", file=sys.stderr)
+            print(
+                f"no wheel or package for {machine} is built: that needs {cross_compiler(machine)}",
+                file=sys.stderr,
+            )
     return wheels
 
 

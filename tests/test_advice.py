@@ -198,6 +198,7 @@ ADVICE = {
 }
 
 NO_ADVICE = {
+    "deploy/debian/postinst": "-name __pycache__ -type d -prune -exec rm -rf",
     "deploy/debian/postrm": "purge ] && [ -d /var/lib/quorumdns",
     "deploy/debian/prerm": "-name __pycache__ -type d -prune -exec rm -rf",
     "deploy/kubernetes.yaml": "Updates replace one pod",

@@ -7,29 +7,41 @@ from pathlib import Path
 import pytest
 
 from node.cli.errors import ExitCode
+from scripts.build_deb import LIBRARIES
 from tests.support.repository import ROOT
 
 
-@pytest.mark.parametrize(
-    ("check_code", "is_restarted"), [(0, True), (ExitCode.UNCONFIRMED, True), (ExitCode.CONFIG, False)]
-)
-def test_restart_follows_the_upgrade_check(tmp_path: Path, check_code: int, *, is_restarted: bool) -> None:
-    programs = dict.fromkeys(("getent", "install", "python3"), "")
-    programs["systemctl"] = f'[ "$1" != try-restart ] || touch {tmp_path}/restarted'
+def run_postinst(folder: Path, *arguments: str, check_code: int = 0, python: str = "3.11") -> tuple[int, bool]:
+    """Run the script among fake programs. Return its exit code, and whether it has restarted the node."""
+    restarted = folder / "restarted"
+    restarted.unlink(missing_ok=True)
+    programs = dict.fromkeys(("getent", "install"), "")
+    programs["python3"] = f"echo {python}"
+    programs["systemctl"] = f'[ "$1" != try-restart ] || touch {restarted}'
     programs["qdns"] = f'[ "$1" != upgrade ] || exit {check_code:d}'
     for name, body in programs.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")
-        (tmp_path / name).chmod(0o755)
+        (folder / name).write_text(f"#!/bin/sh\n{body}\n")
+        (folder / name).chmod(0o755)
     script = (ROOT / "deploy/debian/postinst").read_text()
-    for folder in ("/usr/bin/", "/usr/lib/quorumdns/bin/", "/run/systemd/system"):
-        script = script.replace(folder, f"{tmp_path}/")
-    done = subprocess.run(
-        ["/bin/sh", "-c", script, "postinst", "configure", "1.0.0"],
-        env={"PATH": f"{tmp_path}:{os.defpath}"},
-        capture_output=True,
-        timeout=60,
-        check=False,
-    )
-    assert (is_restarted, is_restarted) == (done.returncode == 0, (tmp_path / "restarted").exists()), (
-        done.stderr
-    )
+    for path in ("/usr/bin/", "/usr/lib/quorumdns/bin/", f"/{LIBRARIES}", "/run/systemd/system"):
+        script = script.replace(path, f"{folder}/")
+    words = ["/bin/sh", "-c", script, "postinst", *arguments]
+    return subprocess.call(words, env={"PATH": f"{folder}:{os.defpath}"}, timeout=60), restarted.exists()
+
+
+@pytest.mark.parametrize("arguments", [("configure", "1.0.0"), ("triggered", "/usr/bin/python3")])
+@pytest.mark.parametrize(
+    ("check_code", "outcome"),
+    [(0, (0, True)), (ExitCode.UNCONFIRMED, (0, True)), (ExitCode.CONFIG, (1, False))],
+)
+def test_restart_follows_the_upgrade_check(
+    tmp_path: Path, arguments: tuple[str, str], check_code: int, outcome: tuple[int, bool]
+) -> None:
+    assert outcome == run_postinst(tmp_path, *arguments, check_code=check_code)
+
+
+def test_only_another_version_of_python_restarts_the_node(tmp_path: Path) -> None:
+    assert (0, False) == run_postinst(tmp_path, "configure")
+    assert (0, False) == run_postinst(tmp_path, "triggered")
+    assert (0, True) == run_postinst(tmp_path, "triggered", python="3.13")
+    assert (0, False) == run_postinst(tmp_path, "triggered", python="3.13")

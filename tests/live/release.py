@@ -13,6 +13,7 @@ import pytest
 from tests.support.repository import ROOT
 
 MIRROR = "http://deb.debian.org/debian"
+UBUNTU_MIRROR = "http://archive.ubuntu.com/ubuntu"
 
 
 def run(*words: object) -> str:
@@ -42,8 +43,8 @@ def _make_once(factory: pytest.TempPathFactory, name: str, make: Callable[[Path]
 @pytest.fixture(name="dist", scope="session")
 def _dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder that ``make dist`` fills."""
-    if shutil.which("dpkg-deb") is None or not Path("/usr/bin/python3").exists():
-        pytest.skip("needs Debian with the package python3")
+    if shutil.which("dpkg-deb") is None:
+        pytest.skip("needs dpkg-deb")
 
     def make(folder: Path) -> None:
         run("make", "-C", ROOT, "dist", f"PYTHON={sys.executable}", f"DIST={folder}")
@@ -53,8 +54,8 @@ def _dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(name="package", scope="session")
 def _package(dist: Path) -> Path:
-    """The Debian package."""
-    (package,) = dist.glob("*.deb")
+    """The Debian package for this machine."""
+    (package,) = dist.glob(f"*_{run('dpkg', '--print-architecture').strip()}.deb")
     return package
 
 
@@ -72,3 +73,33 @@ def _debian(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
             download.unlink()
 
     return _make_once(tmp_path_factory, "debian", make)
+
+
+@pytest.fixture(name="debian_13", scope="session")
+def _debian_13(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The root of a minimal Debian 13. It has the keys of Ubuntu's archive, which Debian 12 lacks."""
+
+    def make(root: Path) -> None:
+        run(
+            "debootstrap",
+            "--variant=minbase",
+            "--include=python3,adduser,ubuntu-keyring",
+            "trixie",
+            root,
+            MIRROR,
+        )
+
+    return _make_once(tmp_path_factory, "debian_13", make)
+
+
+@pytest.fixture(name="ubuntu", scope="session")
+def _ubuntu(debian_13: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The root of a minimal Ubuntu 24.04."""
+    keyring = debian_13 / "usr/share/keyrings/ubuntu-archive-keyring.gpg"
+
+    def make(root: Path) -> None:
+        options = ("--variant=minbase", "--include=python3,adduser", f"--keyring={keyring}")
+        # The script "gutsy" is for all versions of Ubuntu, also those that debootstrap does not know.
+        run("debootstrap", *options, "noble", root, UBUNTU_MIRROR, "gutsy")
+
+    return _make_once(tmp_path_factory, "ubuntu", make)

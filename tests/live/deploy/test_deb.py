@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 from node.util.version import version
+from scripts.build_deb import LIBRARIES, PYTHONS
 from tests.docs.commands import QDNS
 from tests.live.deploy.conftest import CHECK_READER, check_demo, needs
 from tests.live.deploy.machines import boot
-from tests.live.release import run
+from tests.live.release import MIRROR, run
 from tests.support.netns import Lab
 from tests.support.nodes import ask
 from tests.support.wait import wait_until
@@ -39,44 +40,103 @@ def inside(root: Path, *words: str, code: int = 0) -> str:
 def test_package_contents(package: Path, tmp_path: Path) -> None:
     listed = subprocess.run(["dpkg-deb", "-c", str(package)], check=True, capture_output=True, text=True).stdout
     paths = [line.split()[5] for line in listed.splitlines()]
-    for each in ("./usr/bin/qdns", "./lib/systemd/system/quorumdns.service", "./usr/share/man/man1/qdns.1.gz"):
+    for each in (
+        "./usr/bin/qdns",
+        "./usr/lib/systemd/system/quorumdns.service",
+        "./usr/share/man/man1/qdns.1.gz",
+    ):
         assert each in paths
     assert any(path.endswith("/site-packages/octodns/manager.py") for path in paths)
-    outside = [path for path in paths if not path.startswith(("./etc/", "./usr/", "./lib/"))]
+    outside = [path for path in paths if not path.startswith("./usr/")]
     assert ["./"] == outside
     assert all("root/root" in line for line in listed.splitlines())
     stage = tmp_path / "stage"
     subprocess.run(["dpkg-deb", "-R", str(package), str(stage)], check=True)
-    installed = {
-        folder.name.lower() for folder in stage.glob("usr/lib/quorumdns/lib/*/site-packages/*.dist-info")
-    }
+    installed = {folder.name.lower() for folder in stage.glob(f"{LIBRARIES}/*.dist-info")}
     pins = re.findall(r"^([\w-]+)==(\S+)", (ROOT / "requirements/runtime.txt").read_text(), re.MULTILINE)
     locked = {f"{name.replace('-', '_')}-{pinned}.dist-info" for name, pinned in pins}
     assert {f"quorumdns-{version()}.dist-info"} == installed - locked
+    for python in PYTHONS:
+        tag = python.replace(".", "")
+        assert list(stage.glob(f"usr/lib/quorumdns/lib/python{python}/site-packages/uvloop/*-{tag}-*.so"))
     traces = subprocess.run(
         ["grep", "-rlF", str(ROOT), str(stage)], check=False, capture_output=True, text=True
     ).stdout.splitlines()
     assert [] == traces
 
 
-def test_install_and_remove(package: Path, debian: Path, tmp_path: Path) -> None:
+@needs("aarch64-linux-gnu-gcc")
+def test_package_for_arm_has_only_code_for_arm(dist: Path, tmp_path: Path) -> None:
+    (package,) = dist.glob("*_arm64.deb")
+    assert "arm64\n" == run("dpkg-deb", "--field", package, "Architecture")
+    run("dpkg-deb", "--extract", package, tmp_path)
+    machines = {file.read_bytes()[18] for file in (tmp_path / LIBRARIES).rglob("*.so")}
+    assert {183} == machines  # e_machine of elf(5)
+
+
+def list_bytecode_tags(root: Path) -> list[str]:
+    """Return the interpreters for which the installed package has bytecode, such as ``cpython-311``."""
+    return [file.name.split(".")[1] for file in root.glob(f"{LIBRARIES}/node/daemon/__pycache__/run.*.pyc")]
+
+
+@pytest.mark.parametrize(
+    ("system", "tag"),
+    [
+        ("debian", "cpython-311"),
+        pytest.param("ubuntu", "cpython-312", marks=pytest.mark.machines),
+        pytest.param("debian_13", "cpython-313", marks=pytest.mark.machines),
+    ],
+)
+def test_install_and_remove(
+    package: Path, system: str, tag: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
     """Removal keeps the data."""
     root = tmp_path / "root"
-    run("cp", "-a", debian, root)
+    run("cp", "-a", request.getfixturevalue(system), root)
     shutil.copy(package, root / "quorumdns.deb")
     assert "Next: qdns init" in inside(root, "dpkg", "-i", "/quorumdns.deb")
     assert "quorumdns" in inside(root, "getent", "passwd", "quorumdns")
     assert "quorumdns" in inside(root, "qdns", "version")
     assert "700 quorumdns" == inside(root, "stat", "-c", "%a %U", "/var/lib/quorumdns").strip()
-    assert list(root.glob("usr/lib/quorumdns/lib/*/site-packages/node/daemon/__pycache__/run.*.pyc"))
+    assert [tag] == list_bytecode_tags(root)
     inside(root, "/usr/lib/quorumdns/bin/python3", "-I", "-c", CHECK_READER)
     mounts = f"mount -t proc proc {root}/proc && mount -t tmpfs tmpfs {root}/dev/shm"
     check_demo(["unshare", "--mount", "sh", "-c", f'{mounts} && exec chroot {root} qdns "$@"', "-"], tmp_path)
     (root / "var/lib/quorumdns/journal").write_text("data")
-    inside(root, "dpkg", "--purge", "quorumdns")
-    assert (root / "var/lib/quorumdns/journal").exists()
+    inside(root, "dpkg", "--remove", "quorumdns")
     assert not (root / "usr/lib/quorumdns").exists()
     assert not (root / "usr/bin/qdns").is_symlink()
+    inside(root, "dpkg", "--purge", "quorumdns")
+    assert (root / "var/lib/quorumdns/journal").exists()
+    assert "/var/lib/quorumdns\n" == inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*")
+
+
+@pytest.mark.machines
+@needs("systemd-nspawn")
+def test_node_survives_an_upgrade_of_the_distribution(package: Path, debian: Path, tmp_path: Path) -> None:
+    root, lab = tmp_path / "root", Lab(1)
+    run("cp", "-a", debian, root)
+    shutil.copy(package, root / "quorumdns.deb")
+    # The booted machine cannot reach the mirror, so the packages are downloaded first.
+    (root / "etc/apt/sources.list").write_text(f"deb {MIRROR} trixie main\n")
+    shutil.copy("/etc/hosts", root / "etc/hosts")
+    upgrade = "DEBIAN_FRONTEND=noninteractive apt-get full-upgrade -y --no-install-recommends --autoremove"
+    inside(root, "sh", "-ec", f"apt-get update --error-on=any; {upgrade} --download-only")
+    with contextlib.ExitStack() as stack:
+        stack.callback(lab.stop)
+        lab.start()
+        ssh = stack.enter_context(boot(lab, 1, root))
+        run(*ssh, f"dpkg -i /quorumdns.deb; qdns init --name ns1 --address {Lab.address(1)}")
+        run(*ssh, "qdns zone create before.test --ns ns.example.net")
+        run(*ssh, upgrade)
+        assert ["cpython-313"] == list_bytecode_tags(root)
+        program = run(*ssh, "readlink /proc/$(systemctl show --property=MainPID --value quorumdns)/exe")
+        assert "/usr/bin/python3.13\n" == program
+        wait_until(lambda: " is healthy" in run(*ssh, "qdns status || true"), "the node is healthy", 60)
+        run(*ssh, "qdns zone create after.test --ns ns.example.net")
+        with lab.entered():
+            for zone in ("before.test", "after.test"):
+                wait_until(lambda zone=zone: ask(Lab.address(1), 53, zone, "NS"), f"{zone} is served")
 
 
 @pytest.mark.machines

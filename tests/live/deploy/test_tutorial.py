@@ -55,7 +55,7 @@ def next_package(package: Path, folder: Path) -> Path:
     """Return the same package with a higher version."""
     stage, result = folder / "stage", folder / "next.deb"
     run("dpkg-deb", "--raw-extract", package, stage)
-    (metadata,) = stage.glob("usr/lib/quorumdns/lib/*/site-packages/quorumdns-*.dist-info/METADATA")
+    (metadata,) = stage.glob("usr/lib/quorumdns/lib/python3/site-packages/quorumdns-*.dist-info/METADATA")
     for path, present in ((metadata, version()), (stage / "DEBIAN/control", debian_version(version()))):
         assert f"\nVersion: {present}\n" in path.read_text()
         path.write_text(path.read_text().replace(f"\nVersion: {present}\n", f"\nVersion: {NEXT_VERSION}\n"))

@@ -1,0 +1,70 @@
+# This workflow has not run on GitHub yet. .ci/run checks it with actionlint.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: debian:12
+      # The tests create network namespaces and mounts, and leave processes for init to collect.
+      options: --privileged --init --shm-size=2g
+    steps:
+      - name: Install what the actions and .ci/run need
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends bzip2 ca-certificates curl git procps zstd
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # tests read the tags
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: test
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container: debian:12
+    steps:
+      - name: Install the compilers and Python
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends ca-certificates gcc git libc6-dev make python3-venv \
+            gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build the release files
+        run: |
+          python3 -m venv .venv
+          .venv/bin/pip install -r requirements/build.txt
+          SOURCE_DATE_EPOCH="$(git log -1 --format=%ct)" make dist PYTHON=.venv/bin/python
+      - name: Check that the tag names this version
+        run: ls "dist/quorumdns-${GITHUB_REF_NAME#v}.tar.gz"
+      - name: Install the package
+        run: |
+          apt-get install -y --no-install-recommends ./dist/*_amd64.deb
+          qdns version
+      - uses: actions/upload-artifact@v4
+        with:
+          name: quorumdns-${{ github.ref_name }}
+          path: dist/
+          if-no-files-found: error

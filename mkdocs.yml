@@ -49,6 +49,8 @@ nav:
   - How-to guides:
       - Set up:
           - install.md
+          - guides/containers.md
+          - guides/install-kubernetes.md
           - migration.md
           - sites.md
           - anycast.md
@@ -70,6 +72,7 @@ nav:
           - move-server.md
           - dashboard.md
           - upgrade.md
+          - guides/upgrade-kubernetes.md
           - monitoring.md
           - statistics.md
   - Reference:

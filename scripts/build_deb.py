@@ -119,8 +119,10 @@ def copy(stage: Path) -> None:
         shutil.copy(ROOT / source, stage / target)
     (stage / "usr/bin").mkdir(parents=True)
     (stage / "usr/bin/qdns").symlink_to(f"/{HOME}/bin/qdns")
-    for page in (ROOT / "docs").glob("*.md"):
-        shutil.copy(page, stage / "usr/share/doc/quorumdns")
+    for page in (ROOT / "docs").rglob("*.md"):
+        copy = stage / "usr/share/doc/quorumdns" / page.relative_to(ROOT / "docs")
+        copy.parent.mkdir(exist_ok=True)
+        shutil.copy(page, copy)
 
 
 def documents(stage: Path, host_libraries: Path) -> None:

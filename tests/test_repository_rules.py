@@ -114,7 +114,7 @@ def _separated(text: str) -> str:
 
 
 def test_documented_paths_exist() -> None:
-    pages = [ROOT / "CONTRIBUTING.md", *(ROOT / "docs").glob("*.md")]
+    pages = [ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")]
     paths = [
         path for page in pages for path in re.findall(r"`((?:node|raft|tests)/[\w/.]*)`", page.read_text())
     ]

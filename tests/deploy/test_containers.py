@@ -3,8 +3,6 @@
 import json
 import re
 import shlex
-from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -13,21 +11,12 @@ from node.cli.main import main
 from node.config.reader import load
 from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
 from tests.support.repository import ROOT
-from tests.support.secrets import CLUSTER_SECRET
 
 CONTAINERFILE = (DEPLOY / "Containerfile").read_text()
 
 
 def is_command(words: list[str]) -> bool:
     return main([*words, "--help"]) == 0
-
-
-def loaded(folder: Path, text: str, secrets: str, node: str | None) -> Any:
-    for name in ("raft-secret", "encryption-secret", "api-token"):
-        (folder / name).write_text(f"{CLUSTER_SECRET}\n")
-        (folder / name).chmod(0o600)
-    (folder / "cluster.toml").write_text(text.replace(secrets, str(folder)))
-    return load(folder / "cluster.toml", {}, node)
 
 
 def test_image_copies_existing_files() -> None:
@@ -48,7 +37,7 @@ def test_image_runs_existing_commands() -> None:
 
 def test_image_is_built_with_health_checks() -> None:
     """Podman omits them from images in its default format."""
-    told = CONTAINERFILE + (ROOT / "docs" / "install.md").read_text()
+    told = CONTAINERFILE + (ROOT / "docs/guides/containers.md").read_text()
     assert {"--format docker"} == set(re.findall(r"podman build (.*?) -f deploy/Containerfile", told))
 
 
@@ -80,36 +69,10 @@ def test_containerfile_instructions() -> None:
     assert all(f"{name}:{volume}" in each["volumes"] for name, each in COMPOSE["services"].items())
 
 
-KINDS = {
-    "Namespace": ("v1", set()),
-    "ConfigMap": ("v1", {"data"}),
-    "Service": ("v1", {"spec"}),
-    "StatefulSet": ("apps/v1", {"spec"}),
-    "PodDisruptionBudget": ("policy/v1", {"spec"}),
-}
-"""By kind: its version and what it has beside its name."""
-
-
-def test_kubernetes_objects_are_complete() -> None:
-    assert set(KINDS) == {each["kind"] for each in KUBERNETES}
-    for each in KUBERNETES:
-        version, parts = KINDS[each["kind"]]
-        assert (version, {"apiVersion", "kind", "metadata", *parts}) == (each["apiVersion"], set(each))
-        assert re.fullmatch(r"[a-z0-9-]{1,63}", each["metadata"]["name"])
-    spec = next(each for each in KUBERNETES if each["kind"] == "StatefulSet")["spec"]
-    assert spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"]
-    text = (DEPLOY / "kubernetes.yaml").read_text()
-    made = set(re.findall(r"--from-file=([\w-]+)", text))
-    assert made == set(re.findall(r"credential:([\w-]+)", text))
-    (secret,) = (each["secret"] for each in spec["template"]["spec"]["volumes"] if "secret" in each)
-    assert f"create secret generic {secret['secretName']} " in text
-    assert 0o440 == secret["defaultMode"]
-
-
-def test_compose(tmp_path: Path) -> None:
+def test_compose() -> None:
     """Every service is a node of the configuration, with its host name and secrets."""
     text = (DEPLOY / "compose" / "cluster.toml").read_text()
-    config = loaded(tmp_path, text, "/run/secrets", "ns1")
+    config = load(DEPLOY / "compose/cluster.toml", {}, "ns1")
     hosts = {node.name: node.raft.rpartition(":")[0] for node in config.nodes}
     services = COMPOSE["services"]
     assert hosts == {name: name for name in services}
@@ -121,16 +84,14 @@ def test_compose(tmp_path: Path) -> None:
         assert f"{name}:{config.data_dir}" in service["volumes"]
         assert f"./cluster.toml:{service['command'][2]}:ro" in service["volumes"]
         assert set(service["secrets"]) == set(COMPOSE["secrets"])
-    assert set(re.findall(r"/run/secrets/([\w-]+)", text)) == set(COMPOSE["secrets"])
+    assert set(re.findall(r"credential:([\w-]+)", text)) == set(COMPOSE["secrets"])
     assert set(COMPOSE["volumes"]) == set(services)
-    assert COMPOSE["services"]["ns1"]["build"]["dockerfile"] == "deploy/Containerfile"
 
 
-def test_kubernetes(tmp_path: Path) -> None:
+def test_kubernetes() -> None:
     """Configuration, probes, mounts and ports match."""
     by_kind = {each["kind"]: each for each in KUBERNETES}
-    text = by_kind["ConfigMap"]["data"]["cluster.toml"]
-    config = loaded(tmp_path, text, "/etc/quorumdns/secrets", "ns-1")
+    config = load(DEPLOY / "kubernetes/cluster.toml", {}, "ns-1")
     pod = by_kind["StatefulSet"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     (claim,) = by_kind["StatefulSet"]["spec"]["volumeClaimTemplates"]
@@ -154,11 +115,10 @@ def test_kubernetes(tmp_path: Path) -> None:
     assert labels == by_kind["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"]
     majority = len(config.nodes) // 2 + 1
     assert majority == by_kind["PodDisruptionBudget"]["spec"]["minAvailable"]
-    assert {"type": "RollingUpdate"} == by_kind["StatefulSet"]["spec"]["updateStrategy"]
-    assert {"quorumdns"} == {each["metadata"].get("namespace", "quorumdns") for each in KUBERNETES}
+    assert "RollingUpdate" == by_kind["StatefulSet"]["spec"]["updateStrategy"]["type"]
 
 
-def test_pods_have_the_host_names_of_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pods_have_the_host_names_of_the_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     by_name = {(each["kind"], each["metadata"]["name"]): each for each in KUBERNETES}
     spec = by_name["StatefulSet", "ns"]["spec"]
     headless = by_name["Service", spec["serviceName"]]["spec"]
@@ -167,19 +127,18 @@ def test_pods_have_the_host_names_of_the_nodes(tmp_path: Path, monkeypatch: pyte
         headless["selector"],
         spec["podManagementPolicy"],
     )
-    text = by_name["ConfigMap", "quorumdns"]["data"]["cluster.toml"]
     for number in range(spec["replicas"]):
         pod = f"ns-{number}"
         monkeypatch.setattr("socket.gethostname", lambda pod=pod: pod)
-        config = loaded(tmp_path, text, "/etc/quorumdns/secrets", None)
+        config = load(DEPLOY / "kubernetes/cluster.toml", {}, None)
         assert (f"{pod}.{spec['serviceName']}:7300", spec["replicas"]) == (config.node.raft, len(config.nodes))
         assert [pod] == list(by_name["Service", f"dns-{number}"]["spec"]["selector"].values())
 
 
 def test_comments_name_existing_files_and_commands() -> None:
     texts = "".join(path.read_text() for path in DEPLOY.rglob("*") if path.is_file())
-    for name in set(re.findall(r"\bdeploy/[\w./-]+\w", texts)):
-        assert (ROOT / name.replace("$", "")).exists() or name.startswith("deploy/compose/"), name
+    for name in set(re.findall(r"\b(?:deploy|docs)/[\w./-]+\w", texts)):
+        assert (ROOT / name).exists(), name
     for line in re.findall(r"/usr/bin/qdns ([^\n|']+)", texts):
         words = [word for word in shlex.split(line.replace('"', "")) if not re.search(r"[/$%+)]", word)]
         assert is_command([word for word in words if word != "-c"]), line

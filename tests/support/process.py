@@ -37,6 +37,7 @@ format = "json"
 class Process:
     program: tuple[str, ...] = ("-m", "node")
     """Python's arguments before those of qdns."""
+    start_timeout_s = 60
 
     def __init__(
         self, folder: Path, more: str, secrets: Mapping[str, str] | None = None, scheme: str = "http"
@@ -67,7 +68,7 @@ class Process:
             self.process = subprocess.Popen(words, stdout=log, stderr=log, cwd=self.folder, env=environ)
         try:
             self.wait_for("node.started")
-            wait_until(self._is_ready, "the node is ready", timeout_s=60)
+            wait_until(self._is_ready, "the node is ready", timeout_s=self.start_timeout_s)
         except BaseException:
             self.__exit__()
             raise
@@ -112,5 +113,5 @@ class Process:
             assert self.process.poll() is None, (self.folder / "log").read_text(errors="replace")[-3000:]
             return self.events(event)
 
-        wait_until(seen, f"the log has {event}", timeout_s=60)
+        wait_until(seen, f"the log has {event}", timeout_s=self.start_timeout_s)
         return self.events(event)[0]

@@ -34,7 +34,8 @@ the question. Referrals have such templates, too. ``respond`` answers whatever i
 These are all words that processes share. Each is aligned, and is loaded and stored in one piece.
 
 **Stored with release, loaded with acquire**, in Python through ``node.util.shared_words``. A process that sees the value
-also sees what is named on the right. The only writer of a word may load it plainly::
+also sees what is named on the right. The only writer of a word may load it plainly, and so may a process that only
+looks for a change::
 
     word                           writer     what comes before it
     WORD_SLOTS                     main       the whole array

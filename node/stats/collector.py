@@ -147,9 +147,11 @@ class Flusher:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._thread: threading.Thread | None = None
-        self._started_s = -_IDLE_FLUSH_INTERVAL_S
+        self._started_s, self._is_due = 0.0, True
         self._interval_s = _FLUSH_INTERVAL_S_MIN
         self.has_news = self.has_flushed = False
+        self.is_catching_up = False
+        """While this is set, traffic that is added to the store would count for a time in the past."""
         self.error = ""
         """Why the last flush has failed; empty if it has not."""
 
@@ -159,23 +161,34 @@ class Flusher:
         if self._thread is not None and self._thread.is_alive():
             if passed_s > _FLUSH_LATE_S:
                 self.error = f"writing takes more than {_FLUSH_LATE_S:g} seconds"
-        elif passed_s >= (self._interval_s if self.has_news else _IDLE_FLUSH_INTERVAL_S):
-            self._started_s, self.has_news = now_s, False
+        elif self._is_due or passed_s >= (self._interval_s if self.has_news else _IDLE_FLUSH_INTERVAL_S):
+            self._started_s, self.has_news, self._is_due = now_s, False, False
             self._thread = threading.Thread(target=self._flush)
             self._thread.start()
 
     def catch_up(self, samples: list[Sample], counts: Counts, paused_s: float) -> None:
-        """Save the time in which no collector was needed. Call it before ``proceed``."""
+        """Start saving the time in which no collector was needed. Call it before ``proceed``."""
+        self._started_s, self.is_catching_up = time.monotonic(), True
+        self._thread = threading.Thread(target=self._save_pause, args=(samples, counts, paused_s))
+        self._thread.start()
+        self._thread.join(_COLLECT_INTERVAL_S)  # usually enough, so that the first round is not skipped
+
+    def _save_pause(self, samples: list[Sample], counts: Counts, paused_s: float) -> None:
         now_s = time.time()
         try:
             save_pause(self._store, samples, counts, now_s - paused_s, now_s)
         except StoreError as error:
             # The next flush waits, or it could clear the error before the main process has seen it.
-            self.error, self._started_s = str(error), time.monotonic()
+            self.error, self._started_s, self._is_due = str(error), time.monotonic(), False
+        self.is_catching_up = False
 
-    def close(self) -> None:
+    def wait(self) -> None:
+        """Wait until nothing is being written."""
         if self._thread is not None:
             self._thread.join()
+
+    def close(self) -> None:
+        """Flush for the last time. Call ``wait`` first."""
         self._flush()
         self._store.close()
 
@@ -213,8 +226,11 @@ class Collector:
         self._flusher = Flusher(store)
         memory.ordered.store(WORD_NEW_BITS, 1)  # a killed collector may not have saved the bits that it took
 
-    def run(self, paused_s: float) -> None:
-        """Work until ``STOP``, and then save all. No collector was needed in the last ``paused_s`` seconds."""
+    def run(self, paused_s: float) -> str:
+        """Work until ``STOP``, and then save all. Return why that has failed, or an empty text.
+
+        No collector was needed in the last ``paused_s`` seconds.
+        """
         is_running = self._read_messages()  # first, as samples need the names of the classes
         samples = take_samples(self._memory, self._classes, time.time())
         self._flusher.catch_up(samples, take_counts(self._memory), paused_s)
@@ -222,10 +238,12 @@ class Collector:
             now_s = time.monotonic()
             if now_s - self._collected_at_s >= _COLLECT_INTERVAL_S:
                 self._collected_at_s = now_s
-                self._collect(now_s)
+                if not self._flusher.is_catching_up:
+                    self._collect(now_s)
                 self._flusher.proceed(now_s)
             if self._dnstap is None or not self._dnstap.proceed(now_s):
                 self._sleep()
+        self._flusher.wait()
         self._collect(float("inf"))
         self._flusher.close()
         if self._dnstap is not None:
@@ -233,6 +251,7 @@ class Collector:
             while self._dnstap.proceed(now_s := time.monotonic()) and now_s < deadline_s:
                 pass
             self._dnstap.close(_CLOSING_S)
+        return self._flusher.error
 
     def _sleep(self) -> None:
         poll = select.poll()
@@ -305,5 +324,7 @@ def main(arguments: list[str]) -> int:
     except OSError as error:
         print(f"cannot use {directory}: {error.strerror}", file=sys.stderr)  # noqa: T201 - the main process logs it
         return 1
-    Collector(link, CaptureMemory(fds[0]), Store(directory), version).run(float(arguments[2]))
+    if failure := Collector(link, CaptureMemory(fds[0]), Store(directory), version).run(float(arguments[2])):
+        print(failure, file=sys.stderr)  # noqa: T201 - the main process logs it
+        return 1
     return 0

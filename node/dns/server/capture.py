@@ -18,7 +18,7 @@ from node.dns.lookup import zone_for
 from node.dns.query import QUERY, parse
 from node.dns.query_types import QueryClient, Send, View
 from node.dns.worker.process import describe_exit, read_stderr, start_module
-from node.stats.memory import MAIN_LINE, STOP, WORD_DNSTAP_INTERVAL, CaptureMemory
+from node.stats.memory import MAIN_LINE, STOP, WORD_DNSTAP_INTERVAL, WORD_NEW_BITS, CaptureMemory
 from node.stats.recorder import AnsweredQuery, Recorder
 from node.util.addresses import parse_endpoint, read_plain
 from node.util.faults import Fault, faults
@@ -119,7 +119,9 @@ class Capture:
             self._needed_until_s = now_s + _QUIET_S
         self._client_answers.append(client_answers)
         has_dnstap = self._view().settings.table.dnstap is not None
-        return now_s < self._needed_until_s or has_dnstap or any(self._errors.values())
+        # Lost test queries can hide those of clients. Their counts can wait, but a name must not look unused.
+        has_new_names = bool(self.memory.ordered.load(WORD_NEW_BITS))
+        return now_s < self._needed_until_s or has_dnstap or has_new_names or any(self._errors.values())
 
     async def _pause(self) -> float:
         """Wait until the next collector is due; return the seconds that it must add to the history."""
@@ -185,7 +187,7 @@ class Capture:
                     errors, has_flushed = json.loads(reply)
                     self._report_errors(errors)
             self._report_drops()
-            if has_flushed:
+            if has_flushed or self._errors["store"]:
                 self.is_paused = False
             if not self._is_needed() and has_flushed:
                 return True

@@ -3,21 +3,32 @@
 import asyncio
 import contextlib
 import os
+import socket
+import subprocess
+import sys
+import threading
 import time
 from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from node.dns.query_types import RespondSettings, View
 from node.dns.server import capture as capture_module
 from node.dns.server.capture import Capture
 from node.dns.table.shared_memory import create_memory
-from node.stats.collector import save_pause
-from node.stats.memory import size_bytes
+from node.stats.collector import Collector, save_pause
+from node.stats.database import FILE_NAME
+from node.stats.memory import STOP, CaptureMemory, size_bytes
 from node.stats.reader import TrafficQuestion, read_report
-from node.stats.samples import Sample
+from node.stats.recorder import AnsweredQuery, Recorder
+from node.stats.samples import Sample, name_bit
 from node.stats.store import Store
+from node.util.faults import faults
+from node.zone.name import from_text
+from tests.support.wait import wait_until
 
 START_S = 1_700_000_040
 MINUTES_S = range(START_S, START_S + 240, 60)
@@ -88,3 +99,85 @@ def test_own_queries_are_saved_after_the_longest_pause(tmp_path: Path, monkeypat
             await until(lambda: count_saved(tmp_path) == 1)
 
     asyncio.run(scenario())
+
+
+def test_lost_test_queries_do_not_hide_a_queried_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    name = from_text("a.")
+    question = TrafficQuestion(int(time.time()), bits=(name_bit(name),))
+
+    async def scenario() -> None:
+        async with paused_capture(tmp_path, monkeypatch) as capture:
+            capture.test_queries += 1
+            answered = AnsweredQuery(b"", b"", "udp", name, 1, 0, name, name)
+            Recorder(capture.memory, 0).record(answered, time.time_ns(), lambda: bytes(4), int)
+            await until(lambda: read_report(tmp_path, "ns1", question).days)
+
+    asyncio.run(scenario())
+
+
+def test_failure_of_the_last_flush_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        async with paused_capture(tmp_path, monkeypatch):
+            (tmp_path / FILE_NAME).unlink()
+            (tmp_path / FILE_NAME).mkdir()
+
+    with capture_logs() as events:
+        asyncio.run(scenario())
+    assert any("cannot write" in event["detail"] for event in events)
+
+
+def test_slow_disk_after_a_pause_is_no_hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The main process would kill a silent collector, with the counts that it has taken."""
+    store, is_disk_ready = Store(tmp_path), threading.Event()
+    flush = store.flush
+
+    def flush_slowly(now_s: float) -> None:
+        is_disk_ready.wait()
+        flush(now_s)
+
+    monkeypatch.setattr(store, "flush", flush_slowly)
+    monkeypatch.setattr("node.stats.collector._COLLECT_INTERVAL_S", 0)
+    monkeypatch.setattr("node.stats.collector._FLUSH_LATE_S", 0)
+    fd = create_memory("capture", size_bytes(lines=1))
+    memory = CaptureMemory(fd)
+    os.close(fd)
+    memory.lines[0].count(0, 0)
+    link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    link.settimeout(30)
+    theirs.setblocking(False)
+
+    def is_reported() -> bool:
+        link.send(b'{"classes": {}, "dnstap": null}')
+        return b"writing takes more than" in link.recv(4096)
+
+    with link, theirs, ThreadPoolExecutor() as pool:
+        pool.submit(Collector(theirs, memory, store, "").run, 60)
+        try:
+            wait_until(is_reported, "the collector reports the slow disk")
+        finally:
+            is_disk_ready.set()
+            link.send(STOP)
+    assert 1 == count_saved(tmp_path)
+
+
+STALLED_COLLECTOR = """
+import os
+while os.read(0, 4096) not in (b"stop", b""):
+    os.write(0, b'[{"dnstap": "", "store": "writing takes long"}, false]')
+"""
+
+
+def test_stalled_disk_does_not_count_as_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def start_stalled(_module: str, _arguments: list[str], stdin: int) -> "subprocess.Popen[bytes]":
+        return subprocess.Popen([sys.executable, "-Sc", STALLED_COLLECTOR], stdin=stdin, stderr=subprocess.PIPE)
+
+    async def scenario() -> None:
+        async with paused_capture(tmp_path, monkeypatch) as capture:
+            monkeypatch.setattr(capture_module, "start_module", start_stalled)
+            capture.memory.lines[0].count(0, 0)
+            await until(lambda: not capture.is_paused)
+
+    try:
+        asyncio.run(scenario())
+    finally:
+        faults.end("statistics_unsaved")

@@ -41,6 +41,7 @@ def checked(api: Api, zone: str = "example.org") -> list[str]:
         ("", ["v=spf1 include=a.example -all"], "with a colon"),
         ("", ["v=spf1 -all mx"], "after all"),
         ("", ["v=spf1 include:Example.org. -all"], "includes itself"),
+        ("", ["v=spf1 mx redirect=Example.org."], "redirects to itself"),
         ("", ["v=spf1 +all"], "anybody"),
         ("", ["v=spf1 " + "a " * 10 + "redirect=a.example"], "11 DNS lookups"),
         ("", ["v=DMARC1; p=none"], "belongs at _dmarc"),

@@ -47,7 +47,7 @@ looks for a change::
     a zone's serial word           main       the SOA's RRSIG
     a zone's chain word            main       the chain and its names; readers load it again after the names
     WORD_NOTICES                   main       the list of zones and WORD_CONSTANTS
-    WORD_LEASES                    main       the removal of expired answers
+    WORD_LEASES                    main       the removal of expired answers; readers load it before the names
     WORD_EPOCH (*)                 main       the replacement of all blocks that were retired
     a reader's epoch (*)           worker     the end of its earlier reads
     in node/stats/memory.py:

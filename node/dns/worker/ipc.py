@@ -68,7 +68,8 @@ _ENVELOPE = struct.Struct("<BBBI")
 def version() -> str:
     """Return the version that a worker and the main process must share: formats, and a checksum of the code."""
     package = Path(__file__).parent.parent
-    paths = (*package.rglob("*.py"), *package.rglob("*.so"), package.parent / "stats/memory.py")
+    outside = ("stats/memory.py", "util/native_library.py", "util/shared_words.py")
+    paths = (*package.rglob("*.py"), *package.rglob("*.so"), *(package.parent / name for name in outside))
     code = b"".join(path.read_bytes() for path in sorted(paths))
     return f"{FORMAT}.{layout.FORMAT}.{crc32(code):08x}"
 

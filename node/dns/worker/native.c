@@ -307,8 +307,8 @@ static bool is_avoided(const struct record *record, const uint8_t *label)
 }
 
 /* Use a node's answer for the type; `encloser` is the label of the closest encloser if a wildcard answers, else 0. */
-static bool take(const struct reader *r, const struct question *q, const struct zone *zone, const struct node *node,
-                 int encloser, uint64_t now_ms, struct answer *answer)
+static bool take(const struct question *q, const struct zone *zone, const struct node *node,
+                 int encloser, bool are_leases_valid, struct answer *answer)
 {
     const uint8_t *head = node->name + node->name_bytes, *at = head + 4;
     const struct record *record = NULL, *other = NULL;
@@ -327,7 +327,7 @@ static bool take(const struct reader *r, const struct question *q, const struct 
     answer->shift = q->bytes - node->name_bytes;
     answer->source = encloser ? node->name : q->name;
     answer->source_bytes = encloser ? node->name_bytes : q->bytes;
-    if (head[0] & NODE_LEASED && word_of(r, WORD_LEASES) <= now_ms) return false;
+    if (head[0] & NODE_LEASED && !are_leases_valid) return false;
     if (!encloser || !answer->is_signed) return true;
     if (answer->record->counts[1]) /* perhaps the same proof */
         answer->proofs.present = body_of(answer->record), answer->proofs.present_bytes = answer->record->body_bytes;
@@ -349,7 +349,7 @@ static bool refer(const struct question *q, const struct node *cut, struct answe
 
 /* Answer from the wildcard of the closest encloser, if there is one (RFC 4592 section 3.3). */
 static bool expand(const struct reader *r, const struct question *q, const struct zone *zone, int encloser,
-                   uint64_t now_ms, struct answer *answer)
+                   bool are_leases_valid, struct answer *answer)
 {
     uint8_t wildcard[NAME_BYTES_MAX + 2] = {1, '*'};
     int bytes = q->bytes - q->starts[encloser];
@@ -359,11 +359,11 @@ static bool expand(const struct reader *r, const struct question *q, const struc
     const struct node *node = for_client(r, q, find(r, zone, wildcard, bytes + 2), q->type, answer);
     if (!node) return deny(q, zone, encloser, NXDOMAIN, answer);
     if (node->name[node->name_bytes]) return false;
-    return take(r, q, zone, node, encloser, now_ms, answer);
+    return take(q, zone, node, encloser, are_leases_valid, answer);
 }
 
 /* Find the node of the name and the topmost cut above it; return false if the main process must answer. */
-static bool search(const struct reader *r, const struct question *q, const struct zone *zone, uint64_t now_ms,
+static bool search(const struct reader *r, const struct question *q, const struct zone *zone, bool are_leases_valid,
                    struct answer *answer)
 {
     const struct node *found = NULL, *stop = NULL;
@@ -382,10 +382,10 @@ static bool search(const struct reader *r, const struct question *q, const struc
     }
     if (stop) return is_cut && refer(q, stop, answer);
     if (label == 0) found = for_client(r, q, find(r, zone, q->name, q->bytes), q->type, answer), encloser = 0;
-    if (encloser == 0) return found && take(r, q, zone, found, 0, now_ms, answer);
+    if (encloser == 0) return found && take(q, zone, found, 0, are_leases_valid, answer);
     /* For the target ".", a wildcard's answer has the addresses of the queried name. Here they must be left out. */
     if (is_in_other_class && (q->type == TYPE_SVCB || q->type == TYPE_HTTPS)) return false;
-    return expand(r, q, zone, encloser < 0 ? label : encloser, now_ms, answer);
+    return expand(r, q, zone, encloser < 0 ? label : encloser, are_leases_valid, answer);
 }
 
 /* --- clients -------------------------------------------------------------------------------------------------- */
@@ -505,7 +505,9 @@ static bool resolve(const struct reader *r, const struct question *q, uint64_t n
         if (!zone->is_served) return false;
         answer->zone = zone;
         answer->chain = word_of(r, zone->cell + 1);
-        if (!search(r, q, zone, now_ms, answer) || !read_serial(r, answer)) return false;
+        /* before the names: a time that was extended meanwhile does not hold for a block that was replaced */
+        bool are_leases_valid = word_of(r, WORD_LEASES) > now_ms;
+        if (!search(r, q, zone, are_leases_valid, answer) || !read_serial(r, answer)) return false;
         /* proofs fit the names if the chain is still the same; it is 0 while names change */
         if (answer->is_signed && word_of(r, zone->cell + 1) != answer->chain) return false;
         /* if the zone was rebuilt meanwhile, its names under the old number are being deleted */

@@ -38,12 +38,13 @@ def show_overrides(out: Printer, word: str, reply: OverridesChanged) -> None:
     endpoints = reply.endpoints
     names = [f"{endpoint.service}/{endpoint.address}" for endpoint in endpoints]
     verb = word if reply.changed else f"already {word}"
-    for position, (name, endpoint) in enumerate(zip(names, endpoints, strict=True)):
+    notice = f"clients notice within about {format_wait(reply.cached_s)} (TTL)" if reply.cached_s else ""
+    for name, endpoint in zip(names, endpoints, strict=True):
         dns_state = "in DNS" if endpoint.published else "out of DNS"
         line = f"Endpoint {name} {verb}: {dns_state}"
-        if position == 0 and reply.cached_s:
-            line += f"; clients notice within about {format_wait(reply.cached_s)} (TTL)"
-        out.line(line)
+        out.line(f"{line}; {notice}" if notice and len(endpoints) == 1 else line)
+    if notice and len(endpoints) > 1:  # the time is that of the slowest service
+        out.line(notice)
     until = _override_end(endpoints)
     if until:
         out.line(f"ends {clock(until)}")

@@ -454,7 +454,7 @@ def delivery_lines(state: State, publisher: Publisher) -> Iterator[Line]:
 def _cache_text(publisher: Publisher) -> str:
     fqdn, ttl = plain(publisher.definition.fqdn), publisher.ttl
     if ttl == publisher.own_ttl or not publisher.published:
-        return f"resolvers may cache an old answer for {fqdn} for up to {publisher.definition.ttl} s (TTL)"
+        return f"resolvers may cache this answer for {fqdn} for up to {publisher.definition.ttl} s (TTL)"
     limiting = [name for name, host in published_hosts(publisher).items() if host.ttl == ttl]
     source = f"the TTL of {', '.join(limiting)}, which is below its own {publisher.own_ttl} s"
     return f"resolvers may cache this answer for {fqdn} for up to {ttl} s: {source}"

@@ -24,6 +24,7 @@ from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
 from node.api.v1.classes import read_client
 from node.api.v1.event_rows import event_row
+from node.api.waiting.caches import seconds_of_longer_ttl
 from node.dns.explain import explain
 from node.health.service import canonical_address
 from node.responses.builders.entry_details import UnknownEntry, entry_details
@@ -32,10 +33,11 @@ from node.responses.explanations import ExplanationRow
 from node.responses.times import format_time
 from node.state.apply.classes import iter_class_rrsets
 from node.state.changes.older_events import iter_kept_events
+from node.state.explanation_types import Line
 from node.state.service_explanation import explain_address
 from node.state.state import Event, State, event_matches, has_gap, iter_events_after
 from node.util.cancellation import until_cancelled
-from node.util.text import Glob
+from node.util.text import Glob, format_wait
 from node.zone.name import Name, to_text
 from node.zone.rrset import RRset
 
@@ -73,6 +75,11 @@ def explanation_row(context: ApiContext, request: Request) -> ExplanationRow:
     else:
         name, type_ = _read_question(request)
         explanation = explain(state, name, type_, client, node=context.node)
+        if seconds := seconds_of_longer_ttl(context, name):
+            text = (
+                f"earlier answers had a longer TTL, so resolvers may keep them for {format_wait(seconds)} more"
+            )
+            explanation = msgspec.structs.replace(explanation, lines=(*explanation.lines, Line(0, text)))
     shown = msgspec.structs.replace(explanation, name=explanation.name.removesuffix(".") or ".")
     return ExplanationRow(**as_dict(shown), node=context.node)
 

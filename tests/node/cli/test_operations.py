@@ -37,8 +37,9 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
     )
     assert (0, "") == (result.code, result.err)
     assert (
-        "Endpoint www.example.com/192.0.2.10 drained: out of DNS; clients notice within about 5 s (TTL)\n"
+        "Endpoint www.example.com/192.0.2.10 drained: out of DNS\n"
         "Endpoint www.example.com/192.0.2.11 drained: out of DNS\n"
+        "clients notice within about 5 s (TTL)\n"
         "ends 14:45:12\nundo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
     ) == result.out
     (request,) = node.writes

@@ -235,7 +235,7 @@ class _RecordReader(dnslib.DNSBuffer):  # type: ignore[misc]  # dnslib has no ty
         for _ in range(name_count):
             rdata += self._read_name()
         if self.offset > end:
-            raise BadResponse("a record of the response is longer than it says")
+            raise BadResponse("a record of the response is longer than its length field says")
         return bytes(rdata + self.get(end - self.offset))
 
     def _read_name(self) -> bytes:
@@ -254,7 +254,7 @@ class _RecordReader(dnslib.DNSBuffer):  # type: ignore[misc]  # dnslib has no ty
             if length >= _POINTER:
                 target = (length - _POINTER) << 8 | self.data[position + 1]
                 if target >= position:
-                    raise BadResponse("a name of the response has a pointer that does not lead back")
+                    raise BadResponse("a name of the response has a pointer that does not point backwards")
                 end = end or position + 2  # the record goes on after the first pointer
                 position = target
                 continue

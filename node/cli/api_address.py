@@ -77,9 +77,10 @@ def urls_with_login(
 def urls_for_token(
     urls: tuple[str, ...], flag: str | None, config: Path | None, environ: Mapping[str, str]
 ) -> tuple[str, ...]:
-    """Leave out URLs that come only from a file in the current directory. Raises ``Failure`` if the first one does.
+    """Leave out URLs that come only from a file in the current directory.
 
-    That file may be a stranger's, as in a cloned repository. On loopback, another user may listen.
+    Someone else may have written that file, for example in a cloned repository. Even a loopback URL is unsafe,
+    because another user may listen there. Raises ``Failure`` if the first URL comes only from such a file.
     """
     is_named = flag is not None or config is not None or environ.get("QDNS_API") or environ.get("CONF")
     if is_named or not SEARCH[0].is_file() or Path.cwd() == SEARCH[1].parent.resolve():
@@ -273,7 +274,7 @@ def token(flag: Path | None, environ: Mapping[str, str]) -> str | None:
 
 
 def checked_token(text: str, source: str) -> str:
-    """Return a text that can be a token. Raises ``Failure``."""
+    """Return the text if it has the form of a token. Raises ``Failure``."""
     if not text or not text.isascii() or not text.isprintable() or " " in text:
         raise usage(f"{source} does not contain a token (one word of printable ASCII)")
     return text

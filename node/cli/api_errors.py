@@ -23,7 +23,7 @@ TRIES_MAX = 3
 PAUSE_S = 0.3
 """Seconds to wait before a node gets the same write again."""
 _SETTLED = (ExitCode.USAGE, ExitCode.NOT_FOUND, ExitCode.CONFLICT)
-"""Refusals that end the doubt about an earlier attempt: the log has them as the result for the idempotency key."""
+"""Refusals that also settle an earlier attempt, because the log stores them under the idempotency key."""
 
 T = TypeVar("T")
 

@@ -1,4 +1,4 @@
-"""The syntax of BIND's configuration, which files with TSIG keys have, too."""
+"""Parses the syntax of BIND's configuration, which TSIG key files also use."""
 
 import re
 from dataclasses import dataclass, field

@@ -30,9 +30,10 @@ def read_use(session: Session, server: str, after_index: int = 0) -> ServerUse:
 def _read_confirmed_uses(
     session: Session, firsts: Sequence[ServerUse], after_index: int = 0
 ) -> tuple[list[ServerUse], Confirmation]:
-    """Wait until all servers have the changes that ``firsts`` know, and read again. Raises ``Failure``.
+    """Wait until all servers have the changes seen in ``firsts``, then read the uses again.
 
-    The time that was left at first counts from the confirmation, as a server may have been behind until then.
+    The remaining cache time of the first reading starts again at the confirmation, because a server may have
+    given old answers until then. Raises ``Failure``.
     """
     zones = {zone for use in firsts for zone in use.zones} if all(use.zones for use in firsts) else set()
     confirmation = confirm_changes(session, max(use.index for use in firsts), zones)
@@ -46,10 +47,11 @@ def _read_confirmed_uses(
 def wait_until_unused(
     session: Session, servers: Sequence[str], published_code: ExitCode, *, is_dry_run: bool = False
 ) -> tuple[ServerUse, bool]:
-    """Sleep until no answer and no cache has these servers. Return the last use of one, and whether it slept.
+    """Sleep until these servers are in no DNS answer and no resolver's cache.
 
-    A dry run returns the longest wait in place of sleeping. Raises ``Failure``, with ``published_code`` if one of the
-    servers is published.
+    Return the latest ``ServerUse`` of one of them, and whether the function slept. A dry run does not sleep,
+    and returns the use with the longest wait. Raises ``Failure``, with ``published_code`` if a server is
+    published.
     """
     slept_index, names = 0, ", ".join(servers)
     uses = [read_use(session, server) for server in servers]
@@ -86,13 +88,16 @@ def _require_withdrawn(uses: Sequence[ServerUse], code: ExitCode) -> None:
 
 
 def _published_hint(use: ServerUse) -> str:
-    """A drain takes an address out of services, but not out of the name under which the server registers itself."""
+    """Return advice for a server that is still published.
+
+    A drain removes an address from services, but not from the name under which the server registers itself.
+    """
     if not all(record.name in use.registrations for record in use.published):
         return f"qdns find {use.server}"
     record = use.published[0]
     return (
-        f"{record.name} is an endpoint of {use.registrations[record.name]}, and a drain leaves its records alone."
-        " Stop what registers the server there, then run:"
+        f"{record.name} is an endpoint of {use.registrations[record.name]}, and a drain does not remove its records."
+        " Stop the program that registers the server there, then run:"
         f" qdns record delete {record.name} {record.type} {use.server} && qdns wait {use.server}"
     )
 
@@ -105,7 +110,7 @@ def _require_confirmed(session: Session, names: str) -> None:
 
 
 def _require_still_drained(session: Session) -> None:
-    """The override may have ended during the sleep, as with a short ``--for``."""
+    """Raise ``Failure`` if a drain ended during the sleep, for example because ``--for`` was short."""
     for fqdn, addresses in session.writes.drained.items():
         for row in session.client.read(ServiceRow, f"/v1/services/{segment(fqdn)}").endpoints:
             if row.address in addresses and (row.published or row.override is None):
@@ -119,7 +124,7 @@ def describe_record(record: ServedRecord) -> str:
 
 
 def describe_wait(cached: CacheWait, what: str) -> str:
-    """Say how long resolvers may have something, and under which names."""
+    """Describe how long resolvers may still cache ``what``, and under which names."""
     records = list(dict.fromkeys(map(describe_record, cached.records)))
     names = ", ".join(records[:_RECORDS_SHOWN_MAX]) + (" and more" if len(records) > _RECORDS_SHOWN_MAX else "")
     return f"Resolvers may have {what} for {format_wait(cached.left_s)} more: {names}."
@@ -154,14 +159,14 @@ def describe_servers(confirmation: Confirmation) -> str:
 
 
 def sleep(session: Session, cached: CacheWait, what: str) -> None:
-    """Say how long resolvers may have something, and sleep that long. ``time.sleep`` uses the monotonic clock."""
+    """Print how long resolvers may still cache ``what``, and sleep that long by the monotonic clock."""
     session.remark(describe_wait(cached, what))
     session.out.flush()
     time.sleep(cached.left_s)
 
 
 def finish_write(session: Session) -> None:
-    """Do what ``--wait`` has left to do after a command. Raises ``Failure``."""
+    """Finish the waiting that ``--wait`` asks for after a command has run. Raises ``Failure``."""
     writes = session.writes
     waits = [decode(CacheWait, sent) for sent in writes.cache_waits]
     # A command may have found nothing to do because it is repeated after an interrupted wait.

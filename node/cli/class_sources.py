@@ -69,14 +69,14 @@ class CompiledMap:
     data: bytes
     ranges: int
     unused_members: list[str]
-    """The regions in groups that got no network, and such countries if they are named with a continent."""
+    """Group members that got no network: regions, and countries that were given with their continent."""
 
 
 class _Values(NamedTuple):
     """The values that a file has for one network."""
 
     texts: tuple[str, ...]
-    """Only regions can be several, the larger one first: GB-ENG, GB-LND."""
+    """Only regions can have several values. The larger region comes first: GB-ENG, GB-LND."""
     continent: str = ""
 
 
@@ -89,7 +89,10 @@ def _make_values(by: str, codes: Iterable[str], country: str = "", continent: st
 
 
 class _Grouping:
-    """Gives each value of a file, such as a country, the number of its class. Without groups each is a class."""
+    """Maps each value of a file, such as a country, to a class number.
+
+    Without groups, each value becomes its own class.
+    """
 
     def __init__(self, by: str, groups: Sequence[str]) -> None:
         self.by = by
@@ -169,7 +172,7 @@ def compile_map(path: Path, by: str, groups: Sequence[str]) -> CompiledMap:
     layer = make_layer(_read_mmdb(path, grouping) if is_binary else _read_csv(path, grouping))
     _check_members(grouping)
     if not count_ranges(layer):
-        raise ValueError("none of its networks is in one of the groups")
+        raise ValueError("none of its networks is in any of the groups")
     data = zlib.compress(layer)
     if len(data) > COMPRESSED_BYTES_MAX or len(layer) >= LAYER_BYTES_MAX:
         raise ValueError(f"{count_ranges(layer)} ranges are too many for a map; use fewer groups")
@@ -230,7 +233,8 @@ def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
 def _iter_networks(data: bytes, metadata: Any) -> Iterator[Range]:
     """Yield the networks in the search tree of an MMDB file, each with the number of its record instead of a class.
 
-    The library's iterator decodes a record for each network: a million times for a few hundred countries.
+    The library's iterator is not used, because it decodes a record for each network: a million times for a few
+    hundred countries.
     """
     count, size = metadata.node_count, metadata.record_size
     ipv4 = None
@@ -384,7 +388,7 @@ def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | 
 
 
 def _read_row(cells: list[str], by: str, column: int | None) -> tuple[int, int, int, str]:
-    """Return the bytes of an address, the first address, the one after the last, and the value."""
+    """Return the address length in bytes, the first address, the one after the last, and the value."""
     # Without a heading, the value follows the addresses; a geofeed has the region after the country.
     offset = 1 if by == "region" else 0
     if cells[0].isdigit() and cells[1].isdigit():
@@ -406,7 +410,10 @@ def _read_row(cells: list[str], by: str, column: int | None) -> tuple[int, int, 
 
 
 def _read_numbers(first: int, last: int) -> tuple[int, int, int]:
-    """Return the bytes of an address and a range of IP2Location, whose IPv6 files have IPv4 as ::ffff:0:0/96."""
+    """Return the address length in bytes and the range in a line of IP2Location.
+
+    Its IPv6 files store IPv4 addresses in ::ffff:0:0/96.
+    """
     if not first <= last < 2**128:
         raise ValueError(f"{first} to {last} is not an address range")
     if first >> 32 == last >> 32 and last >> 32 in (0, 0xFFFF):

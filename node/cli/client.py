@@ -85,10 +85,10 @@ class UnixAdapter(HTTPAdapter):
 
 
 class _TokenConnection(HTTPSConnection):
-    """A connection that may carry a token, so it must not end at a replica.
+    """A connection that may carry a token, and therefore refuses to talk to a replica.
 
-    The host in the certificate of a replica may be that of a voter by now. With the token of an
-    administrator, it could join a voter and get the key of the CA.
+    The host name in a replica's certificate may belong to a voter by now. A replica that obtained an
+    administrator's token could add a voter to the cluster and get the key of the CA.
     """
 
     def connect(self) -> None:
@@ -151,7 +151,7 @@ def raise_invalid_lines(response: requests.Response) -> None:
 PAGE_ITEMS = 1000
 CONNECT_TIMEOUT_S = 2.0
 WAIT_ALL_S = 15.0
-"""Additional timeout for requests that wait for all servers; the node begins its last questions after 10 s."""
+"""Extra seconds for requests that wait for all servers. The node starts its last queries after 10 s."""
 BUSY_WAIT_S_MAX = 300
 """Maximum total seconds between the attempts of an upload while the node reads other files."""
 BUSY_PAUSE_S_MAX = 8.0
@@ -194,10 +194,11 @@ class Client:
         warnings: list[str] | None = None,
         writes: Writes | None = None,
     ) -> None:
-        """With ``unconfirmed``, writes wait for all servers; it receives those that do not confirm in time.
+        """Create a client for a list of nodes.
 
-        ``warnings`` receives those of accepted writes. The URLs of ``login``, and no others, get its token and CA in
-        place of ``token`` and ``ca``.
+        If ``unconfirmed`` is given, writes wait for all servers, and servers that do not confirm in time are
+        added to it. The warnings about accepted writes are added to ``warnings``. Only the URLs of ``login``
+        use its token and CA in place of ``token`` and ``ca``.
         """
         self.urls = urls
         self._token = token
@@ -252,7 +253,7 @@ class Client:
         )
 
     def withholds_token(self, url: str) -> bool:
-        """Return whether the user has a token, but did not name this URL for it: a node has only reported the URL."""
+        """Return whether the user's token is withheld from this URL because only a node, not the user, named it."""
         login_urls = () if self._login is None else self._login.urls
         return bool(self._token or login_urls) and url not in (*self.urls, *login_urls)
 
@@ -278,7 +279,7 @@ class Client:
         return (decode(shape, item) for item in self.items(path, **params))
 
     def get_slow(self, path: str) -> Any:
-        """Like ``get``, for a value that takes the node long to compute."""
+        """Like ``get``, for a value that takes the node a long time to compute."""
         return self._first(
             lambda url: value_of("GET", self._send("GET", url + path, None, read_timeout_s=CHECK_TIMEOUT_S))
         )

@@ -7,15 +7,15 @@ from node.cli.session import Session
 from node.responses.confirmations import Confirmation
 
 ZONES_CHARACTERS_MAX = 2_000
-"""A longer list may not fit into a URL. All zones are confirmed then."""
+"""Maximum length of the list of zones in a URL. If the list is longer, all zones are confirmed."""
 
 
 def confirm_changes(session: Session, index: int, zones: Collection[str] = ()) -> Confirmation:
     """Wait up to 10 s until all nodes, secondaries and push targets have the changes up to a log index.
 
-    It covers these zones and those that follow their names; without zones, all that the client may read. Servers that
-    have not confirmed are added to ``session.unconfirmed``, so the command names them and exits with 13.
-    Raises ``Failure``.
+    The wait covers these zones and the zones that depend on names in them. Without zones, it covers all that
+    the client may read. Servers that have not confirmed are added to ``session.unconfirmed``, so the command
+    names them and exits with 13. Raises ``Failure``.
     """
     names = ",".join(sorted(zones))
     client = session.new_client(timeout_s=session.timeout_s + WAIT_ALL_S)

@@ -12,7 +12,7 @@ from node.health.endpoint_texts import shown_state, words_of
 from node.responses.services import EndpointRow, ServiceKeys, ServiceRow
 
 SPARE_S = 10.0
-"""Seconds that it waits beyond the probes for the first verdict: for lookups, votes and an election."""
+"""Extra seconds to wait for lookups, votes and an election, on top of the probes for the first verdict."""
 _PAUSE_S = 0.2
 
 
@@ -45,7 +45,11 @@ def wait_for_endpoint(session: Session, fqdn: str, address: str, index: int) -> 
 
 
 def _is_ready(service: ServiceRow, endpoint: EndpointRow) -> bool:
-    """Being published is not enough: so is an endpoint without a verdict while no other is up, and one in fail-open."""
+    """Return whether the endpoint is ready.
+
+    Being published is not enough, because endpoints are also published in fail-open, and before their first
+    verdict if no other endpoint is up.
+    """
     is_forced_up = endpoint.override is not None and endpoint.override.kind == "up"
     is_up = endpoint.verdict == "up" or is_forced_up or (not service.checked and endpoint.verdict != "down")
     return is_up and (endpoint.published or endpoint.reason == "standby")

@@ -56,7 +56,10 @@ class BusyFailure(Failure):
 
 
 class RefusedDryRun(Failure):
-    """A write would make answers worse; ``problem`` has all of them as ``answers`` and ``refusals``."""
+    """A dry run was refused because it would make DNS answers worse.
+
+    ``problem`` lists the details under ``answers`` and ``refusals``.
+    """
 
     def __init__(self, problem: dict[str, Any], hint: str) -> None:
         first, *others = problem["refusals"]
@@ -71,7 +74,7 @@ class ConfigFailure(Failure):
     def __init__(self, text: str, *, may_pass: bool = False) -> None:
         super().__init__(text, ExitCode.CONFIG)
         self.may_pass = may_pass
-        """The only error is that the machine has none of the addresses of the nodes, as early at boot."""
+        """Whether the only error is that this machine has no node's address, which can happen early in a boot."""
 
     def render(self) -> str:
         """Return the text."""

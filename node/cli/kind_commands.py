@@ -168,7 +168,7 @@ def object_path(kind: Kind[Any], name: str) -> str:
 
 
 def changed_spec(kind: Kind[Any], row: Json, given: Json) -> Json:
-    """Return the body that gives the object in a response the given keys, and keeps its others. Raises ``Failure``."""
+    """Return a request body that changes the given keys of an object and keeps the rest. Raises ``Failure``."""
     body = dict(given)
     for name, field in fields.keys_of(kind.spec).items():
         if name in given or name not in row or field.key.is_id:

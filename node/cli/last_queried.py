@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from node.responses.stats import LastQueried
 
 _CHARACTERS_PER_REQUEST = 4_000
-"""Proxies refuse long URLs."""
+"""Maximum total length of the names in one request, because proxies refuse long URLs."""
 
 
 def iter_last_queried(client: "Client", zone: str | None, names: Sequence[str]) -> Iterator[LastQueried]:

@@ -18,7 +18,7 @@ def find_node(status: ClusterStatus, name: str) -> NodeStatus:
 
 
 def dns_server(node: NodeStatus) -> str:
-    """Return where a node answers DNS. One that listens on all addresses does so on that of its API, too."""
+    """Return a node's DNS address. If the node listens on all addresses, use the host of its API."""
     server = node.dns[0]
     host, _, port = server.rpartition(":")
     if host not in ("0.0.0.0", "[::]"):  # noqa: S104

@@ -265,7 +265,7 @@ def _author_and_reason(row: OverrideRow | MaintenanceRow) -> str:
 def _is_kept(
     service: ServiceRow, keys: ServiceKeys, nodes: Sequence[NodeStatus], endpoint: EndpointRow
 ) -> bool:
-    """Check whether the present votes decide nothing under the rule of the service."""
+    """Return whether the verdict is only kept because the current votes are not enough for a decision."""
     try:
         rule = read_rule(keys.rule, keys.min_voters)
     except ValueError:  # a rule of a newer version

@@ -36,7 +36,7 @@ class SpecCommand(Command):
 
 
 class _Written(click.ParamType[Any]):
-    """Makes the written form of a key from the text of its option."""
+    """Converts the text of an option to the value that its key has in the configuration or the API."""
 
     name = "value"
 
@@ -93,7 +93,10 @@ def make_options(fields: Iterable["Field"], *, is_change: bool = False) -> list[
 def public_options(
     spec: "type[Spec]", *, without: tuple[str, ...] = (), is_change: bool = False
 ) -> list[click.Option]:
-    """Return the options of a command that creates or changes an object. A secret has none: others could see it in ``ps``."""
+    """Return the options of a command that creates or changes an object.
+
+    Secrets get no options, because other users could see them in ``ps``.
+    """
     from node.util.fields import options
 
     fields = [field for field in options(spec) if field.key.public and field.name not in without]

@@ -30,7 +30,7 @@ NODE_STATES: dict[str, str] = {
 REPLICA_ROWS_MAX = 5
 """With more replicas, the status has one line for all of them."""
 ALIGNED_WIDTH_MAX = 120
-"""A longer problem does not push the commands of the others further to the right."""
+"""Maximum width of a problem's text that counts when the suggested commands are aligned."""
 PUSH_STATES: dict[str, str] = {
     "synced": "● synced",
     "partial": "! partial",

@@ -81,7 +81,10 @@ def delete_login(path: Path) -> bool:
 
 @contextlib.contextmanager
 def mark_dev_running(environ: Mapping[str, str], url: str) -> Iterator[None]:
-    """Keep a locked file with the URL of ``qdns dev``. Raises ``Failure`` if a stored login needs it and that fails."""
+    """Hold a locked marker file with the URL of ``qdns dev``.
+
+    Raises ``Failure`` if the file cannot be written while a login is stored.
+    """
     from tempfile import NamedTemporaryFile
 
     path = login_path(environ)

@@ -18,7 +18,10 @@ class Writes:
     drained: dict[str, set[str]] = field(default_factory=dict)
     """The endpoints that the command has drained or forced down, by service."""
     is_drain_of_servers: bool = False
-    """Whether it has done so in all services, as with ``*/192.0.2.7``. Then no other record may have them either."""
+    """Whether the drain covers all services, as ``*/192.0.2.7`` does.
+
+    The wait then also requires that no other record has these addresses.
+    """
     has_written: bool = False
     """Whether a node has waited for all servers after a write."""
     cache_waits: list[Any] = field(default_factory=list)

@@ -32,9 +32,9 @@ _SUFFIXES = (".zone", ".db", ".txt", ".dns", ".hosts", ".signed", ".bind", ".axf
 """Common prefixes and suffixes of zone file names."""
 _DOMAIN = re.compile(r"([\w-]+\.)+([^\W\d_]+|xn--[a-z0-9-]+)\.?")
 _CONVENTIONS = ("{}.zone", "{}.db", "db.{}")
-"""How name servers call their files. Downloads and copies often have further words in their names."""
+"""The usual names of zone files. Downloads and copies often have further words in their names."""
 SYSTEM_FOLDERS = (Path("/etc"), Path("/usr/local/etc"))
-"""The administrator of this machine wrote the files below them, so they may lead to any other file."""
+"""Folders whose files may refer to any other file, because this machine's administrator wrote them."""
 
 
 def _read(path: Path) -> str:
@@ -66,7 +66,7 @@ def zone_files(folder: Path) -> list[Path]:
         raise usage(f"cannot read {folder}: {os_reason(error)}") from None
     for path in paths:
         if not is_within_reach(path, folder):
-            raise usage(f"{path} is a link to a file outside of {folder}", "name that file by itself")
+            raise usage(f"{path} is a link to a file outside of {folder}", "specify that file directly")
     return [path for path in paths if outline(read_text(path)).has_soa]
 
 
@@ -109,7 +109,7 @@ def is_domain(name: str) -> bool:
 
 
 def is_guess_supported(zone: str, path: Path, text: str) -> bool:
-    """Return whether a file is named for a zone as name servers do it, or has a full name within that zone."""
+    """Return whether the file has a usual name for this zone, or contains an absolute name in the zone."""
     file_name = path.name.removesuffix(".signed")
     if any(file_name == pattern.format(zone) for pattern in _CONVENTIONS) and "_" not in zone[1:]:
         return True
@@ -143,9 +143,10 @@ def resolve_links(path: Path) -> Path:
 
 
 def is_within_reach(path: Path, folder: Path, root: Path | None = None) -> bool:
-    """Return whether the files of a folder may lead to a path: it is below the folder or ``root``, also through links.
+    """Return whether files in a folder may refer to a path.
 
-    The folder may come from a stranger, whose zones must not publish other files of this machine.
+    The path must be below the folder or ``root`` after links are resolved. The folder may come from an
+    untrusted source, whose zones must not publish other files of this machine.
     """
     real_path, real_folder = resolve_links(path), resolve_links(folder)
     if real_path.is_relative_to(real_folder):

@@ -15,10 +15,10 @@ from node.config.fields import Table
 
 @dataclass(frozen=True, slots=True)
 class Effect:
-    """In ``Annotated``: what makes a change effective."""
+    """An annotation that says how a change to the setting takes effect."""
 
     action: Literal["restart", "reload", "apply"]
-    """A restart of the node, a reload, or ``qdns apply`` for what the cluster has had a copy of since it was seeded."""
+    """A restart of the node, a reload, or ``qdns apply`` for settings that the cluster stores after seeding."""
     name: str = ""
     """Name of the setting in the log, if it is not that of the field."""
     per_key: bool = False

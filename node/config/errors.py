@@ -174,7 +174,7 @@ class Findings:
     def unknown_reference(
         self, path: Path, message: str, name: str, choices: Iterable[str], suggestion: str = ""
     ) -> None:
-        """Add an error at a name that refers to nothing; ``suggestion`` is for a name that is like no known one."""
+        """Add an error at an unknown name. ``suggestion`` is used if no known name is similar."""
         self.error(
             path, message, code="unknown-reference", suggestion=did_you_mean(name, choices) or suggestion
         )

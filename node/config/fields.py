@@ -42,7 +42,7 @@ def _file_path(text: str) -> Path:
 
 
 def _key_file(text: str) -> Secret:
-    """Parse a reference to a file, as TLS reads its keys."""
+    """Parse a reference to a key, which must be a file because TLS reads its keys from files."""
     secret = parse_secret(text)
     if secret.reference.startswith("env:"):
         raise ValueError('TLS reads its key from a file; write "file:tls/{node}.key" or "credential:NAME"')
@@ -165,7 +165,7 @@ def _client_network(text: str) -> Network:
     network = _network(text)
     if network.prefixlen == 0:
         raise ValueError(
-            f'{text} includes all clients: open resolvers are abused for attacks; write your own: "10.0.0.0/8"'
+            f'{text} includes all clients: open resolvers are abused for attacks; list your own networks: "10.0.0.0/8"'
         )
     return network
 

@@ -27,7 +27,7 @@ _HEAD = """\
 
 @dataclass(frozen=True, slots=True)
 class LocalMachine:
-    """What is special about the node of one machine."""
+    """The settings that are specific to the node on one machine."""
 
     name: str
     raft: str

@@ -99,7 +99,7 @@ class Config:
     push_tokens: Annotated[Mapping[str, Secret], Effect("reload", "push.token")]
     """API tokens by push target; they are never replicated."""
     tables_of: Callable[[str], Root] = field(compare=False, repr=False)
-    """Tables for the node of a name, without zones and services."""
+    """Returns the tables for the node with a given name, without zones and services."""
     shared_hashes: Mapping[str, str] = field(default_factory=dict)
     """12 hexadecimal digits; the same on nodes with the same shared settings."""
     sets_service_defaults: bool = False

@@ -16,7 +16,7 @@ from node.util.text import pluralize
 
 RAFT_PORT, DNS_PORT = 7300, 53
 NO_OWN_ADDRESS = "no-own-address"
-"""The code of the only configuration error that can pass by itself."""
+"""The code of the only configuration error that can go away without a change to the file."""
 _JOURNAL_HEAD_BYTES = 8192
 
 
@@ -82,7 +82,7 @@ def default_data_dir(environ: Mapping[str, str]) -> Path:
 
 
 class UnknownNode(Exception):
-    """No node, or more than one, of the file can be this one."""
+    """Either no node in the file matches this machine, or several do."""
 
     def __init__(
         self, message: str, suggestion: str, *, is_named: bool = False, code: str = "no-identity"
@@ -134,8 +134,8 @@ def choose(
 ) -> tuple[Node, NodeSource]:
     """Find this node by ``--node``, LOCAL_NODE, ``local_node`` in the file, its host name, its address, or its data.
 
-    A single node is this one. The first three take a node's name, or the ``host:port`` of its Raft or API address.
-    Raises ``UnknownNode``.
+    If the file has only one node, that node is chosen. The first three sources take a node's name, or the
+    ``host:port`` of its Raft or API address. Raises ``UnknownNode``.
     """
     if flag:
         return _named(nodes, flag, "--node"), "flag"

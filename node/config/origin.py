@@ -106,7 +106,10 @@ class _Dump:
 
 
 def _public(field: Field, value: Any) -> Any:
-    """Return a value without secrets. Texts with a checked form are public: of a secret they are a reference."""
+    """Return a value without secrets.
+
+    Texts with a validated format are shown, because they can only contain a reference to a secret.
+    """
     if isinstance(value, list):
         return [_public(field, item) for item in value]
     if isinstance(value, dict):

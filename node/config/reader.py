@@ -237,8 +237,8 @@ def _located(draft: ConfigDraft, source: Source) -> list[Diagnostic]:
 def shared_hashes(config: Config) -> dict[str, str]:
     """Return a short hash of each setting that must be the same on all nodes, by its name in the file.
 
-    A replica has to be in its own file only, and every node announces its API URL, so neither counts. Nor do
-    the nodes in the file of one machine.
+    Replicas are left out because they only need to be in their own file, and API URLs because each node
+    announces its own. The list of nodes is left out if the file is for a single machine.
     """
     dns = config.dns
     voters = [(node.name, node.raft, node.site) for node in config.nodes if node.role != "replica"]

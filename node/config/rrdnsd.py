@@ -94,7 +94,7 @@ def read(source: Source) -> ParsedFile:
         _refuse(source, findings)
     tsig = _tsig(root, findings)
     if any(port_of(address) + RAFT_PORT_OFFSET > 65_535 for address in root.nodes):
-        findings.error(("nodes",), f"raft uses the port {RAFT_PORT_OFFSET} above, which must be at most 65535")
+        findings.error(("nodes",), f"Raft uses this port plus {RAFT_PORT_OFFSET}, which must be at most 65535")
     if findings.has_errors:
         _refuse(source, findings)
     credentials = root.update_credentials.rpartition(":")[2].encode() if tsig else None
@@ -111,7 +111,10 @@ def with_json_path(item: Diagnostic, name: str) -> Diagnostic:
         message = f"{path_text(path)}: {message.removeprefix(prefix)}"
     suggestion = item.suggestion
     if item.code in ("secret-required", "tokens-required"):
-        suggestion = f"JSON has no key for it; convert the file: qdns config import {name} > cluster.toml"
+        suggestion = (
+            f"the JSON format has no key for this setting;"
+            f" convert the file: qdns config import {name} > cluster.toml"
+        )
     return dataclasses.replace(item, path=path, message=message, suggestion=suggestion)
 
 

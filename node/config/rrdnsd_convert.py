@@ -47,7 +47,7 @@ def convert(source: Source, credentials_file: str = "update-credentials") -> Con
     text = _document(data, parsed, source.name)
     _check(Source("cluster.toml", text, source.base), with_json=False)
     if tomli.loads(text) != data:
-        raise AssertionError("the converted configuration does not read back as what was written")
+        raise AssertionError("the converted configuration has different values when it is parsed again")
     variables = tuple(re.findall(r'"env:([A-Z_]+)"', text))
     return Converted(text, parsed.local_node, parsed.credentials, variables)
 

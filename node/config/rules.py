@@ -188,7 +188,7 @@ def check_files(
 ) -> None:
     """Check all secrets, and the files of [dns] and [api].
 
-    A missing one is only a warning: it may come later, or another user can read it.
+    A missing one is only a warning: it may be created later, or be readable only by another user.
     """
     check = _check_secret_of_replica if is_replica else _check_secret
     for section in (

@@ -36,12 +36,15 @@ logger = structlog.get_logger()
 ORDER_S_MAX = 600
 """Time limit of an order, and so the lease of its TXT records."""
 CONFIRM_S_MAX = 120.0
-"""Seconds to wait until all servers confirm the TXT records. After them, only an outdated server stops the order."""
+"""Seconds to wait until all servers confirm the TXT records. After that, only an outdated server stops the order."""
 _PAUSE_S_MIN, _PAUSE_S_MAX = 120, 6 * 3600
-"""The pause doubles with each failure. That makes five orders in the first hour, as many as Let's Encrypt lets fail."""
+"""Limits of the pause between orders, in seconds. The pause doubles with each failure.
+
+That allows five orders in the first hour, which is Let's Encrypt's limit for failed validations.
+"""
 _RETRY_AFTER_S_MAX = 7 * 86_400
 _PROPOSAL_S = 30.0
-"""Long enough for an election, which would otherwise cost an order."""
+"""Timeout of a write in seconds. It outlasts an election, which would otherwise make the order fail."""
 _PERIOD_S = 5.0
 _CAUSE_LENGTH_MAX = 500
 

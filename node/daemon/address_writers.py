@@ -13,12 +13,12 @@ from node.zone.name import Name
 
 
 class AddressWriters:
-    """Follows the rights of tokens, users, TSIG keys and primaries. It errs towards "a client can write the name"."""
+    """Tracks the rights of tokens, users, TSIG keys and primaries. When in doubt, a name counts as writable."""
 
     def __init__(
         self, cluster: Cluster, file: FileSettings, grants: Callable[[], Mapping[Name, tuple[Grant, ...]]]
     ) -> None:
-        """``grants`` returns those of the TSIG keys that the DNS server knows."""
+        """``grants`` returns the grants of the TSIG keys that the DNS server knows."""
         self._cluster = cluster
         self._file = file
         self._grants = grants

@@ -27,7 +27,7 @@ from node.util.timers import next_period
 SILENT_S_MAX = 15.0
 """The thread counts as blocked after this many seconds. A flood of requests does not delay its loop that long."""
 STOP_S_MAX = 10.0
-"""A blocked thread must not keep the other components from stopping."""
+"""Maximum seconds to wait for the thread, so that it cannot keep the other components from stopping."""
 logger = structlog.get_logger()
 
 
@@ -138,7 +138,9 @@ class ApiComponent:
             try:
                 await asyncio.wait_for(self._thread.run(self._server.stop()), STOP_S_MAX)
             except TimeoutError:
-                logger.error("api.blocked", detail="the API does not react; the node stops without it")
+                logger.error(
+                    "api.blocked", detail="the API does not respond; the node stops without waiting for it"
+                )
             await self._thread.stop()
 
     async def _watch_public_names(self, own: ApiCertificate, public: ApiCertificate) -> None:

@@ -1,4 +1,4 @@
-"""Puts small files and sockets back that vanish under a running node, and reports what happens to its files.
+"""Recreates small files and sockets that disappear while the node runs, and reports damage to its files.
 
 ``raft.storage.file_check`` does the same for the journal and the snapshot.
 """
@@ -22,7 +22,7 @@ logger = structlog.get_logger()
 
 CHECK_S = 3.0
 REPORTED_S = 600.0
-"""Seconds for which a file that was written again is a problem."""
+"""Seconds for which the status reports that a file had to be recreated."""
 SET_ASIDE_REPORTED_S = 86_400.0
 FILE_BYTES_MAX = 1024 * 1024
 """Larger files are not kept in memory."""
@@ -39,7 +39,10 @@ class UnixListener(Protocol):
 
 
 class FileKeeper:
-    """Keeps the last contents of ``paths`` in memory. Other contents are adopted: certificates are renewed, for example."""
+    """Keeps the latest contents of ``paths`` in memory.
+
+    Changes to a file are accepted, because they can be intended, as when a certificate is renewed.
+    """
 
     def __init__(self, paths: Iterable[Path]) -> None:
         self._paths = sorted(set(paths))
@@ -59,7 +62,7 @@ class FileKeeper:
             await next_period(CHECK_S)
 
     def check_files(self) -> None:
-        """Write the files again that are missing or empty, and remember the others. It waits for the disk."""
+        """Recreate missing or empty files, and remember the contents of the others. This call blocks on the disk."""
         for path in self._paths:
             with suppress(OSError):  # the journal reports the disk, and the next check tries again
                 self._check_file(path)

@@ -10,7 +10,7 @@ from node.state.state import Changed, State
 
 DESCRIPTORS = 65_536
 LONG_COLLECTION_S = 0.03
-"""Seconds of processor time from which a collection is long; waiting for a processor does not count."""
+"""Seconds of processor time above which a collection counts as long. Waiting for a processor is excluded."""
 SWITCH_INTERVAL_S = 0.001
 NEW_OBJECTS_MAX = 10_000
 """Number of new objects that start a collection, which visits them within half a millisecond."""
@@ -22,7 +22,7 @@ FULL_COLLECTION_EVERY = 50
 
 
 def raise_descriptor_limit() -> None:
-    """A thousand probes at a time need more than the usual 1,024 descriptors."""
+    """Raise the limit on open files, because a thousand concurrent probes need more than the usual 1,024."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     limit = DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, DESCRIPTORS)
     if soft != resource.RLIM_INFINITY and soft < limit:
@@ -64,8 +64,9 @@ class _FreezeAfterLongCollection:
 class CollectAfterChanges:
     """Runs the garbage collector while large zones change.
 
-    It starts by itself when the number of objects has grown. But a change replaces objects. So it would start late, and
-    visit all parts of the zone that were replaced meanwhile: for 0.3 s after 50,000 changes of a million names.
+    The collector only starts by itself when the number of objects grows, but a change merely replaces objects.
+    So the collector would start late, and visit all parts of the zone that were replaced meanwhile: for 0.3 s
+    after 50,000 changes of a million names.
     """
 
     def __init__(self) -> None:

@@ -65,7 +65,7 @@ class ProblemMonitor:
         self._pushes: list[PushProgress] = []
         self._pushes_index = 0
         self._of_replicas: dict[str, list[StatusProblem]] = {}
-        """What each replica last said of itself; the one that was asked longest ago is first."""
+        """The problems that each replica last reported, starting with the replica that was asked longest ago."""
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -127,7 +127,10 @@ class ProblemMonitor:
         return {name: url for name, url in self._context.directory.urls().items() if name in names}
 
     async def _ask_replicas(self) -> None:
-        """Fetch the problems of the next replicas. ``qdns status`` does not ask them, and they lack the receivers."""
+        """Fetch the problems of the next few replicas.
+
+        This is needed because ``qdns status`` does not query replicas, and they cannot notify the receivers.
+        """
         raft = self._context.cluster.status()
         connected = {peer.name for peer in raft.learners if peer.connected} & raft.replica_names
         if raft.role != "leader":

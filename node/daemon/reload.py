@@ -100,5 +100,5 @@ class Reloader:
                 "config.not_applied",
                 path=str(fresh.path),
                 keys=list(difference.apply),
-                hint="they belong to the cluster: qdns plan, qdns apply",
+                hint="these settings are stored in the cluster; use qdns plan and qdns apply",
             )

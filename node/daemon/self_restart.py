@@ -1,7 +1,8 @@
 """Replaces a main process that lacks memory or has lost its Raft thread, while its UDP workers keep answering.
 
-Nothing is stopped in order: that needs memory, and could hang. To the workers it looks like a crash, and the next process
-applies every entry from its beginning. Only the log gets a limited time to write lost files.
+There is no orderly shutdown, because that needs memory, and could hang. To the workers it looks like a crash,
+and the next process applies every entry from its beginning. Only the log gets a limited time to write lost
+files.
 """
 
 import asyncio
@@ -28,7 +29,7 @@ logger = structlog.get_logger()
 MARK_NAME = "restarted"
 """An empty file in the data directory, which tells the next process why it was started."""
 PAUSE_S = 10.0
-"""A process that fails lives at least this long, so that restarts do not take a whole processor."""
+"""Minimum seconds that a failing process lives, so that repeated restarts do not occupy a processor."""
 SAVING_S = 10.0
 """Maximum wait for the log to write lost files: memory may have the only copy of the data."""
 _POLL_S = 0.1
@@ -71,7 +72,7 @@ class SelfRestart:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOP_SIGNALS)
 
     def restart(self) -> NoReturn:
-        """Call it in any thread. Even if every step fails for lack of memory, the process ends."""
+        """Restart the process, from any thread. The process ends even if every step fails for lack of memory."""
         self._once.acquire()
         try:
             with contextlib.suppress(Exception):

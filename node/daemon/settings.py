@@ -74,7 +74,7 @@ class Secrets:
     api: FileSettings
     api_certificate: CertificateFiles | None
     cluster_secret: bytes | None
-    """A reload only compares it: a new one needs a restart."""
+    """A reload only checks whether this secret has changed, because a new one needs a restart."""
     public_certificate: CertificateFiles | None = None
 
 

@@ -1,4 +1,4 @@
-"""Refuses a start that would create a cluster with the wrong data: beside the real one, or instead of a backup."""
+"""Refuses a start that would create a second cluster, or seed one instead of finishing a restore."""
 
 import dataclasses
 from pathlib import Path

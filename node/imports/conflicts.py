@@ -61,10 +61,10 @@ class ClassConflicts:
         self._users = _find_users(state, zones)
         self._in_maps = {name for loaded in state.class_maps.values() for name in loaded.classes}
         self._results: dict[tuple[str, ...], list[str]] = {}
-        """By the names of classes: hundreds of zones may need the same ones."""
+        """Cache of conflicts by class names, because hundreds of zones may need the same classes."""
 
     def find(self, classes: Sequence[ClientClass]) -> list[str]:
-        """Return one conflict for each class that does not go with those of a zone."""
+        """Return one conflict for each class that is incompatible with the classes of a zone."""
         key = tuple(spec.name for spec in classes)
         if key not in self._results:
             conflicts = dict((*self._iter_rivals(classes), *self._iter_damaged(classes))) if classes else {}

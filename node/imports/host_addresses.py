@@ -22,7 +22,7 @@ def list_missing_addresses(
 ) -> list[MissingAddresses]:
     """Return the host names of these zones that lack addresses.
 
-    The first lookups know why a name is pending, and whether only one of its families has failed.
+    ``first_lookups`` tells why a name is pending, and whether only one of its families has failed.
     """
     rows = {(row.fqdn, row.host): row for row in first_lookups}
     for fqdn, stored in iter_publishers(state):

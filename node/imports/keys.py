@@ -73,10 +73,11 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> Chos
 
 
 def require_one_nsec3_chain(zone: Zone) -> None:
-    """Raise ``ImportRefused`` if the NSEC3 records differ in their settings. Too slow for applying: it reads them all.
+    """Raise ``ImportRefused`` if the NSEC3 records differ in their settings.
 
-    BIND builds a new chain before it publishes its NSEC3PARAM, and removes the old one afterwards. The signer would
-    link the records of both.
+    BIND builds a new chain before it publishes its NSEC3PARAM, and removes the old one afterwards. The signer
+    would link the records of both chains. This function reads all records, so it is too slow to call while a
+    log entry is applied.
     """
     first_owners: dict[bytes, Name] = {}
     for owner in zone.nsec3_owners:
@@ -86,14 +87,20 @@ def require_one_nsec3_chain(zone: Zone) -> None:
             first_owners.setdefault(rdata[:1] + rdata[2 : 5 + rdata[4]], owner)
         if len(first_owners) > 1:
             first, second, *_ = map(plain, first_owners.values())
-            detail = f"the NSEC3 record {first} has other settings than {second}, as while a chain is replaced"
+            detail = (
+                f"the NSEC3 record {first} has other settings than {second},"
+                " which happens while a chain is being replaced"
+            )
             raise ImportRefused(
                 "conflict", detail, "let the old server finish that change, then import the zone again"
             )
 
 
 def opt_out_flags(zone: Zone) -> set[bool]:
-    """Return the values that the opt-out flag has in the NSEC3 records. Too slow for applying: it reads them all."""
+    """Return the values that the opt-out flag has in the NSEC3 records.
+
+    This function reads all records, so it is too slow to call while a log entry is applied.
+    """
     denials = (zone.get(owner, NSEC3) for owner in zone.nsec3_owners)
     return {bool(denial.rdatas[0][1] & 1) for denial in denials if denial is not None}
 
@@ -107,7 +114,7 @@ def _is_signing(zone: Zone, key: ZoneKey, type_: int) -> bool:
 def without_signatures(
     state: State, apex: Name, rrsets: tuple[RRset, ...]
 ) -> tuple[tuple[RRset, ...], list[str]]:
-    """Return the RRsets of a file for a zone that the cluster signs, without what another signer made, and warnings.
+    """Remove another signer's records from the file of a zone that the cluster signs; also return warnings.
 
     The keys of the old server stay published: as long as it answers, resolvers need them for its signatures.
     """
@@ -136,7 +143,7 @@ def without_signatures(
         others |= usable - {key.dnskey for key in signing.keys}
         if len(usable) < len(keys.rdatas):
             warnings.append(
-                "warning: the old server is changing its algorithm, and its keys of the other one are left out; "
+                "warning: the old server is changing its algorithm, and its keys for the other algorithm are left out; "
                 "stop that roll-over before the DS changes"
             )
         if signing.has_zsk and signing.keys[0].dnskey not in keys.rdatas:

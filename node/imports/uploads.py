@@ -17,7 +17,7 @@ class UploadedFile(msgspec.Struct, frozen=True):
 
 
 class ConvertedUpload(msgspec.Struct, frozen=True):
-    """What the file has. With ``errors``, nothing can be imported."""
+    """The contents of the uploaded file. With ``errors``, nothing can be imported."""
 
     errors: list[str] = []
     losses: list[str] = []

@@ -43,7 +43,7 @@ FINDINGS_SHOWN_MAX = 100
 SIGNATURES_MAX = 1_000
 """Maximum number of signatures that are verified before an import; ``qdns zone check FILE`` verifies all."""
 SINGLE_ENTRY_CHANGES_MAX = 2_000
-"""A smaller import is one ordinary change, with history; a larger one is staged."""
+"""Maximum size of an import that is written as one ordinary change with history. Larger ones are staged."""
 _PAUSE_S = 0.0005
 
 _UNSIGNED = "warning: the zone is signed now and the file is not; while the parent zone has a DS record, resolvers reject it"
@@ -111,7 +111,7 @@ class ImportPlan:
         return PutZone(self.zone, self.create, rrsets, if_index=0)
 
     def _weight(self, difference: RRsetDifference) -> int:
-        """Return the ``change_weight`` of the larger version: to remove records is work, too."""
+        """Return the ``change_weight`` of the larger version, because removing records also takes time."""
         return max(
             change_weight(PutRRset(rrset), self.zone, self.signing)
             for rrset in (difference.before, difference.after)

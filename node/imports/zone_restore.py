@@ -122,7 +122,7 @@ class ZoneRestore:
             signing = replace(signing, next_s=0, ds_s=0)
         if signing.step == "withdraw-ds":
             self.problems.append(
-                f"the zone goes on turning DNSSEC off; to keep it, run qdns dnssec sign {plain(apex)}"
+                f"DNSSEC is still being turned off for the zone; to keep it on, run qdns dnssec sign {plain(apex)}"
             )
         # Another node may have dropped a former secret already, and would stop at a key that needs it.
         keys = tuple(self._keyring.with_first_secret(apex, key) for key in signing.keys)
@@ -141,7 +141,7 @@ class ZoneRestore:
         return new_zone(apex, [change.rrset for change in filled if change.rrset is not None], 0, serial)
 
     def _check_foreign_signatures(self, zone: Zone) -> None:
-        """Report what only the other signer can put right. The serial stays, because a signature covers it."""
+        """Report problems that only the external signer can fix. The serial is kept because it is signed."""
         advice = "the zone is signed elsewhere, so import its newest version"
         if _last_serial(self.state, zone) != zone.serial:
             self.problems.append(f"secondaries may have a serial above {zone.serial}; {advice}")
@@ -221,14 +221,16 @@ def _require_restorable(state: State, backup: ZoneBackup) -> None:
     ):
         raise ImportRefused("invalid", "the backup has an invalid name or record", "use another backup")
     if backup.zone in state.zones:
-        hint = "take changes back with qdns undo, or delete the zone first; qdns backup diff FILE shows what differs"
+        hint = (
+            "reverse changes with qdns undo, or delete the zone first; qdns backup diff FILE shows what differs"
+        )
         raise ImportRefused(
             "conflict", f"the zone {plain(backup.zone)} exists, and a restore overwrites nothing", hint
         )
 
 
 def _last_serial(state: State, zone: Zone) -> int:
-    """Return the serial in the backup, or a newer one that the events tell of. Somebody may have raised it by hand."""
+    """Return the serial in the backup, or a newer one from the events: someone may have raised it by hand."""
     text = to_text(zone.name)
     events = (event for event in newest_events(state) if event.zone == text and "serial" in event.data)
     last = zone.serial

@@ -134,9 +134,10 @@ def select_changed(plans: list[ZoneImportPlan]) -> list[ZoneImportPlan]:
 
 
 def _follow_serial(state: State, plan: ImportPlan) -> ImportPlan:
-    """Give an existing zone the serial of its file if that is newer, also if no record differs.
+    """Give an existing zone the serial of its file if that is newer, even if no record differs.
 
-    The old server counts on during a move, say from 2026010100 to 2026020100. Its secondaries would ignore 2026010101.
+    The old server keeps raising its serial during a migration, for example from 2026010100 to 2026020100. Its
+    secondaries would ignore 2026010101.
     """
     zone = state.zones.get(plan.zone)
     if zone is None or plan.serial is None or not is_newer(plan.serial, zone.serial):

@@ -140,7 +140,7 @@ class _Server:
         return [responses[id_] for id_ in queries]
 
     async def _ask_tcp(self, queries: dict[bytes, bytes], responses: dict[bytes, bytes]) -> None:
-        """Send all at once, and add the responses by ID (RFC 7766 section 6.2.1.1)."""
+        """Send all queries at once, and add the responses by ID (RFC 7766 section 6.2.1.1)."""
         async with asyncio.timeout(TCP_TIMEOUT_S):
             reader, writer = await asyncio.open_connection(*self.address)
         try:
@@ -354,7 +354,7 @@ def _query(number: int, question: Question) -> tuple[bytes, bytes]:
 
 
 def _answer(packet: bytes, question: Question) -> _Answer:
-    """Return the records of the name itself, or the delegation; what else is there has its own question."""
+    """Return the records of the queried name, or the delegation. Other records are compared separately."""
     name = Name(question[0].to_digestable())
     response = read_response(packet, name, question[1])
     if response is None:
@@ -400,7 +400,7 @@ COLUMNS = (
 
 
 def _show_differences(out: Printer, rows: list[Json]) -> None:
-    """Print a table if it fits, or else one answer below the other. A cut could hide the part that differs."""
+    """Print a table if it fits, or else one answer below the other. Truncating could hide the part that differs."""
     width = out.terminal.width
     if max(map(columns_of, table_lines(rows, COLUMNS, Terminal()))) <= (width or PIPE_COLUMNS):
         out.table(rows, COLUMNS)

@@ -153,7 +153,10 @@ def _service_problem(table: Json) -> str | None:
 def _parse(
     zone: SourceZone, apex: Name, before_generate: Callable[[int], None] = lambda _records: None
 ) -> tuple[ZoneFileContents | None, Sequence[ZoneFileProblem]]:
-    """Return the valid records, None if the errors affect more than single ones, and all errors and warnings."""
+    """Return the valid records, and all errors and warnings.
+
+    The records are None if the errors are not limited to individual records.
+    """
     try:
         contents = parse(
             zone.text,
@@ -205,7 +208,7 @@ def _convert(
     if losses:
         preview.losses.setdefault(name, []).extend(losses)
     if contents is None:
-        preview.skipped.append(Skipped(name, "its errors affect more than single records"))
+        preview.skipped.append(Skipped(name, "its errors are not limited to individual records"))
         return None
     if zone.needs_soa and not any(rrset.type == SOA for rrset in rrsets):
         preview.skipped.append(Skipped(name, f"{zone.place or 'it'} has no SOA record"))

@@ -100,7 +100,7 @@ def import_(
         raise usage("--health-checks is only for Route 53 zones", "remove the option")
     _add_missing_zones(preview, zones)
     if not preview.files and not preview.skipped:
-        raise usage(f"{source} has no zones", "for a server, name them: --zone ZONE")
+        raise usage(f"{source} has no zones", "to import from a server, specify the zones: --zone ZONE")
     _compare(session, preview, accept_loss=accept_loss)
     _add_routing_advice(preview)
     _add_needed_maps(session, preview)

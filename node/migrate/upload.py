@@ -39,7 +39,7 @@ _REWORDINGS = (
 
 
 class _TooManyGenerated(Exception):
-    """$GENERATE exceeds a quota. The dashboard tells the client which."""
+    """$GENERATE exceeds a quota. The dashboard tells the client which quota it is."""
 
 
 def convert_upload(upload: UploadedFile) -> ConvertedUpload:
@@ -88,7 +88,10 @@ def reword(text: str) -> str:
 
 
 def restrict_process() -> None:
-    """Limit this process for good. The readers refuse other files themselves, but they or SQLite may have a bug."""
+    """Restrict this process permanently.
+
+    The readers already refuse to open other files, but they or SQLite may have a bug.
+    """
     # A few lines of $GENERATE, YAML, SQL or ZIP can grow to any size. The unit of systemd forbids the system call
     # setrlimit, but the C library uses prlimit64.
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))

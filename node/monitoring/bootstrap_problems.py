@@ -1,4 +1,4 @@
-"""Problems of nodes that form no cluster: most of them have no data, or they have that of two clusters."""
+"""Problems of nodes that cannot form a cluster: most have no data, or their data is from two clusters."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -13,7 +13,7 @@ from raft.status import RaftStatus
 
 
 def find_bootstrap_problems(status: RaftStatus) -> Iterator[StatusProblem]:
-    """Yield what the refusals between this node and others say about the whole cluster."""
+    """Yield the cluster-wide problems that follow from refused connections between this node and others."""
     survey = status.survey
     if survey.own_cluster is not None:
         text = _describe_clusters(status, survey.own_cluster)
@@ -62,15 +62,23 @@ def _describe_summary(summary: ClusterSummary) -> str:
 
 
 def _compare(by_age: Sequence[tuple[str, ClusterSummary]]) -> str:
-    """Recommend a cluster only if age and size agree. A restore, too, makes a younger cluster."""
+    """Recommend a cluster only if it is older and at least as large.
+
+    Age alone is not enough, because a restore also creates a younger cluster.
+    """
     (oldest_names, oldest), *younger = by_age
     largest_names, largest = max(by_age, key=lambda cluster: cluster[1].rrsets)
     if oldest.created_ms == younger[0][1].created_ms:
-        return "They have one origin, as after qdns node force-new-cluster: keep the one that has your latest changes."
+        return (
+            "They have the same origin, for example after qdns node force-new-cluster:"
+            " keep the one that has your latest changes."
+        )
     if largest is not oldest:
         return (
-            f"That of {oldest_names} is older, but that of {largest_names} is larger: "
+            f"The cluster of {oldest_names} is older, but that of {largest_names} is larger: "
             "compare their zones before you choose."
         )
     size = "larger" if all(summary.rrsets < oldest.rrsets for _, summary in younger) else "not smaller"
-    return f"That of {oldest_names} is older and {size}: keep it, unless you have replaced it on purpose."
+    return (
+        f"The cluster of {oldest_names} is older and {size}: keep it, unless you have replaced it on purpose."
+    )

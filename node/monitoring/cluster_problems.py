@@ -148,7 +148,10 @@ def _find_zone_problems(
 
 
 def _doubt_time(problem: StatusProblem, node: str, now_ms: int) -> StatusProblem:
-    """Name the time by which signatures were judged. After a power cut, the clock is more often wrong than they are."""
+    """Add advice to check the clock to a problem about signature times.
+
+    After a power cut, the clock is more likely to be wrong than the signatures.
+    """
     if problem.code not in ("signatures_end", "signatures_ahead"):
         return problem
     doubt = f"check the clock of {node} first: it shows {format_time(now_ms)}, which no majority of the nodes confirms"
@@ -156,7 +159,7 @@ def _doubt_time(problem: StatusProblem, node: str, now_ms: int) -> StatusProblem
 
 
 def _summarize(replica_problems: list[StatusProblem]) -> Iterator[StatusProblem]:
-    """Yield the problems of replicas; one that many have appears once, with their number."""
+    """Yield the problems of replicas. A problem that many replicas share appears once, with their number."""
     by_code: dict[str, list[StatusProblem]] = defaultdict(list)
     for problem in replica_problems:
         by_code[problem.code].append(problem)

@@ -216,7 +216,10 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
 
 
 def readable_row(state: State, node: NodeStatus) -> NodeStatus:
-    """Return the status of a node; clients of some zones learn only where it is and whether it is up to date."""
+    """Return the status of a node as the client may see it.
+
+    A client that is limited to some zones learns only where the node is and whether it is up to date.
+    """
     if not isinstance(state, ZoneView):
         return node
     keys = ("name", "member_role", "site", "api", "dns", "role", "leader", "quorum", "state", "applied_index")

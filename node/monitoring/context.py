@@ -40,7 +40,7 @@ class RequestCounts:
 
     def __init__(self) -> None:
         self.answered: Counter[tuple[str, int]] = Counter()
-        """By method (``other`` for one that HTTP does not know) and status."""
+        """Number of requests by method and status. Unknown methods count as ``other``."""
 
     def count(self, method: str, status: int) -> None:
         """Count a request by method and status."""
@@ -61,7 +61,7 @@ class FileSettings:
     """The settings from the file of this node that a reload replaces."""
 
     tokens: Sequence[Token] = field(default=(), repr=False)
-    """The tokens of the cluster are in the State instead."""
+    """The tokens in the file. Tokens that were created through the API are in the State."""
     config_hashes: Mapping[str, str] = field(default_factory=dict)
     """Hashes of the settings that must be equal on all nodes; empty without a file."""
     ca: Path | None = None
@@ -106,7 +106,7 @@ class NodeContext:
     """Set by ``for_thread``."""
 
     main_loop: MainLoop = field(default_factory=MainLoop)
-    """The way to those members of the components that only their own event loop may use."""
+    """Gives access to the attributes of components that only their own event loop may use."""
 
     cluster: Cluster
     dns: DnsComponent

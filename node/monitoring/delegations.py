@@ -39,7 +39,7 @@ PROBLEMS_MAX = 10
 class _ServerFault(NamedTuple):
     server: Name
     zones: list[Name]
-    """The zones whose NS records or parents lead to the fault; none if it is the cluster's in any case."""
+    """The zones whose NS records or parents cause the fault; empty if the cluster is responsible in any case."""
     text: str
 
 
@@ -138,7 +138,10 @@ def _find_exposed_defaults(checks: DelegationChecks, state: State) -> Iterator[S
 
 
 def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]) -> Iterator[_ServerFault]:
-    """Yield what the State alone shows. So this works for internal zones, and without the Internet."""
+    """Yield the name server faults that the State alone reveals.
+
+    This needs no queries, so it also works for internal zones and without Internet access.
+    """
     servers, records = checks.name_servers(state)
     nodes, source = node_addresses(state), source_zone(state)
     for record in records:
@@ -161,7 +164,7 @@ def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]
 
 
 def _iter_dead_servers(checks: DelegationChecks, state: State, running: set[str]) -> Iterator[_ServerFault]:
-    """Yield what the checks have found, unless the records were corrected since."""
+    """Yield the faults that the delegation checks found, unless the records have been corrected since."""
     addresses_of = cache(partial(own_addresses, state))  # thousands of zones may share a name server
     zones_by_fault: dict[tuple[Name, str], list[Name]] = {}
     for apex, view in checks.views.items():

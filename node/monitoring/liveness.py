@@ -38,8 +38,8 @@ class LivenessChecks:
     async def check(self, *, for_restart: bool = False) -> dict[str, str]:
         """Return the problem of each component, empty if it works.
 
-        With ``for_restart``, a test query that is lost in a flood is no problem: else anybody could restart the node.
-        Nor is an address that the machine does not have yet.
+        With ``for_restart``, a test query that is lost in a flood is ignored, because otherwise anybody could
+        make the node restart. An address that the machine does not have yet is also ignored.
         """
         dns_problem = self._worker_problem()
         if not dns_problem and for_restart:
@@ -53,7 +53,7 @@ class LivenessChecks:
         }
 
     async def answer_problem(self) -> str:
-        """Return which addresses do not answer a test query, or an empty text; a flood that loses it is no problem."""
+        """Return which addresses do not answer a test query, or an empty text. Losses in a flood are ignored."""
         return _dns_problem(await self._silent_without_flood() + self._dns.unassigned)
 
     async def _silent_without_flood(self) -> tuple[str, ...]:
@@ -67,7 +67,10 @@ class LivenessChecks:
         return "; ".join(filter(None, (problems["raft"], problems["dns"])))
 
     async def watch_raft(self) -> None:
-        """Report a blocked Raft thread until cancelled. It cannot do so itself, and its last status looks healthy."""
+        """Report a blocked Raft thread, until cancelled.
+
+        A blocked thread cannot report itself, and its last status still looks healthy.
+        """
         while True:
             problem = self._log_problem()
             if problem:

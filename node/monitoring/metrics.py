@@ -241,7 +241,10 @@ def _counter_metrics(context: NodeContext) -> Iterator[Metric]:
 
 
 def _request_seconds(answers: Mapping[str, Any]) -> Metric:
-    """Return how long UDP answers took, of which UDP workers count powers of two; the sum is estimated."""
+    """Return the histogram of UDP response times.
+
+    UDP workers only count responses in power-of-two buckets, so the sum is an estimate.
+    """
     from prometheus_client.core import HistogramMetricFamily
 
     counts = {int(limit_us): int(count) for limit_us, count in answers.get("batches_us", ())}

@@ -17,11 +17,11 @@ from raft.status import RaftStatus
 
 DISK_WRITE_MS_MAX = 250
 LAG_ENTRIES_MAX = 100
-"""A node further behind is a problem."""
+"""Maximum number of log entries that a node may be behind before it is reported."""
 LATE_PERCENT_MAX = 1.0
-"""A greater share of late probes is a problem."""
+"""Maximum percentage of probes that may start late before the node is reported."""
 STALE_S_MAX = 10.0
-"""A replica without contact to a leader for longer is a problem."""
+"""Maximum seconds that a replica may be without contact with a leader before it is reported."""
 
 
 def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusProblem]:

@@ -58,7 +58,7 @@ def best_reports(status: RaftStatus, answers: Mapping[str, PeerAnswer]) -> dict[
 
 
 def _read_reports(answer: PeerAnswer) -> dict[str, ReplicaReport]:
-    """Return the reports in the status of a node; one of another version may send something else."""
+    """Return the reports in the status of a node. A node of another version may use another format."""
     try:
         return msgspec.convert((answer.row or {}).get("replicas", {}), dict[str, ReplicaReport])
     except msgspec.ValidationError:
@@ -66,7 +66,7 @@ def _read_reports(answer: PeerAnswer) -> dict[str, ReplicaReport]:
 
 
 def read_replica_problems(row: Mapping[str, object]) -> list[StatusProblem]:
-    """Return the ``replica_problems`` in the status of a node; one of another version may send something else."""
+    """Return the ``replica_problems`` in the status of a node. Other versions may use another format."""
     try:
         return msgspec.convert(row.get("replica_problems", []), list[StatusProblem])
     except msgspec.ValidationError:

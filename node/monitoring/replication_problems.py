@@ -19,7 +19,7 @@ REPAIRED_WARNING_S = 60
 
 
 def find_digest_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
-    """Report a difference that the rows show, before the nodes have found it with their next comparison."""
+    """Report different digests in the status rows, before the nodes notice them in their next comparison."""
     if any(row.consistency and (row.consistency.differing or row.consistency.sides) for row in nodes):
         return
     by_index: dict[int, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
@@ -78,7 +78,7 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
 
 
 def _differ_in_version(nodes: list[NodeStatus], sides: list[list[str]]) -> bool:
-    """Return whether the versions explain the sides: no version is on two of them."""
+    """Return whether program versions explain the different data: no version occurs in two of the groups."""
     versions = [{row.version for row in nodes if row.name in side and row.version} for side in sides]
     return all(versions) and sum(map(len, versions)) == len(set().union(*versions))
 

@@ -35,9 +35,10 @@ _OVERRIDES = {
 
 
 def unsettled_services(state: State) -> Iterator[ServiceState]:
-    """Yield, by name, the services that may have a problem or a note; rows for all would take long.
+    """Yield the services that may have a problem or a note, in order of name.
 
-    A new problem of a service whose endpoints are all up needs its condition here, too.
+    Building rows for all services would be slow. If you add a problem that can occur while all endpoints are
+    up, add its condition here, too.
     """
     names = [
         fqdn

@@ -14,7 +14,7 @@ from node.zone.name import plain
 
 
 def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
-    """Report what makes resolvers refuse signed zones, now or soon, and what waits for a person."""
+    """Report why resolvers refuse signed zones now or will soon, and the steps that wait for an operator."""
     for zone, signing in state.signing.items():
         name, left_s = plain(zone), signing.valid_until_s - now_s
         if signing.valid_until_s and left_s < SIGNATURE_DAYS * DAY_S:

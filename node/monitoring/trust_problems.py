@@ -15,7 +15,10 @@ from node.state.state import State
 from node.util.text import pluralize
 
 EXPIRY_DAYS = 30
-"""A certificate that expires sooner is a problem. An earlier expiry of the last admin token is a warning, not a note."""
+"""A certificate that expires within this many days is a problem.
+
+Within the same period, the expiry of the last admin token is a warning instead of a note.
+"""
 
 
 def find_trust_problems(rows: Sequence[NodeStatus], explained: Collection[str] = ()) -> Iterator[StatusProblem]:

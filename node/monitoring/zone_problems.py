@@ -28,7 +28,7 @@ RESCAN_S = 600.0
 
 @dataclass(frozen=True, slots=True)
 class ZoneFindings:
-    """What follows from the records alone, whatever the time."""
+    """The findings that depend only on the records, not on the current time."""
 
     undelegated: list[tuple[Name, Name]]
     """Zones and their signed parents, which have no NS records for them."""
@@ -52,7 +52,7 @@ class _Scan:
     """The names that are still to be read; None when the scan is complete."""
     first: tuple[int, Name] | None = None
     former_name: Name | None = None
-    """The result of the scan before, which counts until this one is complete."""
+    """The result of the previous scan, which is used until this scan is complete."""
 
 
 class ZoneChecks:
@@ -105,7 +105,7 @@ class ZoneChecks:
 
 
 def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator[Fault]:
-    """Report records that make resolvers refuse a zone, also one of another signer."""
+    """Report records that make resolvers refuse a zone, even if the zone is signed elsewhere."""
     findings = checks.findings(state)
     for zone, parent in findings.undelegated:
         text = f"resolvers refuse {plain(zone)}: the signed zone {plain(parent)} has no NS records for it"

@@ -62,11 +62,11 @@ def test_compressed_response_is_read_as_dnspython_wrote_it(type_: str, text: str
 @pytest.mark.parametrize(
     ("record", "reason"),
     [
-        (pointer(FIRST_RECORD) + FIELDS, "does not lead back"),
+        (pointer(FIRST_RECORD) + FIELDS, "does not point backwards"),
         (b"\1a" + pointer(FIRST_RECORD) + FIELDS, "too long"),
         (b"\x40" + bytes(65) + FIELDS, "too long"),
         (pointer(12) + FIELDS[:-1], "ends within a record"),
-        (pointer(12) + struct.pack("!HHIH", 5, 1, 60, 1) + pointer(12), "longer than it says"),
+        (pointer(12) + struct.pack("!HHIH", 5, 1, 60, 1) + pointer(12), "longer than its length field says"),
     ],
 )
 def test_damaged_record(record: bytes, reason: str) -> None:

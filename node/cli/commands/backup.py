@@ -149,8 +149,9 @@ def create_backup(session: Session, file: Path, node: str | None, stale: bool, d
     FILE has mode 0600 and is replaced only after the new backup was verified; use - for standard output. The token needs
     the scope admin. With --stale or --data, FILE must be new.
 
-    With --data, no node has to run. DIR is a data directory, or a copy in its folder set-aside. Of damaged files, the
-    backup has the changes before the damage, and the exit code is 10. The last changes may never have been confirmed.
+    With --data, no node has to run. DIR is a data directory, or a copy in its set-aside folder. If files are
+    damaged, the backup contains the changes up to the damage, and the exit code is 10. The last changes may
+    never have been confirmed.
     """
     to_pipe = is_standard_output(file)
     losses: list[str] = []
@@ -284,7 +285,7 @@ def _api_url(session: Session, node: str) -> str:
         raise usage(f"the API address of {node} is unknown", "use --api URL")
     if session.client.withholds_token(url):
         raise usage(
-            f"your token goes only to addresses that you name, and {node} is at {url}", f"use --api {url}"
+            f"your token is sent only to addresses that you specify, and {node} is at {url}", f"use --api {url}"
         )
     return url
 

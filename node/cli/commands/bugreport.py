@@ -45,7 +45,7 @@ configured_raft has_shared_config renews_api_certificate unresolved_at until_at 
 _PUBLIC_KEYS = frozenset(_PUBLIC.split())
 """Keys of the status that have no secrets. For the definition of an object, ``Key.public`` decides."""
 _COUNTS = frozenset({"answers", "data", "differing", "refusals"})
-"""Keys of objects whose own keys are data."""
+"""Keys of JSON objects in which the keys are data instead of field names."""
 _REMOVED = "(removed)"
 
 

@@ -81,7 +81,8 @@ catalog = command_group(
 def move_zone(session: Session, zone: str, name: str) -> None:
     """Move a zone to another catalog.
 
-    The old catalog names the new one (coo) until you run qdns catalog set on it.
+    The old catalog points to the new one with a change-of-ownership (coo) record until you run qdns catalog set
+    on it.
     """
     member = session.client.read(ZoneRow, f"/v1/zones/{segment(zone)}")
     new = session.client.read(CatalogRow, object_path(CATALOG, name))
@@ -191,7 +192,10 @@ def _read_address(text: str, port: int) -> Address:
 
 
 def _node_addresses(session: Session) -> list[Address]:
-    """Return where the voters and learners answer DNS; the address of its API for a node that listens on all. Raises ``Failure``."""
+    """Return the DNS addresses of the voters and learners. Raises ``Failure``.
+
+    For a node that listens on all addresses, the host of its API is used.
+    """
     addresses: list[Address] = []
     nodes, _ = split_replicas(session.client.read(ClusterStatus, "/v1/status").nodes)
     for node in nodes:

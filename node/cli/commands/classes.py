@@ -86,7 +86,8 @@ _class_options = combine_options(
 def create_class(session: Session, name: str, networks: tuple[str, ...], sites: str | None) -> None:
     """Create a class.
 
-    The longest prefix wins, and a class's own networks come before maps.
+    If several networks contain a client, the longest prefix decides. A class's own networks take priority over
+    maps.
     """
     body = {"networks": list(networks), "sites": split_list(sites or "")}
     report(
@@ -127,7 +128,7 @@ def set_class(
 @click.argument("name", shell_complete=complete_classes)
 @write_options
 def delete_class(session: Session, name: str) -> None:
-    """Delete a class without records or maps."""
+    """Delete a class that no record or map uses."""
     session.confirm("delete class", name)
     reply = session.client.write("DELETE", object_path(CLASS, name))
     report(session.out, "deleted", f"class {name}", reply)
@@ -153,9 +154,9 @@ def delete_class(session: Session, name: str) -> None:
 def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str, ...]) -> None:
     """Load class networks from a file.
 
-    FILE is an MMDB database, a geofeed (RFC 8805), a CSV file of GeoLite2, IP2Location or IPinfo, or CSV with lines
-    NETWORK,VALUE or FIRST,LAST,VALUE. It is compiled here: nodes do not need it. This replaces the map of the same name,
-    and creates missing classes.
+    FILE is an MMDB database, a geofeed (RFC 8805), a CSV file of GeoLite2, IP2Location or IPinfo, or CSV with
+    lines NETWORK,VALUE or FIRST,LAST,VALUE. The file is compiled on this machine, so the nodes do not need it.
+    This replaces the map of the same name, and creates missing classes.
     """
     from node.cli.class_sources import compile_map
 
@@ -186,7 +187,7 @@ def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str
 @class_.command("maps", example="qdns class maps")
 @client_options
 def list_maps(session: Session) -> None:
-    """List maps; earlier ones win."""
+    """List maps in order of priority."""
     session.show_list(ClassMapRow, "/v1/class-maps", MAP_COLUMNS, lambda row: row.name)
 
 

@@ -153,7 +153,7 @@ def _show(row: SignedZone, out: Printer) -> None:
 
 
 def _confirmation(row: SignedZone) -> str:
-    """Return how to go on with a step that waits for the parent zone, if that has not answered yet."""
+    """Return advice on how to continue if a step is waiting for a parent zone that has not answered yet."""
     # The API writes all times in one format and in UTC, so they can be compared as text.
     if row.next_at or (row.ds_seen_at or "") >= (row.since_at or ""):
         return ""

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 Verdict = Literal["ok", "warning", "critical", "skipped"]
 
 _VERDICTS: Mapping[str, Verdict] = {"critical": "critical", "warning": "warning"}
-"""By the severity of a problem."""
+"""The verdict for each severity of a problem."""
 TIMEOUT_S = 2.0
 CLOCK_OFFSET_MAX_S = 5.0
 DESCRIPTORS_MIN = 4_096
@@ -223,7 +223,10 @@ def _check_port(subject: str, address: str) -> CheckResult:
     except OSError as error:
         reason = "timed out" if isinstance(error, TimeoutError) else os_reason(error)
         return CheckResult(
-            subject, "warning", f"{address}: {reason}", "other nodes need this port; this machine may not"
+            subject,
+            "warning",
+            f"{address}: {reason}",
+            "other nodes need this port; this machine may not need it",
         )
 
 
@@ -314,7 +317,7 @@ def _zone_errors(zone: str, checked: ZoneCheck) -> Iterator[CheckResult]:
 
 
 def _check_delegations(session: Session) -> Iterator[CheckResult]:
-    """Report what the node knows: for the first zones, and for all others that have a problem."""
+    """Report the node's delegation checks for the first zones, and for any other zone that has a problem."""
     try:
         rows = list(session.client.read_items(ListedZone, "/v1/zones"))
     except Failure as failure:

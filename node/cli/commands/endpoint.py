@@ -119,7 +119,7 @@ def _require(service: ServiceRow, word: str) -> Json:
 def show_endpoint(session: Session, place: str) -> None:
     """Show the state and settings of an endpoint.
 
-    A host name is shown with its addresses, and one of these with the settings of its host name.
+    A host name is shown with its addresses, and each of these addresses with the settings of its host name.
     """
     fqdn, word = _split(place)
     service = session.client.read(ServiceRow, f"/v1/services/{segment(fqdn)}")
@@ -142,8 +142,8 @@ def show_endpoint(session: Session, place: str) -> None:
 def create_endpoint(session: Session, /, place: str, **options: object) -> None:
     """Add an endpoint to a service.
 
-    ENDPOINT is an IP address or a host name. While another endpoint is up, it is published only after its first verdict
-    up. In active-standby mode, an endpoint without --priority is the last standby.
+    ENDPOINT is an IP address or a host name. While another endpoint is up, the new one is published only after
+    the nodes have found it up. In active-standby mode, an endpoint without --priority is the last standby.
 
     With --wait, the command returns when the endpoint is up and in DNS, or up as a standby. Otherwise it exits with 13.
     """
@@ -208,9 +208,10 @@ def drain(session: Session, /, places: tuple[str, ...], for_s: float | None) -> 
     """Remove endpoints from DNS temporarily.
 
     ENDPOINT is an address, a name, a network, tag:TAG, site:SITE or a pattern. Either all or none are drained.
-    A host name is drained with all its addresses, also later ones. You can also drain one of them.
-    With --dry-run, it lists all answers that would change, and all services that would have no healthy endpoint.
-    With */ENDPOINT and --wait expired, it exits with 0 only when the server is safe to switch off, like qdns wait.
+    A host name is drained with all its addresses, including those that it gets later. You can also drain one of
+    them. With --dry-run, it lists all answers that would change, and all services that would have no healthy
+    endpoint. With */ENDPOINT and --wait expired, it exits with 0 only when the server is safe to switch off,
+    like qdns wait.
     """
     reply = _override(session, places, "drain", for_s)
     service_view.show_overrides(session.out, "drained", reply)

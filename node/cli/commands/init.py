@@ -218,7 +218,7 @@ def _listeners(new: NewCluster) -> str:
 
 
 def _zones(new: NewCluster) -> list[str]:
-    """Return the tables of the zones. The first public one has the names of the name servers for all."""
+    """Return the TOML tables of the zones. All zones use the name servers of the first public zone."""
     try:
         first, *others = sorted(
             new.zones, key=lambda zone: is_internal(from_text(zone)) or zone.endswith(".arpa")
@@ -271,7 +271,7 @@ name   = "{ADMIN_TOKEN}"
 
 _DEFAULT_CLUSTER = "prod"
 _FIRST_TOKENS = 2
-"""With this many more machines, the cluster survives the loss of one."""
+"""Number of join tokens to print: enough machines for the cluster to survive the loss of one."""
 
 
 @click.command(
@@ -286,7 +286,11 @@ _FIRST_TOKENS = 2
 )
 @machine_options
 @click.option(
-    "--node", "nodes", multiple=True, metavar="NAME=HOST[:PORT]", help="Node with an offline CA; repeatable."
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NAME=HOST[:PORT]",
+    help="Node to write files for (offline CA); repeatable.",
 )
 @click.option("--zone", "zones", multiple=True, metavar="ZONE", help="With --node: zone to create; repeatable.")
 @click.option(

@@ -72,7 +72,8 @@ class JoinRefused(Failure):
 class _VoterSocket(ssl.SSLSocket):
     """A connection whose handshake fails unless the server is a voter.
 
-    The host in a certificate does not prove that. A replica may have had the host before the voter.
+    The host in a certificate does not prove that. The same host name or address may have belonged to a replica
+    earlier.
     """
 
     def do_handshake(self, block: bool = False) -> None:
@@ -101,7 +102,8 @@ class ContactVoter:
             raise self._not_a_node() from None
         if pin_of(certificates) != token.pin:
             raise Failure(
-                f"{self.address} has another CA than the token: it belongs to another cluster, or its CA was replaced",
+                f"{self.address} does not have the CA that the token expects:"
+                " it belongs to another cluster, or its CA was replaced",
                 ExitCode.FORBIDDEN,
                 hint="check the address, and get a new token there: qdns node join-token",
             )
@@ -147,7 +149,10 @@ class ContactVoter:
         return address
 
     def _read_info(self) -> JoinInfo:
-        """Raises ``Failure``. Its text has nothing of the response, which may not be authenticated."""
+        """Fetch the voter's ``JoinInfo``. Raises ``Failure``.
+
+        The error does not quote the response, because the response may not be authenticated.
+        """
         reply = self.request("GET", "/v1/join")
         try:
             return decode(JoinInfo, reply)
@@ -161,7 +166,7 @@ class ContactVoter:
 
 
 def _printable(text: object) -> str:
-    """The first response is not authenticated, so it must not control the terminal."""
+    """Make a text safe to print, because the unauthenticated first response must not control the terminal."""
     return "".join(filter(str.isprintable, str(text)[:500]))
 
 
@@ -333,14 +338,17 @@ def _files(
 
 
 def _require_inside(installation: Installation, path: Path) -> None:
-    """Raise ``Failure`` for a path at which the voter must not create a file: it chooses the content, and root writes it."""
+    """Raise ``Failure`` if the voter must not create a file at this path.
+
+    The check matters because the voter chooses the content, and this command writes it as root.
+    """
     is_inside = (
         installation.directory in path.parents and ".." not in path.parts[len(installation.directory.parts) :]
     )
     is_reserved = path.is_relative_to(installation.config_path) or path.is_relative_to(installation.data_root)
     if not is_inside or is_reserved or not str(path).isprintable():
         raise Failure(
-            f"the cluster wants to create {str(path)!r}, which is no place for its settings",
+            f"the cluster wants to create {str(path)!r}, which is not an allowed path for its files",
             ExitCode.CONFLICT,
             hint=f"in the voter's {CONFIG_NAME}, use paths such as tls/{{node}}.pem for certificates and keys",
         )

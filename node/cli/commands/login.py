@@ -156,7 +156,10 @@ def _has_unknown_ca(session: Session, url: str) -> bool:
 
 
 def _download_ca(url: str, timeout_s: float) -> bytes:
-    """Return what a server claims to be its CA. It is not verified yet, so it gets no token. Raises ``Failure``."""
+    """Download the certificate that a server claims is its CA. Raises ``Failure``.
+
+    No token is sent, because the server is not verified yet.
+    """
     try:
         with requests.Session() as http, warnings.catch_warnings():
             warnings.simplefilter("ignore", InsecureRequestWarning)

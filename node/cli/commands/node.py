@@ -147,8 +147,8 @@ def set_node(session: Session, name: str, raft: str | None, url: str | None, sit
 def delete_node(session: Session, name: str) -> None:
     """Remove a node from the cluster.
 
-    Refused if the other nodes would have no majority.
-    Its data stays on its disk. So does a voter's key of an online CA; qdns cert new-ca makes that key useless.
+    The command is refused if the other nodes would have no majority. The node's data stays on its disk. With an
+    online CA, a voter also keeps the key of the CA; qdns cert new-ca makes that key useless.
     """
     session.confirm("remove node", name)
     report(session.out, "removed", f"node {name}", session.client.write_once("DELETE", _path(name)))
@@ -181,7 +181,7 @@ JOIN_TOKEN_COLUMNS: Sequence[Column[JoinTokenStatus]] = (
 @click.option("--replica", is_flag=True, help="For a node that never votes.")
 @click.option("--replace", "replaces", metavar="NODE", help="For the machine that replaces a lost node.")
 @click.option(
-    "--address", metavar="HOST[:PORT]", help="Address of the machine (a replica: where it joins from)."
+    "--address", metavar="HOST[:PORT]", help="Address of the machine (for a replica, the one it joins from)."
 )
 @click.option("--for", "for_s", type=Duration(), metavar="TIME", help="Time until it expires (24h).")
 @click.option("--list", "is_list", is_flag=True, help="List the tokens instead.")
@@ -308,7 +308,8 @@ def repair_node(session: Session, source: str, name: str | None) -> None:
     own, data_dir = config.node.name, config.data_dir
     if source == own:
         raise usage(
-            f"{own} cannot take its own data", "run this on the machine of the node with the wrong data"
+            f"{own} cannot be repaired from its own data",
+            "run this on the machine of the node with the wrong data",
         )
     # Enough to read the log. The node's secrets may be known only to its service.
     settings = RaftSettings(own, {own: "127.0.0.1:0"}, "127.0.0.1:0", config.cluster.name, data_dir, None)
@@ -331,22 +332,25 @@ def repair_node(session: Session, source: str, name: str | None) -> None:
     except RaftError as error:
         raise Failure(str(error), ExitCode.CONFIG) from None
     except OSError as error:
-        hint = "run this as root or as the user of the node, on a disk that can be written"
+        hint = "run this as root or as the user of the node, and check that the disk is writable"
         raise Failure(f"cannot use {data_dir}: {os_reason(error)}", ExitCode.CONFIG, hint=hint) from None
     session.out.line(f"The request is the file {data_dir / FILE_NAME}. Without it, nothing happens.")
     session.out.line(f'Restart {own}. Its log shows "repair.finished" when it has the data.')
 
 
 @node.command("bootstrap", example="qdns node bootstrap -c cluster.toml --node ns1")
-@click.option("--node", "name", metavar="NAME", help="Node that waits (LOCAL_NODE, or by address).")
+@click.option(
+    "--node", "name", metavar="NAME", help="Node that is waiting for the others (LOCAL_NODE, or by address)."
+)
 @yes_option
 @CONFIG
 @click.pass_obj
 def bootstrap(session: Session, name: str | None) -> None:
     """Create a cluster without some listed nodes.
 
-    The first start of a cluster waits for all nodes in the configuration, because a missing one may have data. Run this on
-    the machine of one voter that waits. A majority of the voters is then enough, and the others join when they start.
+    The first start of a cluster waits for all nodes in the configuration, because a missing one may have data.
+    Run this on the machine of one of the waiting voters. A majority of the voters is then enough, and the
+    others join when they start.
     """
     from node.daemon.settings import StartError, node_settings
     from raft.errors import RaftError
@@ -355,7 +359,9 @@ def bootstrap(session: Session, name: str | None) -> None:
     try:
         settings = node_settings(load_config(session.settings.config, os.environ, name)).raft
         require_empty_voter(settings)
-        session.out.line("If a missing node has data, this creates a second cluster that denies its names.")
+        session.out.line(
+            "If a missing node has data, this creates a second cluster that answers without that data."
+        )
         session.confirm("create an empty cluster with", settings.node)
         request_bootstrap(settings)
     except (StartError, RaftError) as error:
@@ -373,8 +379,9 @@ def bootstrap(session: Session, name: str | None) -> None:
 def force_new_cluster(session: Session, name: str | None) -> None:
     """Recover after losing the majority for good.
 
-    Creates a new cluster from the data of one voter. Stop the node and run this on its machine. Writes that this node never
-    received are lost. A copy of its former files stays in the folder set-aside of its data directory.
+    Creates a new cluster from the data of one voter. Stop the node and run this on its machine. Writes that
+    this node never received are lost. A copy of its former files stays in the set-aside folder of its data
+    directory.
     """
     from node.cli.machine.installation import SERVICE, is_run_by_systemd
     from node.cli.machine.stored_data import recovering
@@ -438,8 +445,8 @@ def force_new_cluster(session: Session, name: str | None) -> None:
 def set_data_aside(session: Session, name: str | None, data: Path | None) -> None:
     """Let a stopped node start without its data.
 
-    The files go into the folder set-aside of its data directory. To get the data out again, use
-    qdns backup create FILE --data DIR.
+    The files go into the set-aside folder of its data directory. To get the data out again, use qdns backup
+    create FILE --data DIR.
     """
     from node.cli.machine.stored_data import empty_data_dir
     from raft.storage.set_aside import FOLDER, LOG_FILES, list_copies
@@ -447,7 +454,7 @@ def set_data_aside(session: Session, name: str | None, data: Path | None) -> Non
     if data is not None and (name is not None or session.settings.config is not None):
         raise usage("--data cannot be combined with --node or --config")
     if data is not None and os.access(data, os.X_OK) and not any((data / file).exists() for file in LOG_FILES):
-        raise Failure(f"{data} has no data of a node", ExitCode.NOT_FOUND)
+        raise Failure(f"{data} does not contain a node's data", ExitCode.NOT_FOUND)
     data_dir = data or load_config(session.settings.config, os.environ, name).data_dir
     earlier = list_copies(data_dir) if os.access(data_dir / FOLDER, os.R_OK) else []
     folder = empty_data_dir(data_dir, "manual")
@@ -458,7 +465,7 @@ def set_data_aside(session: Session, name: str | None, data: Path | None) -> Non
     session.out.line(session.out.commands(f"  to read it: qdns backup create FILE --data {folder}"))
     for copy in earlier:
         if not copy.path.exists():
-            write_stderr(f"warning: the older copy {copy.path} was beyond the limit, and is gone")
+            write_stderr(f"warning: the older copy {copy.path} exceeded the limit and was deleted")
 
 
 def _path(name: str) -> str:
@@ -552,7 +559,7 @@ def _certificate(row: NodeStatus) -> str | None:
 
 
 def _because(row: NodeStatus) -> str:
-    """Return since when a node has its state, and its error, to append to the state."""
+    """Return the text that follows a node's state: when the state began, and the node's error."""
     away_s = age_s(row.since_at)
     since = f" since {clock(row.since_at)} ({format_duration(away_s)})" if away_s is not None else ""
     return since + (f": {row.error}" if row.error else "")

@@ -120,7 +120,7 @@ def _parse_address(text: str) -> str:
 
 
 def _check(move: Move, status: ClusterStatus) -> None:
-    """Refuse what is more than the replacement of one address. Raises ``Failure``."""
+    """Refuse a move that needs more than replacing one IP address with another. Raises ``Failure``."""
     if not move.node.raft:
         raise Failure(f"the address of {move.name} is not known yet", ExitCode.CONFLICT, hint="qdns status")
     if is_host_name(move.old):
@@ -176,7 +176,10 @@ def _prepare(session: Session, move: Move, status: ClusterStatus) -> None:
 
 
 def _substitution(old: str, new: str) -> str:
-    """Return the sed command that replaces an address, but not 192.0.2.10 for 192.0.2.1, or 2001:db8::1:5 for 2001:db8::1."""
+    """Return a sed command that replaces only whole addresses.
+
+    For example, 192.0.2.1 does not match 192.0.2.10, and 2001:db8::1 does not match 2001:db8::1:5.
+    """
     if ":" in old:
         return rf"s/{old}\b\([^:]\|$\)/{new}\1/g"
     pattern = old.replace(".", r"\.")

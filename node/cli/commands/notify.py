@@ -122,8 +122,8 @@ def create_receiver(session: Session, receiver: str, type_: str, **options: Any)
 def set_receiver(session: Session, receiver: str, **options: Any) -> None:
     """Change a notification receiver.
 
-    Other settings and the secrets are kept. A new mail server, user or encryption requires the password again,
-    and a new URL the signing secret.
+    Other settings and the secrets are kept. If you change the mail server, user or encryption, enter the
+    password again. If you change the URL, enter the signing secret again.
     """
     secrets = _take_secrets(options, needs_url=False)
     patch(session, RECEIVER, receiver, given_keys(options) | secrets)

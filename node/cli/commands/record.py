@@ -219,9 +219,9 @@ def create_record(session: Session, **options: Any) -> None:
 def set_record(session: Session, **options: Any) -> None:
     """Replace all records of a name and type.
 
-    Disabled records beside enabled ones stay; `qdns record delete` deletes them.
-    With --lease the records expire on all nodes after that time, unless they are set again before.
-    The type ALIAS gives a name the addresses of a host name, even at the zone apex.
+    If the name and type have both enabled and disabled records, the disabled ones are kept; `qdns record
+    delete` deletes them. With --lease the records expire on all nodes after that time, unless they are set
+    again before then. The type ALIAS gives a name the addresses of a host name, even at the zone apex.
     """
     _put_rrset(session, is_new=False, **options)
 
@@ -309,7 +309,7 @@ def _lease_note(lease: int | None, before: RRsetRow | ClassRRsetRow | None) -> s
 
 
 def _text_note(type_: str, values: tuple[str, ...]) -> str:
-    """Return how to make one record of several words: the shell removes their quotes."""
+    """Return a hint on quoting several words as one record, because the shell removes the user's quotes."""
     if (
         type_.upper() not in ("TXT", "SPF")
         or len(values) < 2
@@ -340,7 +340,7 @@ def add_record(
 ) -> None:
     """Add records to a name and type.
 
-    With --lease each record expires after that time, unless it is added again before.
+    With --lease each record expires after that time, unless it is added again before then.
     """
     name = _full_name(name, zone)
     body: Json = {"add": _records(type_, values)}
@@ -410,8 +410,9 @@ FIND_COLUMNS: Sequence[Column[SearchMatch]] = (
 def find(session: Session, words: tuple[str, ...], limit: int) -> None:
     """Search names, records and endpoints.
 
-    Finds zones, records and endpoints of services that have all WORDs in their name, data or comment. An address also finds
-    the networks around it, and a network its addresses. A record type in capitals finds only this type.
+    Finds zones, records and endpoints of services that have all WORDs in their name, data or comment. An
+    address also finds the networks that contain it, and a network finds the addresses in it. A record type in
+    capitals finds only this type.
 
     For a server that is out of DNS, it says until when it is cached, and then that it is safe to switch off.
     """

@@ -82,7 +82,7 @@ def run(session: Session, node: str | None) -> int:
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @_node_option
 @click.option("--cluster", metavar="NAME", help="Name of the cluster in the backup, if it differs.")
-@click.option("--zone", metavar="ZONE", help="Bring only this zone back, into the running cluster.")
+@click.option("--zone", metavar="ZONE", help="Restore only this zone into the running cluster.")
 @dry_run_option
 @reason_option
 @client_options
@@ -92,9 +92,9 @@ def restore(session: Session, file: Path, node: str | None, cluster: str | None,
     With --zone, the zone comes back into the running cluster, with its DNSSEC keys and services. The exit code is 10 if
     anything did not come back as it was.
 
-    Without it, the command starts an empty cluster from the backup.
-    First stop all nodes, and run qdns node set-aside on each; a node that has data is never overwritten. Run this on one
-    voter. When its log says restore.waiting, start the other nodes as usual. Machines that came with qdns join must join again.
+    Without --zone, the command starts an empty cluster from the backup. First stop all nodes, and run qdns node
+    set-aside on each; a node that has data is never overwritten. Run this on one voter. When its log says
+    restore.waiting, start the other nodes as usual. Machines that were added with qdns join must join again.
 
     The node keeps running, as with qdns run, which is also the command for its next start. To see what a restore would
     change, use qdns backup diff FILE.

@@ -1,7 +1,7 @@
 """The command ``qdns service edit``.
 
-The text is the JSON of ``/v1`` with comment lines that begin with ``#``. No line of JSON begins so, as strings have no line
-breaks (RFC 8259 section 7).
+The text is the JSON of ``/v1`` with comment lines that begin with ``#``. No line of JSON begins with that
+character, because strings have no line breaks (RFC 8259 section 7).
 """
 
 import json

@@ -64,8 +64,9 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
     stored changes, and compares the result with that of the version that ran last. It changes nothing, and the node
     may keep running. It needs as much memory as the node. Exit code 13 if too few changes could be compared.
 
-    If the node gets its name or its secrets from systemd or from environment variables, give its process with --pid.
-    Then root also checks that the user of that process can read the configuration, secrets and certificates.
+    If the node gets its name or its secrets from systemd or from environment variables, give its process with
+    --pid. When run as root, the command then also checks that the user of that process can read the
+    configuration, secrets and certificates.
     """
     from node.cluster.replay_guard import check_data, find_repair_source, has_data
     from node.daemon.settings import StartError, check_certificates, node_settings
@@ -95,7 +96,7 @@ def check(session: Session, name: str | None, pid: int | None) -> None:
         raise Failure(message, ExitCode.CONFIG, hint="run this as root, or as the user of the node") from None
     text = f"version {program_id()} reads the data in {data_dir} (format {result.format}, log index {result.index})"
     if result.doubt:
-        message = f"cannot tell whether this version has the same rules: {result.doubt}"
+        message = f"cannot tell whether this version applies changes in the same way: {result.doubt}"
         hint = "you can still restart the node: make a backup first, and then watch qdns status for versions_disagree"
         raise Failure(message, ExitCode.UNCONFIRMED, facts=[text], hint=hint)
     text += f"; it agrees with version {result.written_by} on {pluralize(result.compared_changes, 'change')}"
@@ -149,7 +150,7 @@ def finish(session: Session) -> None:
         message = f"the upgrade cannot be finished: {status.text}"
         raise Failure(message, ExitCode.CONFLICT, hint="qdns upgrade status")
     if status.step == "finish":
-        session.confirm("give up the way back and finish the", "upgrade")
+        session.confirm("permanently finish the", "upgrade")
     reply = decode_result(UpgradeFinished, session.client.write("POST", "/v1/upgrade/finish"))
     if not reply.changed:
         session.out.result(reply, f"nothing to finish: the cluster has format {reply.format} already")

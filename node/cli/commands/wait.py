@@ -12,17 +12,18 @@ from node.cli.session import Session
     cls=Command, example="qdns wait 192.0.2.7 && ssh web1 poweroff\nqdns wait lb.example.net --dry-run"
 )
 @click.argument("server", metavar="ADDRESS|HOSTNAME")
-@click.option("--dry-run", is_flag=True, help="Only show the time; exit code 12 if there is any left.")
+@click.option("--dry-run", is_flag=True, help="Only show the remaining wait; exit code 12 if there is one.")
 @client_options
 def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     """Wait until a server is safe to switch off.
 
-    Exits with 0 when no answer and no resolver's cache has the address or host name, with 7 if it is still published,
-    and with 13 if a node, secondary or push target has not confirmed. A host name counts where records and services
-    lead to it, and where other names have one of its addresses. Its own records do not count.
+    Exits with 0 when no answer and no resolver's cache has the address or host name, with 7 if it is still
+    published, and with 13 if a node, secondary or push target has not confirmed. A host name counts as
+    published while a record or service points to it, or another name has one of its addresses. Its own records
+    do not count.
 
-    DNS cannot know about open connections, caches of programs, resolvers that serve expired answers, and glue at the
-    parent zone.
+    The command cannot see open connections, caches in applications, resolvers that serve expired answers, or
+    glue at the parent zone.
     """
     # Imported here, because --help does not need msgspec.
     from node.cli import cache_wait

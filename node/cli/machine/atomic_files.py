@@ -99,7 +99,10 @@ def as_folder_owner(path: Path, base: Path | None) -> Iterator[None]:
 
 
 def _first_foreign_folder(path: Path, base: Path) -> os.stat_result | None:
-    """Only root can have replaced that folder, because all folders before it are root's."""
+    """Return the status of the first folder between ``base`` and ``path`` that root does not own, or None.
+
+    Only root can have replaced that folder, because root owns all folders before it.
+    """
     for folder in reversed(path.absolute().parents):
         if not base.absolute().is_relative_to(folder) and folder.exists():
             status = folder.stat()

@@ -40,9 +40,9 @@ def attempt_file(
 
 
 def recover_attempt(config_path: Path, options: str) -> InitAttempt | None:
-    """Return an attempt with these options that has written all files; remove the files of one that has not.
+    """Return an earlier attempt with these options if it wrote all its files. Raises ``Failure``.
 
-    A file whose content has changed stays. Raises ``Failure``.
+    The files of an incomplete attempt are removed, except those whose content has changed since.
     """
     directory = config_path.parent
     if config_path.exists():

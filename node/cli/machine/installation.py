@@ -54,7 +54,7 @@ SERVICE: Final = "quorumdns"
 """The name of the systemd unit, and of its user."""
 START_TIMEOUT_S: Final = 120.0
 LEADER_TIMEOUT_S: Final = 30.0
-"""Seconds in which a node that runs must hear from the leader."""
+"""Seconds within which a running node must hear from the leader."""
 CATCH_UP_TIMEOUT_S: Final = 3600.0
 POLL_S: Final = 0.1
 _SOCKET_PATH_BYTES_MAX = 107
@@ -107,7 +107,7 @@ def private_address_failure(address: str) -> Failure:
     """Return the failure for a detected address that may be behind NAT."""
     return usage(
         f"this machine has the private address {address}, which the other nodes may not reach",
-        f"if they do, use --address {address}; behind NAT, use --address PUBLIC-IP --bind {address}",
+        f"if they can reach it, use --address {address}; behind NAT, use --address PUBLIC-IP --bind {address}",
     )
 
 
@@ -159,7 +159,7 @@ class Installation:
 
     @property
     def config_option(self) -> str:
-        """What other commands need to find this node; it is empty or begins with a space."""
+        """The option that other commands need to find this node. It is empty or begins with a space."""
         return "" if self.is_system_wide else f" -c {shlex.quote(str(self.config_path))}"
 
     @property
@@ -171,7 +171,10 @@ class Installation:
 
     @property
     def start_over_advice(self) -> str:
-        """How the operator clears the way for another node. The old files stay, because their secret decrypts the old data."""
+        """Advice on how to set up another node in place of this one.
+
+        The old files are kept, because their secret is needed to decrypt the old data.
+        """
         folder = shlex.quote(str(self.directory))
         return (
             f"stop the node, run `qdns node set-aside{self.config_option}`, "
@@ -218,7 +221,7 @@ class Installation:
             raise Failure(
                 f"this machine already has a node: {self.config_path} exists",
                 ExitCode.CONFLICT,
-                hint=f"to go on with it: {self.start_command}; to set up another node here: {self.start_over_advice}",
+                hint=f"to keep using it: {self.start_command}; to set up another node here: {self.start_over_advice}",
             )
         if data_names(data_dir):
             hint = f"qdns node set-aside --data {shlex.quote(str(data_dir))}"
@@ -244,9 +247,12 @@ class Installation:
         )
         listens = [(protocol, join(host, port)) for protocol, port in ports]
         if unavailable := list(local_cluster.unavailable_addresses(machine.name, listens)):
-            hint = "stop the program that uses the port, or choose with --address, --bind, --dns-port or --api-port"
+            hint = "stop the program that uses the port, or choose another with --address, --bind, --dns-port or --api-port"
             if host in ("0.0.0.0", "::"):  # noqa: S104
-                hint = "listen on one address with --bind IP: a resolver such as systemd-resolved has port 53 on another"
+                hint = (
+                    "listen on one address with --bind IP:"
+                    " a resolver such as systemd-resolved uses port 53 on another address"
+                )
             raise Failure(
                 "the node cannot listen on these addresses", ExitCode.CONFLICT, facts=unavailable, hint=hint
             )

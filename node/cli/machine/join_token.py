@@ -19,7 +19,7 @@ def parse_join_token(text: str) -> JoinTokenText:
     match = _TOKEN.fullmatch(text.strip())
     if match is None:
         raise usage(
-            "this is not a whole join token", "copy all of it: it is one word that begins with qdnsjoin_"
+            "this is not a complete join token", "copy all of it: it is one word that begins with qdnsjoin_"
         )
     return JoinTokenText(match[1], match[2])
 

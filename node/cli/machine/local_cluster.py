@@ -142,7 +142,7 @@ def _is_running(pid: int, words: Sequence[str]) -> bool:
 
 
 def _is_exiting(pid: int) -> bool:
-    """Check whether a process without a command line still ends, with its sockets open; see proc(5)."""
+    """Check whether a process without a command line is still exiting, with its sockets open; see proc(5)."""
     # The fields are counted from the last ")", as the name of the program before it can contain anything.
     state, *_, flags = (PROC / f"{pid}/stat").read_bytes().rpartition(b")")[2].split()[:7]
     return state != b"Z" and bool(int(flags) & _PF_EXITING)
@@ -221,7 +221,7 @@ class Ready:
     """The leader of the started cluster, and the time it took."""
 
     leader: str
-    """Empty if the nodes do not tell it without a token."""
+    """Name of the leader; empty if the nodes require a token to reveal it."""
     after_s: float
 
 

@@ -19,7 +19,10 @@ if TYPE_CHECKING:
 
 
 def as_data_owner(data_dir: Path) -> AbstractContextManager[None]:
-    """Let root work as the node's user, who must be able to use new files, and must gain nothing from a symbolic link."""
+    """Let root work with the rights of the node's user.
+
+    That way the user can use the new files, and cannot gain root's rights through a symbolic link.
+    """
     journal = data_dir / "journal"
     has_link = any(os.path.islink(path) for path in (data_dir, data_dir / FOLDER))  # noqa: PTH114 - never raises
     has_run_as_root = not has_link and os.path.lexists(journal) and journal.lstat().st_uid == 0
@@ -60,7 +63,7 @@ def empty_data_dir(data_dir: Path, reason: str) -> Path | None:
         raise Failure(
             f"cannot set the data in {data_dir} aside: {os_reason(error)}",
             ExitCode.CONFLICT,
-            hint="run this as root or as the user of the node; that user must own the files, and the disk must take writes",
+            hint="run this as root or as the user of the node; that user must own the files, and the disk must be writable",
         ) from None
 
 
@@ -92,7 +95,7 @@ def write_backup(
         raise Failure(message, ExitCode.CONFIG, hint="run this as root, or as the user of the node") from None
     state, losses = machine.state, salvaged.losses
     if not state.seeded:
-        raise Failure(f"{folder} has no data of a cluster", ExitCode.NOT_FOUND, facts=losses)
+        raise Failure(f"{folder} does not contain a cluster's data", ExitCode.NOT_FOUND, facts=losses)
     if machine.skipped is not None:
         losses.append(f"the change at log index {machine.skipped.index} caused an internal error")
     header = backup.make_header(

@@ -53,7 +53,7 @@ _PATTERNS: tuple[tuple[str, Reader], ...] = (
     ),
     (r"\A(#.*\n|\s)*[.&=+@'^CZ:%36-][^\s:;]*:", read_tinydns),
 )
-"""For files that are no zone files: a pattern for the start, and the reader of that format. The first match wins."""
+"""For files that are not zone files: a pattern for the start, and the reader of that format. The first match wins."""
 _CONFIGURATION_READERS = (read_named_conf, knot.read_knot_conf, nsd.read_nsd_conf, gdnsd.read_gdnsd)
 _ZONE_FILE_LINE = re.compile(
     r"^(\$(ORIGIN|TTL|INCLUDE|GENERATE)|[\w@*.-]*+[ \t]++(\d\w*+[ \t]++)?(IN|A|AAAA|CAA|MX|SOA|TXT))[ \t]",
@@ -222,7 +222,10 @@ def _find_octodns_configuration(folder: Path, options: SourceOptions) -> Path | 
 
 
 def _read_folder(folder: Path, options: SourceOptions) -> Found:
-    """Read the zones in the files of a folder. Whatever else may hold zones is an error. Raises ``Failure``."""
+    """Read the zone files of a folder. Raises ``Failure``.
+
+    Any other entry that may contain zones is reported as an error.
+    """
     try:
         paths = sorted(path for path in folder.iterdir() if not path.name.startswith("."))
     except OSError as error:

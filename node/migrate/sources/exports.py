@@ -24,7 +24,7 @@ _WITHOUT_ZONE_DATA = re.compile(
 
 
 def is_octodns_zone(path: Path) -> bool:
-    """Return whether a file is named as those of octoDNS's zones are: ``example.org.yaml``."""
+    """Return whether a file is named like an octoDNS zone file: ``example.org.yaml``."""
     return path.suffix in YAML_SUFFIXES and "." in path.stem
 
 
@@ -68,7 +68,7 @@ def with_losses(zone: SourceZone | Skipped, losses: list[Loss]) -> SourceZone | 
 
 
 def skip_other_file(name: str, text: str) -> Skipped:
-    """Return why a file of a folder or archive that is no whole zone is skipped."""
+    """Return the reason for skipping a file in a folder or archive that is not a complete zone."""
     if outline(text).has_records:
         return Skipped(name, "it has records, but no valid SOA record: import it alone, with --zone")
     if not text.strip() or _WITHOUT_ZONE_DATA.fullmatch(Path(name).name):
@@ -79,5 +79,5 @@ def skip_other_file(name: str, text: str) -> Skipped:
 
 
 def skip_unread(name: str, reason: str) -> Skipped:
-    """Skip a file of which nobody knows what it means for the zones beside it."""
+    """Skip a file whose effect on the other zones of the source is unknown."""
     return Skipped(name, reason, is_error=False, is_unread=True)

@@ -87,7 +87,10 @@ class _Server:
         self.options = [option for block in _select(self.statements, "options") for option in block.block]
         self.acls = {acl.value.lower(): acl.block for acl in _select(self.statements, "acl")}
         self._verdicts: dict[tuple[str, str], bool] = {}
-        """Results by question and ACL. Without them, ACLs that name the next one twice would double the work."""
+        """Cache of results by question and ACL.
+
+        Without it, the work would double at each ACL in a chain that refers to the next ACL twice.
+        """
         self.views = [view for view in _select(self.statements, "view") if _is_of_internet(view)]
 
     def locate(self, name: str) -> Path:
@@ -208,7 +211,7 @@ def _iter_other_sources(server: _Server, view: Statement) -> Iterator[Skipped]:
     """Report zones that the configuration does not list."""
     for statement in server.statements + view.block:
         if statement.keyword in ("dlz", "dyndb"):
-            yield Skipped(statement.place, f"zones of {statement.keyword} are in no file: transfer them")
+            yield Skipped(statement.place, f"zones of {statement.keyword} have no zone files: transfer them")
     settings = _settings(server.options + view.block)
     if "allow-new-zones" in settings and settings["allow-new-zones"].value.lower() not in _OFF:
         place = settings["allow-new-zones"].place

@@ -45,13 +45,15 @@ _SETTINGS = (
 """The settings of a YamlProvider that affect which records it reads."""
 _ROUTE53_ALIAS = "Route53Provider/ALIAS"
 _AWS_DOMAINS = ("amazonaws.com.", "cloudfront.net.", "elasticbeanstalk.com.", "awsglobalaccelerator.com.")
-"""The plugin takes a target with one of these for a full name, and any other for a name in the zone."""
+"""The Route 53 plugin treats a target with one of these domains as absolute, and any other as relative."""
 _UNREADABLE = "octoDNS cannot read the record without a plugin, or not at all"
 _UNMANAGED = "octoDNS does not send the record to every provider, so the answers there are unknown"
 _PROCESSED = "octoDNS processors are not run: import the output of octodns-dump"
 _AUTOMATIC_TTL = "Cloudflare answers with its automatic TTL"
 _DEFAULT_TTL = "records without a TTL get 3600; if octoDNS has another default_ttl, import its configuration"
-_RENAMED = "YAML reads a name such as null or yes as a value, so octoDNS and the cluster have none or true"
+_RENAMED = (
+    "YAML reads a name such as null or yes as a value, so the record is named none or true, as in octoDNS"
+)
 
 # In its lenient mode, octoDNS logs each deviation from its style, such as a target without a final dot.
 logging.getLogger("Record").setLevel(logging.ERROR)

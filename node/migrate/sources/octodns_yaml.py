@@ -13,7 +13,7 @@ from node.cli.zone_files import resolve_links
 from node.migrate.sources.source import file_line, read_text
 
 INCLUDES_MAX = 10_000
-"""Limit for one file with all that it includes."""
+"""Maximum number of includes in one file, counting nested ones."""
 ALIASED_CHARACTERS_MAX = 20_000_000
 """Limit for the values that aliases such as ``*name``, and includes of the same file, repeat. Each level of aliases can double them."""
 _CHARACTERS_PER_NODE = 10

@@ -30,7 +30,7 @@ TARGET_HEALTH = "only AWS knows the health for EvaluateTargetHealth: give the re
 BAD_CHECK = "the health check has no equivalent: replace it with a check with HTTP, HTTPS or TCP"
 _LATENCY = "the cluster does not measure latency: clients would get the region on the nearest continent"
 _OTHER_SITES = (
-    "if all sites for a client's location are down, it would get those of other locations: "
+    "if all sites for a client's location are down, the client would get those of other locations: "
     "remove the health check of the default location, or accept this"
 )
 _MANY_VALUES = "the cluster would answer with all values of a multivalue name, where Route 53 picks eight"
@@ -217,7 +217,10 @@ class _Translator:
         return f".{name}".endswith(f".{self._zone.name}")
 
     def _targets(self, alias: RecordSet) -> list[RecordSet]:
-        """Return the record sets at the end of a chain of simple aliases; an alias that leaves the zone is its own."""
+        """Return the record sets at the end of a chain of simple aliases.
+
+        If the chain leaves the zone, the result is the alias that points outside.
+        """
         current = alias
         for _ in range(_ALIASES_MAX):
             if not self._is_inside(current.alias):
@@ -225,7 +228,7 @@ class _Translator:
             if self._is_delegated(current.alias):
                 raise Inexact(f"its target {current.alias} is at or below a delegation")
             if self._target_records > _TARGET_RECORDS_MAX:
-                raise Inexact("the aliases of the zone lead to more than the import can copy")
+                raise Inexact("the aliases of the zone lead to more records than the import can copy")
             group = self._groups.get(_key(current.alias, alias.type), [])
             self._target_records += sum(1 + len(record_set.values) for record_set in group)
             targets = [record_set for record_set in group if record_set.type == alias.type]
@@ -273,7 +276,10 @@ class _Translator:
         return True
 
     def _expand(self, record_set: RecordSet) -> list[RecordSet]:
-        """Replace an alias inside the zone by copies of its targets, unless it is part of a policy and they have one."""
+        """Replace an alias inside the zone by copies of its targets.
+
+        The alias is kept if both it and its targets have a routing policy.
+        """
         if not record_set.alias or not self._is_inside(record_set.alias):
             return [record_set]
         targets = self._targets(record_set)
@@ -380,7 +386,10 @@ class _Translator:
         return member
 
     def _require_nestable(self, alias: RecordSet) -> None:
-        """As an endpoint, a service stands for all addresses that it publishes, and passes on its health."""
+        """Raise ``Inexact`` unless the target of the alias can become an endpoint of another service.
+
+        As an endpoint, a service stands for all addresses that it publishes, and passes on its health.
+        """
         targets = self._targets(alias)
         if targets[0].policy not in ("failover", "multivalue"):
             raise Inexact(f"the policy of its target {alias.alias} would not choose among its records")
@@ -463,7 +472,10 @@ def read_endpoints(values: Iterable[str]) -> list[str]:
 
 
 def _build_services(service: Table, members: list[_Member]) -> list[Table]:
-    """Return a service with the members as its endpoints if that is exact; otherwise with pools, which follow it."""
+    """Return one service with the members as endpoints, if that gives the same answers.
+
+    Otherwise return a service whose endpoints are pools, followed by these pools.
+    """
     has_both_families = len({member.source.type for member in members}) > 1
     if "mode" not in service and "selection" not in service and not members[0].source.site:
         # Without a choice, a weight or priority has no effect, and the cluster would refuse it.

@@ -433,7 +433,10 @@ def _is_partly_disabled(rrset: Row) -> bool:
 
 
 def _correct_ttls(rrsets: list[dict[str, Any]], export: str) -> None:
-    """Give RRsets the lowest TTL of their enabled records. The API counts disabled ones, too; the export lacks them."""
+    """Give RRsets the lowest TTL of their enabled records.
+
+    The TTL in the API also reflects disabled records, whereas the zone export leaves them out.
+    """
     ttls: dict[tuple[str, str], list[int]] = defaultdict(list)
     for line in export.split("\n"):
         fields = [word for word in line.split("\t") if word != "IN"]

@@ -165,7 +165,7 @@ def _read_policy(given: _RecordSet, fields: dict[str, Any]) -> tuple[Policy, str
 def _find_check(
     zone: SourceZoneBuilder, given: _RecordSet, place: str, checks: Mapping[str, CheckConfig]
 ) -> HealthCheck | None:
-    """Return the check of a record set. One that cannot be taken over is a loss, and counts as passing."""
+    """Return the check of a record set. A check that cannot be imported is a loss, and counts as passing."""
     if not given.health_check_id:
         return None
     subject = f"{given.name} {given.type} has the check {given.health_check_id}"

@@ -78,17 +78,20 @@ class SourceZone:
     is_name_guessed: bool = False
     """Whether only the name of the file says which zone it is."""
     needs_soa: bool = False
-    """Whether the old server has no zone without an SOA record. Then the text is a fragment, or the wrong file."""
+    """Whether the old server requires an SOA record. If so, a text without one is a fragment or the wrong file."""
     dialect: Dialect = Dialect.BIND
     default_ttl: int = 5
     """Seconds for records without a TTL, unless the dialect takes one from the file."""
     reads_health_checks: bool = False
-    """Whether the format is one for --health-checks."""
+    """Whether --health-checks applies to this format."""
     services: tuple[SourceService, ...] = ()
     classes: tuple[dict[str, Any], ...] = ()
     """The client classes that the zone needs, with the keys of ``[[classes]]``. All zones must agree on a class."""
     class_prefix: str = ""
-    """If ``classes`` has a name with this prefix, it has all such classes. Others are from an earlier import."""
+    """The prefix of the source's class names.
+
+    If ``classes`` contains one such class, it contains them all, so any others are from an earlier import.
+    """
     class_files: dict[str, str] = field(default_factory=dict)
     """The records of each client class, in the format of a zone file."""
     needed_maps: tuple[NeededMap, ...] = ()
@@ -145,7 +148,7 @@ class SourceZoneBuilder:
 
 @dataclass(frozen=True, slots=True)
 class Skipped:
-    """A zone or file that cannot be taken over."""
+    """A zone or file that cannot be imported."""
 
     name: str
     reason: str
@@ -178,7 +181,7 @@ class SourceOptions:
     """Options of ``qdns import`` for readers."""
 
     root: Path | None = None
-    """Folder with copies of the other server's files, which stand there under their absolute paths."""
+    """Folder with copies of the other server's files. It stands for ``/`` in their absolute paths."""
     view: str | None = None
     zones: tuple[str, ...] = ()
     """The zones to read, in lower case without final dots; empty for all."""
@@ -261,7 +264,7 @@ class ServerFiles:
         self._limit = IncludeLimit()
 
     def read_configuration(self, path: Path) -> str:
-        """Read a file of the configuration. Raises ``OSError``, and ``Failure`` if includes multiply."""
+        """Read a file of the configuration. Raises ``OSError``, and ``Failure`` after too many includes."""
         try:
             return self._limit.read(str(self.confine(path)), lambda name: read_text(Path(name)))
         except TooManyIncludes as error:

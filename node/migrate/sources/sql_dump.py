@@ -34,7 +34,7 @@ class DumpedRow(NamedTuple):
 
 
 def find_database(text: str) -> Literal["sqlite", "postgresql", "mysql"] | None:
-    """Return the kind of database that a dump is from, None for standard SQL without a sign of one."""
+    """Return the kind of database that a dump is from, None for standard SQL that does not reveal its origin."""
     head = text[:1_000].lstrip().upper()
     if head.startswith(("PRAGMA ", "BEGIN TRANSACTION;", "/* WARNING: SCRIPT REQUIRES")):
         return "sqlite"
@@ -329,7 +329,7 @@ def _unescape_mysql(match: re.Match[str]) -> str:
 
 
 def _unescape(text: str, *, has_quotes: bool) -> str:
-    """Replace the escapes of PostgreSQL; if the text was in quotes, it has each of its own twice."""
+    """Decode the escapes of PostgreSQL. In a quoted text, a doubled quote stands for a single one."""
 
     def replace(match: re.Match[str]) -> str:
         if match["other"]:

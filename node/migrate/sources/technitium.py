@@ -1,7 +1,8 @@
 """The binary zone files of Technitium DNS Server 13 to 15, as its backups have them.
 
-A file has the zone's settings, history and private keys, then the records. Nothing has a total length, so all of it must be read.
-Records are in wire format without compression. Other numbers are little-endian, and texts follow one byte with their length.
+A file has the zone's settings, history and private keys, then the records. No section states its length, so
+none can be skipped. Records are in wire format without compression. Other numbers are little-endian, and each
+text is preceded by a length byte.
 """
 
 from collections.abc import Container
@@ -74,7 +75,7 @@ class _ZoneReader:
         return self._zone.build()
 
     def _read_settings(self) -> None:
-        """Note the settings that are not taken over."""
+        """Note the settings that are not imported."""
         catalog, has_own_access = self._text(), self._number()
         self._skip(2)
         is_public = self._access() == _ALLOW

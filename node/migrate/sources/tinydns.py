@@ -1,7 +1,7 @@
 """Zones in the file ``data`` of tinydns (https://cr.yp.to/djbdns/tinydns-data.html).
 
-Fields are read as ``tinydns-data`` reads them: a number ends at the first other character, and what is no address adds
-no record. The lines ``3`` and ``6`` are those of the common patch for IPv6.
+Fields are read as ``tinydns-data`` reads them: a number ends at the first non-digit, and an invalid address
+adds no record. The lines ``3`` and ``6`` are those of the common patch for IPv6.
 """
 
 import re
@@ -279,7 +279,7 @@ def _name(text: str) -> Name:
 
 
 def _unescape(text: str) -> bytes:
-    r"""Replace ``\`` with up to three octal digits by that byte, and with another character by that character."""
+    r"""Decode escapes: ``\`` with up to three octal digits is that byte, and ``\X`` is the character X."""
 
     def replace_escape(match: re.Match[str]) -> str:
         return chr(int(match[1], 8) % 256) if re.match("[0-7]", match[1]) else match[1]

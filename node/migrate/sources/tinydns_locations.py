@@ -22,18 +22,18 @@ _REST = "others-of-tinydns"
 _CNAME = "a name cannot have a CNAME for some clients and other records for others"
 _GLUE = "records at or below a delegation are the same for all clients"
 _WILDCARD = "a wildcard, or a name that it covers, exists only for some locations"
-_NOT_TRANSFERRED = "secondaries get no records that only some locations have"
+_NOT_TRANSFERRED = "secondaries do not get records that exist only for some locations"
 RRsets = dict[tuple[Name, int], list[StoredRecord]]
 
 
 @dataclass(frozen=True, slots=True)
 class Locations:
-    """The lines with ``%``. The empty location is that of clients without one."""
+    """The locations that the ``%`` lines define. Clients without a location have the empty name."""
 
     default: str
     """The location of the clients outside all prefixes."""
     networks: dict[str, list[str]]
-    """By location."""
+    """The networks of each location."""
 
     @property
     def with_clients(self) -> set[str]:

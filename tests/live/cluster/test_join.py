@@ -194,7 +194,7 @@ def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> 
     other_ca = command[:-64] + "0" * 64
     for wrong, code, message in (
         (f"{revoked} --name ns2", 5, "does not know the join token"),
-        (f"{other_ca} --name ns2", 5, "has another CA than the token"),
+        (f"{other_ca} --name ns2", 5, "does not have the CA that the token expects"),
         (f"{command} --name ns1", 7, "already has a node named ns1"),
     ):
         assert message in machines.run(2, wrong, code)

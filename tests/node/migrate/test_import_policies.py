@@ -522,5 +522,5 @@ def test_aliases_that_multiply(monkeypatch: pytest.MonkeyPatch) -> None:
     aliases = [alias(f"a{number}", "www.shop.test", type_="TXT") for number in range(100)]
     write_route53(rows("www", *(f'"{number}"' for number in range(100)), type_="TXT"), *aliases)
     zone = read_listing(Path("zone.json"), Path("zone.json").read_text(), {})
-    assert "aliases of the zone lead to more than" in zone.losses[0].detail
+    assert "aliases of the zone lead to more records than" in zone.losses[0].detail
     assert zone.text.count("\n") < 1_500

@@ -74,7 +74,7 @@ def test_hint_names_the_public_view() -> None:
             'zone a.test { type master; file "db" allow-query { none; }; };',
             "a semicolon is missing",
         ),
-        ("named.conf", 'options { }; dlz "sql" { database "x"; };', "in no file"),
+        ("named.conf", 'options { }; dlz "sql" { database "x"; };', "have no zone files"),
         ("named.conf", "options { allow-new-zones yes; };", "rndc addzone"),
         ("knot.conf", "zone:\n  - domain: a.test\n    template: gone\n", "there is no template: gone"),
         ("knot.conf", "zone:\n  - domain: a.test\n    zonefile-load: none\n", "knotc zone-read"),

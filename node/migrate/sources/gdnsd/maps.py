@@ -1,7 +1,8 @@
 """The maps of gdnsd's plugin ``geoip`` as client classes.
 
-A client has a list of datacenters in each map, but only one class. So a class stands for one combination of lists,
-and its sites are these lists in a row. With several maps, a site is named after its map and its datacenter.
+A client has a list of datacenters in each map, but only one class. So a class stands for one combination of
+lists, and its sites are these lists joined together. With several maps, a site is named after its map and its
+datacenter.
 """
 
 import hashlib
@@ -29,14 +30,14 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Datacenters = tuple[str, ...]
 """Names of datacenters, the nearest first."""
 Area = tuple[str, ...]
-"""The codes of a continent, one of its countries and one of its regions, or the first of these: NA, US, CA."""
+"""The codes of a continent, a country and a region, such as NA, US, CA. The last ones may be left out."""
 CLASS_PREFIX = "gdnsd-"
 _LEVELS = ("continent", "country", "region")
 _UNNESTED_REGIONS = ("AU", "BR", "CA", "US")
 """Countries in which no region is known to lie inside another one, as GB-LND does in GB-ENG."""
 _EVERYBODY: tuple[Network, ...] = (ipaddress.IPv4Network("0.0.0.0/0"), ipaddress.IPv6Network("::/0"))
 _IPV4_IN_IPV6 = ipaddress.IPv6Network("::/96")
-_TOO_FINE = "classes know no cities, parts of regions or distances: the enclosing area's default is used"
+_TOO_FINE = "classes do not support cities, parts of regions or distances: the enclosing area's default is used"
 _OVERLAP = (
     "maps name different regions of a country: a client in two of them gets only the class of the larger one"
 )
@@ -177,7 +178,8 @@ def _read_network(text: str, place: str) -> Network:
 class ClientClasses:
     """The classes for all maps that resources use.
 
-    ``uses`` has the name of each such map, and whether the resource has ``skip_first``. That makes a map of its own.
+    ``uses`` has the name of each such map, and whether the resource has ``skip_first``. A map with
+    ``skip_first`` counts as a separate map.
     """
 
     def __init__(self, maps: dict[str, GeoMap], uses: Iterable[tuple[str, bool]]) -> None:
@@ -186,7 +188,7 @@ class ClientClasses:
         self.needed_maps: list[NeededMap] = []
         self._uses = sorted(set(uses))
         self._networks: dict[tuple[str, ...], list[str]] = defaultdict(list)
-        """By the sites of a class."""
+        """The networks of each class, keyed by the sites of the class."""
         self._add_networks()
         self._add_areas()
         self.losses += self._iter_overlaps()

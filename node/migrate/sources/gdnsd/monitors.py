@@ -53,7 +53,7 @@ class Monitor:
     probes: tuple[Probe, ...] = ()
     is_always_down: bool = False
     ttl_max: int | None = None
-    """Seconds until gdnsd could find a healthy address down. It gives no answer a longer TTL."""
+    """Seconds that gdnsd needs to detect the failure of a healthy address. It limits its TTLs to this value."""
 
     def settings(self) -> dict[str, Any]:
         """Return the keys of a service for the check."""

@@ -34,7 +34,9 @@ _FAMILIES = "gdnsd leaves a datacenter if IPv4 or IPv6 is down, the cluster deci
 _MISSING_FAMILY = "a datacenter lacks IPv4 or IPv6 addresses, so the cluster answers with those of another one"
 _NESTED = "sites cannot be combined with other failover: only the first datacenter is used"
 _SHORT_LIST = "if all datacenters of a client's list are down, the cluster also answers with the others"
-_UNDEFINED = "some clients have no datacenter in this resource, or another first one than in the map"
+_UNDEFINED = (
+    "some clients have no datacenter in this resource, or their first datacenter differs from the map's"
+)
 _ALL_DOWN = "if all datacenters are down, gdnsd answers with the client's first one, the cluster with all"
 
 
@@ -47,7 +49,7 @@ class Pool:
     """Addresses of one family, or CNAME targets, that share one threshold."""
 
     weights: dict[str, int]
-    """By address or host name."""
+    """The weight of each address or host name."""
     monitor: Monitor
     place: str
     up_share: float = 0.5
@@ -96,7 +98,7 @@ class Plugins:
         self._service_types = configuration.get("service_types", {})
         self._files = files
         self._resources: dict[str, Resource] = {}
-        """By ``plugin!name``. Hundreds of zones may use the same resource."""
+        """Cache of resources by ``plugin!name``, because hundreds of zones may use the same one."""
 
     @cached_property
     def client_classes(self) -> ClientClasses:

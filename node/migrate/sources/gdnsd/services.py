@@ -16,7 +16,7 @@ _BAD_RESOURCE = "gdnsd would not load this resource"
 _UNKNOWN_PLUGIN = "the cluster has no equivalent of this plugin: the record is left out"
 _MIXED_ANSWERS = "a name has either addresses or a CNAME: the kind of the first datacenter is kept"
 _MIXED_CHECKS = "a service has one check for all its addresses: the first one is used"
-_MIXED_SELECTIONS = "a service answers either with all addresses or by weight: all are answered"
+_MIXED_SELECTIONS = "a service answers either with all addresses or by weight: this one will answer with all"
 _IGNORED_HEALTH = (
     "with ignore_health, gdnsd also answers with addresses that are down, but the cluster does not"
 )
@@ -123,7 +123,7 @@ def _can_be_target(record: DynamicRecord) -> bool:
 
 
 def _healthy_ttl(record: DynamicRecord, pools: list[Pool]) -> int:
-    """Return the TTL of gdnsd while all addresses are up: the time that it needs to find one down, within the limits."""
+    """Return gdnsd's TTL while all addresses are up: its time to detect a failure, within the TTL limits."""
     first_priority = min(pool.priority for pool in pools)
     limits = [pool.monitor.ttl_max for pool in pools if pool.priority == first_priority]
     return max(record.ttl_min, min([record.ttl_max, *(limit for limit in limits if limit is not None)]))

@@ -133,7 +133,7 @@ def _iter_tokens(path: Path, text: str) -> Iterator[_Token]:
 
 
 def unescape(text: str) -> str:
-    r"""Replace ``\`` with three decimal digits by that character, and with another character by that one."""
+    r"""Decode escapes: ``\DDD`` is the character with that decimal code, and ``\X`` is the character X."""
     return _ESCAPE.sub(lambda match: chr(int(match[1])) if len(match[1]) == 3 else match[1], text)
 
 

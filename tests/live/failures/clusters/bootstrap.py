@@ -73,7 +73,7 @@ def two_clusters(incident: Incident) -> None:
     incident.nodes.start(3)
     incident.confirm("", by=1)
     for node in (1, 3):
-        _wait_for_problem(incident, node, "two_clusters", "That of ns3 is older and larger: keep it")
+        _wait_for_problem(incident, node, "two_clusters", "The cluster of ns3 is older and larger: keep it")
         incident.qdns("backup", "create", f"ns{node}.qdns", "--stale", by=node)
     _restart_without_data(incident)
 

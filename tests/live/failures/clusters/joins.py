@@ -56,7 +56,7 @@ def killed_join(incident: Incident) -> None:
 
     # An operator who takes the token for used up tries another one.
     machines.stop(2)
-    advice = re.search(r"to go on with it: (qdns [^;]+);", machines.run(2, with_other_token, 7))
+    advice = re.search(r"to keep using it: (qdns [^;]+);", machines.run(2, with_other_token, 7))
     assert advice is not None
     machines.run(2, advice[1])
     expect_answer()

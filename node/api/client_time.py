@@ -22,9 +22,12 @@ T = TypeVar("T")
 THREADS = 16
 """Only one thread runs Python at a time. There are more so that a short request need not wait for the long ones."""
 THREADS_PER_CLIENT = 4
-"""For its reads, and as many for its writes. A client that may not write everything has one for each."""
+"""Threads that a client gets for reads, and again for writes.
+
+A client that may not write everything gets one each.
+"""
 WAIT_S_MAX = 5.0
-"""A client whose debt takes longer to pay is refused. Otherwise its request waits."""
+"""Maximum seconds that a request waits for its client's processor quota. If it needs longer, it is refused."""
 QUICK_STEP_S = 0.01
 """Processor time of a step that may stay in the event loop. After twice as much, it starts again in a thread."""
 
@@ -59,10 +62,10 @@ class ClientTime:
 
 
 class QuickSteps:
-    """Leaves a step of a route in the API's event loop while it is measured to be quick.
+    """Runs a step of a route in the API's event loop as long as it is measured to be quick.
 
-    A change of threads costs as much as a small request. Only clients that may write everything are spared it: others
-    could make a route look quick, and then hold up the loop on purpose.
+    Switching threads costs as much as a small request. This shortcut is only for clients that may write
+    everything, because others could make a route look quick and then block the loop on purpose.
     """
 
     def __init__(self) -> None:

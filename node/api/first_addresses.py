@@ -240,7 +240,10 @@ def _find_refusal(
 def _describe_failure(
     definition: Service | Alias, name: str, result: HostResult, error: str, *, is_limited: bool
 ) -> MissingAddresses:
-    """A limited client must not learn why a name has no address, so every reason counts as a failure."""
+    """Describe why a host name lacks addresses.
+
+    For a limited client every cause counts as a failure, because it must not learn why a name has no address.
+    """
     if is_limited and result.addresses:
         text = f"not all addresses of {name} could be looked up"
     elif is_limited:

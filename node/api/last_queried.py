@@ -1,4 +1,4 @@
-"""Tells when names were last queried. In doubt the answer is "unknown": people delete records because of it.
+"""Tells when names were last queried. If in doubt it says "unknown", because people delete records based on it.
 
 A response sets only the bit of the name that was asked for. But it can also carry the target of a CNAME, the addresses
 of a mail server, or glue, and then resolvers need not ask for those. So a name counts as queried whenever a name that
@@ -33,7 +33,7 @@ from node.zone.zone import Zone, deltas_since
 SOURCES_MAX = 100
 """Names that are followed back from one name."""
 BITS_MAX = 5_000
-"""More do not fit into the URL of one request."""
+"""Maximum number of bits to ask for, because more do not fit into the URL of one request."""
 REFRESH_S = 30.0
 """Pages ask the nodes again about a name after this time."""
 _CACHED_ZONES_MAX = 8
@@ -157,7 +157,7 @@ async def _update_references(context: ApiContext, zone: Zone) -> References:
 def _find_bits(
     state: State, zone: Zone, references: References, names: Iterable[Name]
 ) -> tuple[dict[Name, list[int]], dict[Name, str]]:
-    """Return the bits that tell of each name's use, and for some names why they do not tell all."""
+    """Return the bits that record queries for each name, and for some names the reason why queries may be missed."""
     unseen_uses, bits, doubts = _find_unseen_uses(state, zone), {}, {}
     redirected = {*references.dnames, *references.dnames.values()}
     for name in names:
@@ -260,7 +260,11 @@ async def refresh_last_queried(context: ApiContext, zone: Zone, names: Iterable[
 
 
 def _describe(name: Name, now_s: int, day: int | None, known_s: int, doubt: str, limit: str) -> LastQueried:
-    """``known_s`` is the time for which all queries are known; ``limit`` starts the reason why it is not longer."""
+    """Describe when a name was last queried.
+
+    ``known_s`` is the period for which all queries are known. ``limit`` is the start of the text that explains
+    why this period is not longer.
+    """
     days_ago = None if day is None else max(0, now_s // DAY_S - day)
     if day is not None and days_ago is not None and days_ago <= NAME_DAYS:
         idle_s = max(0, now_s - (day + 1) * DAY_S)

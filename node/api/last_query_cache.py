@@ -15,7 +15,7 @@ class References:
     log_index: int
     digest: int
     owners: dict[Name, set[Name]] = field(default_factory=dict)
-    """By their target."""
+    """The owners of the records, by the name that they point at."""
     covered: dict[Name, list[Name]] = field(default_factory=dict)
     """Targets by the wildcard, delegation or DNAME that answers for them."""
     dnames: dict[Name, Name] = field(default_factory=dict)

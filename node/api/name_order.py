@@ -84,7 +84,7 @@ class NameOrder:
 
 
 def _deltas_since(zone: Zone, older: Zone) -> list[Delta] | None:
-    """Return what led from one version to the other, or None when the history does not say."""
+    """Return the deltas between two versions of a zone, or None if the history does not cover them."""
     if not older.history:
         return None
     last = older.history[-1]
@@ -95,7 +95,7 @@ def _deltas_since(zone: Zone, older: Zone) -> list[Delta] | None:
 
 
 def _updated(zone: Zone, names: list[Name], deltas: list[Delta]) -> list[Name]:
-    """Bring an ordered list up to date: names that came or went, with the empty ones between."""
+    """Update an ordered list for added and removed names, including empty non-terminals."""
     touched: set[Name] = set()
     for delta in deltas:
         touched.update(rrset.name for rrset in (*delta.removed, *delta.added))

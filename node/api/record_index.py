@@ -45,9 +45,9 @@ INDEXES_MAX = 64
 CHARACTERS_MAX = 50_000_000
 """Beyond this much text in all indexes, the oldest are dropped. 100,000 usual records have 4 million characters."""
 PREPARED_RECORDS_MIN, PREPARED_RECORDS_MAX = 5_000, 250_000
-"""``prepare`` takes zones with at least the first number of records, until they have the second together."""
+"""``prepare`` indexes zones with at least the minimum number of records, until their total reaches the maximum."""
 WORDS_MAX = 4
-"""The last word of a longer filter is the whole rest of it, with its spaces."""
+"""Maximum number of words in a filter. In a longer filter, the remaining text counts as the last word."""
 _ENDS_WITH_NAME = frozenset({ALIAS, CNAME, DNAME, MX, NS, PTR, SRV})
 _NUMBER = re.compile(rb"0*([0-9]+)")
 
@@ -113,7 +113,10 @@ def natural_key(name: Name, *, from_left: bool = False) -> tuple[bytes, ...]:
 
 
 class _Block(Struct, frozen=True, gc=False):
-    """Consecutive records, with all those of their names. Each has an owner, a type, and a line in ``text``."""
+    """Consecutive records; a name is never split across blocks.
+
+    Each record has an owner, a type and a line in ``text``.
+    """
 
     owners: tuple[Name, ...]
     types: tuple[int, ...]
@@ -140,7 +143,7 @@ def _make_block(lines: list[_Line]) -> _Block:
 
 
 class _Source:
-    """One version of a zone, with what else decides its records."""
+    """One version of a zone, with the other data that determines its listed records."""
 
     def __init__(self, state: State, zone: Zone) -> None:
         self.state = state
@@ -265,7 +268,10 @@ class RecordList:
             yield from dict.fromkeys(block.owners[number] for number in sorted(numbers))
 
     def _as_short_name(self, word: str) -> str:
-        """Return how a line has a word that runs into the zone's name: ``mail.exam`` is ``mail`` and a tab."""
+        """Return the indexed form of a word that ends in part of the zone's name.
+
+        For example, ``mail.exam`` becomes ``mail`` followed by a tab.
+        """
         zone_text = f"{plain(self.zone.name)}."
         if word in (zone_text, zone_text[:-1]):
             return "@\t"

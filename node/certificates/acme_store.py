@@ -76,7 +76,7 @@ class AcmeStore:
         )
 
     def save_certificate(self, chain_and_key: bytes, now_s: float) -> None:
-        """Write both into one file, so that no crash separates them.
+        """Write the certificate and its key into one file, so that no crash separates them.
 
         An unusable certificate raises ``AcmeError`` or ``BadCertificate``, and the present one stays.
         """

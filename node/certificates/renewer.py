@@ -91,7 +91,7 @@ class Renewer:
 
 
 class _Attempt:
-    """One look at the files, with the cluster as it was at the start."""
+    """One check of the certificate files, based on the cluster's state at the start of the check."""
 
     def __init__(
         self, settings: RenewalSettings, state: State, status: RaftStatus, voter_urls: Mapping[str, str]
@@ -160,7 +160,7 @@ class _Attempt:
         is_trusted = any(is_issued_by(successor, ca) for ca in trusted)
         if not is_trusted or successor.public_key() != present.public_key():
             raise CertificateError(
-                f"the voter's certificate does not fit its key or {self._settings.raft.authority}"
+                f"the certificate that the voter issued does not match this node's key or {self._settings.raft.authority}"
             )
         uncovered = [now for now in self._time.possible if not suits(present, now)] or self._time.possible
         if not any(suits(successor, now) for now in uncovered):
@@ -196,7 +196,7 @@ class _Attempt:
             if response.status_code == 200:
                 return result.certificate.encode()
             failures.append(f"{voter}: {result.detail[:200]}")
-        raise CertificateError("; ".join(failures) or "it knows no API URL of a voter")
+        raise CertificateError("; ".join(failures) or "it does not know the API URL of any voter")
 
 
 def _read_key(path: Path) -> ec.EllipticCurvePrivateKey:

@@ -54,7 +54,7 @@ class ClusterTime:
 
     @property
     def possible(self) -> tuple[dt.datetime, ...]:
-        """All times that it may be now."""
+        """All candidates for the current time."""
         return (self.now, *self.readings)
 
 
@@ -68,7 +68,7 @@ def suits(certificate: x509.Certificate, now: dt.datetime) -> bool:
 
 
 def is_due(certificate: x509.Certificate, time: ClusterTime) -> bool:
-    """Return whether a certificate needs other dates."""
+    """Return whether a certificate must be renewed because of its validity period."""
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if not all(suits(certificate, now) for now in time.possible):
         return True
@@ -123,7 +123,7 @@ def issue_successor(
 ) -> bytes:
     """Return a certificate for the same key, in PEM. Raises ``CertificateError``.
 
-    Only one of the API gets ``role`` and ``hosts``.
+    Only an API certificate gets ``role`` and ``hosts``.
     """
     identity, key, validity = (
         identity_in(certificate),

@@ -86,7 +86,10 @@ class Certificate:
                 self.reload()
 
     def _has_changed(self) -> bool:
-        """Changed files are also read: if their disk hangs, this thread waits, and not the event loop."""
+        """Return whether the files have changed.
+
+        Changed files are also read here, so that a hanging disk blocks this thread instead of the event loop.
+        """
         files = self.files
         if _marks(files) == self._marks:
             return False

@@ -14,7 +14,7 @@ _ADDRESS_TYPES = frozenset({A, AAAA, ALIAS, CNAME, DNAME, NS})
 
 
 class AddressRights:
-    """The rights of some clients. A pattern of names counts for all names below its fixed end."""
+    """The rights of some clients. A name pattern is taken to cover all names below its fixed suffix."""
 
     def __init__(self, clients: Iterable[Sequence[str]], grants: Iterable[Grant]) -> None:
         """``clients`` has the scopes of each token or user; administrators among them do not count."""
@@ -50,7 +50,7 @@ def find_apex(state: State, name: Name) -> Name | None:
 
 
 def _has_address_type(types: frozenset[int]) -> bool:
-    """No types stand for all."""
+    """Return whether the types include an address type. An empty collection means all types."""
     return not types or not _ADDRESS_TYPES.isdisjoint(types)
 
 

@@ -116,7 +116,10 @@ def _decrypt(state: State, keyring: Keyring, sealed: SealedTable) -> TsigTable |
 
 
 def token_key(target: Target) -> tuple[str, str, str]:
-    """Return what the token of a target is for. Who changes the URL in the cluster does not get the token sent there."""
+    """Return the lookup key of a target's token.
+
+    It includes the URL, so that changing the URL in the cluster cannot send the token to another server.
+    """
     return target.name, target.kind, target.url
 
 

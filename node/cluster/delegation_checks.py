@@ -129,7 +129,10 @@ class DelegationChecks:
             self._forget_shared()
 
     async def check_once(self, state: State, egress: EgressPolicy, now_s: float) -> None:
-        """Check the zones that have waited longest. Others choose the addresses, so ``egress`` applies."""
+        """Check the zones that have waited longest.
+
+        ``egress`` applies, because third parties choose the addresses.
+        """
         hosts = set(node_addresses(state).values())
         if self._node_hosts - hosts:
             self._node_left_s = self._shared_until_s = now_s
@@ -197,7 +200,11 @@ class DelegationChecks:
         return await asyncio.gather(*(self._share(("host", host), partial(_look_up, host)) for host in hosts))
 
     async def _is_running(self, address: str, apex: Name) -> bool | None:
-        """Zones share only good news, because some servers, such as tinydns, ignore queries for foreign zones."""
+        """Return whether a DNS server runs at an address.
+
+        Only positive results are reused for other zones, because some servers, such as tinydns, ignore queries
+        for zones that they do not serve.
+        """
         is_running = address in self._running or await _probe(address, apex)
         if is_running:
             self._running.add(address)
@@ -273,7 +280,7 @@ async def _ask_parent(apex: Name, server: str) -> ParentView:
     sections = response.read_sections()
     # A firewall may send all queries to a resolver, which shows the zone's own NS records and not the parent's.
     if sections.rcode not in (NOERROR, NXDOMAIN) or (sections.answer and not response.is_authoritative):
-        raise BadResponse("this is no response of the parent zone")
+        raise BadResponse("the response is not from the parent zone")
     records = [
         record for record in (*sections.answer, *sections.authority) if (record.name, record.type) == (apex, NS)
     ]

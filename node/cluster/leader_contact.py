@@ -81,7 +81,7 @@ class LeaderContact:
             replace_file(self._path, msgspec.json.encode(saved))
         except OSError as error:
             if not self._has_failed:
-                effect = "after a restart without a leader, serve_stale_for may count from another time"
+                effect = "after a restart without a leader, serve_stale_for may be measured from the wrong time"
                 logger.warning(
                     "leader_contact.not_saved", file=str(self._path), detail=f"{error.strerror}; {effect}"
                 )

@@ -124,7 +124,10 @@ class LeaderTasks:
             is_changing = isinstance(result, Accepted) and result.changed
 
     def _has_schedule(self, now_ms: int, *, is_agreed: bool) -> bool:
-        """Nothing is due at a time that no majority confirms: a drain that ended too early cannot be taken back."""
+        """Return whether scheduled work is due.
+
+        Timed work waits until a majority confirms the time, because ending a drain too early cannot be undone.
+        """
         state = self._cluster.state
         if state.evaluate_from is not None or state.stale_publishers:
             return True
@@ -186,7 +189,7 @@ class LeaderTasks:
             await self._seed_cluster()
 
     async def _seed_cluster(self) -> None:
-        """Propose the seed; after a refusal, not again before the State changes."""
+        """Propose the seed. After a refusal, do not try again until the State changes."""
         if self._cluster.state.index == self._refused_at:
             return
         outcome = await self._cluster.propose(

@@ -80,7 +80,7 @@ class LeaseAwareZones:
         self._empty: dict[Name, Name] = {}
         """Services that publish nothing, with their zones."""
         self._cache: dict[Name, tuple[Zone, Signer | None, Zone]] = {}
-        """Replicated zones, their signers and what is answered instead."""
+        """The replicated zones and their signers, with the adjusted zones that are served in their place."""
         self._shown: tuple[State, Zones] | None = None
         self._unserved: dict[Name, Zone] = {}
         self._leader: tuple[int, str] | None = None

@@ -49,7 +49,7 @@ class MainLoop:
         return result
 
     async def run_call(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Like ``call``, for coroutines: their event loop goes on meanwhile."""
+        """Like ``call``, but awaitable, so that the caller's event loop is not blocked."""
 
         async def run() -> T:
             return work(*args, **kwargs)

@@ -32,7 +32,7 @@ logger = structlog.get_logger()
 
 PERIOD_S = 1.0
 RESCAN_PERIODS = 60
-"""While the members stay the same, the leader looks this rarely: for refused changes, and for restored zones."""
+"""Periods between two scans while the members are unchanged. The scans catch refused changes and restored zones."""
 
 
 async def follow_nodes(cluster: Cluster, is_writable: Callable[[Name], bool]) -> None:

@@ -10,7 +10,10 @@ from collections.abc import Callable
 GATHER_S_MAX = 0.025
 """A batch that is this old waits for no further turn of the event loop."""
 QUIET_TURNS = 3
-"""A batch ends after this many turns without a proposal. An update takes as many from its socket to its proposal."""
+"""A batch ends after this many event loop turns without a proposal.
+
+An update needs this many turns to get from its socket to its proposal.
+"""
 
 
 class ProposalBatch:

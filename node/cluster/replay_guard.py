@@ -38,12 +38,12 @@ from raft.storage.stored_log import open_stored_log
 logger = structlog.get_logger()
 
 _STOP_S = 10.0
-"""Seconds for the last checkpoint: the digest of a large State takes some, and the disk may hang."""
+"""Timeout in seconds for the last checkpoint. Hashing a large State takes a few seconds, and the disk may hang."""
 FILE_NAME = "checkpoint"
 WAIT_S_MAX = 2 * INTERVAL_S
 """Seconds that a check waits for the running node to note its latest changes."""
 CHANGES_MIN = 1000
-"""Fewer changes after a snapshot say too little about the rules of another version."""
+"""Minimum number of changes to replay after a snapshot. Fewer do not show that another version has the same rules."""
 _POLL_S = 0.1
 
 
@@ -136,7 +136,7 @@ class DataCheck:
     index: int
     """Log index of the last committed change."""
     compared_index: int
-    """The data up to this log index is known to be read as the node had it."""
+    """The log index up to which the replay is known to give the same data as the node had."""
     written_by: str | None
     """The program that wrote the checkpoint; None without one."""
     compared_changes: int
@@ -199,7 +199,7 @@ def _find_doubt(check: DataCheck, last_index: int) -> str:
         return f"the version that ran last has left no result for the changes after log index {check.compared_index}"
     if check.compared_changes < (CHANGES_MIN if check.snapshot_index else 1):
         changes = pluralize(check.compared_changes, "change")
-        return f"it could apply only {changes} again; of the earlier ones, the snapshot has just the result"
+        return f"it could apply only {changes} again; earlier changes cannot be replayed, because the snapshot holds only their result"
     return ""
 
 

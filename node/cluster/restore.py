@@ -62,7 +62,7 @@ class BackupFile:
 
     @property
     def source(self) -> str:
-        """Description for people."""
+        """A human-readable description of the backup."""
         taken = datetime.fromtimestamp(self.header.taken_at_ms / 1000, UTC)
         return f"{self.header.cluster} at index {self.header.index} of {taken:%Y-%m-%d %H:%M:%S} UTC"
 

@@ -123,7 +123,7 @@ class SigningTasks:
         return self._cluster.now_ms() // 1000
 
     def _due(self, time_of: Callable[[_Progress], float]) -> list[tuple[Name, _Progress]]:
-        """Return the signed zones whose time has come; all after they entered a step, or after a jump of the time."""
+        """Return the signed zones that are due. A new signing step or a clock jump can make a zone due at once."""
         signing: Mapping[Name, ZoneSigning] = self._cluster.state.signing if self._is_leader() else {}
         now_s, wall_s = self._monotonic_s(), self._wall_s()
         for zone in [zone for zone in self._zones if zone not in signing]:
@@ -324,7 +324,10 @@ class SigningTasks:
 
 
 def _report_unsigned(zone: Name, reason: str) -> None:
-    """The fault ends by itself: another node may be the leader at the next attempt."""
+    """Report that a configured zone is not signed.
+
+    The fault expires automatically, because another node may be the leader at the next attempt.
+    """
     text = f"{plain(zone)} is not signed, although the configuration asks for it: {reason}"
     faults.begin(Fault("zone_not_signed", "warning", text, plain(zone)), plain(zone), for_s=RETRY_S + 10)
 

@@ -73,7 +73,7 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
 
 
 def describe_empty_majority(status: RaftStatus) -> str:
-    """Return which nodes have the data if too many have lost it, and how the cluster goes on with it."""
+    """Explain which nodes still have the data after too many have lost it, and how to recover the cluster."""
     empty, holders = status.survey.empty_voters, status.survey.holders
     voters = [name for name in holders if name not in status.replica_names]
     # An unreachable voter may have later changes than those that are known here.

@@ -75,13 +75,17 @@ class WebhookRRset(Body, forbid_unknown_fields=False):
     ttl: int = msgspec.field(default=0, name="recordTTL")
     targets: Annotated[list[str], msgspec.Meta(max_length=RDATAS_MAX)] | None = None
     labels: dict[str, str] | None = None
-    """They need no storage: external-dns keeps them in its ownership records."""
+    """Labels are not stored, because external-dns keeps them in its ownership records."""
     set_identifier: str = msgspec.field(default="", name="setIdentifier")
     properties: list[WebhookProperty] | None = msgspec.field(default=None, name="providerSpecific")
 
 
 class WebhookChanges(Body, rename="camel"):
-    """Changes of any zones. Unknown keys are refused, or changes of releases that write ``Create`` would get lost."""
+    """Changes to any zones.
+
+    Unknown keys are refused, because changes from releases that spell the key ``Create`` would otherwise be
+    lost.
+    """
 
     create: list[WebhookRRset] | None = None
     update_old: list[WebhookRRset] | None = None
@@ -217,8 +221,8 @@ def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
 def _without_alias_conflicts(zone: Zone, changes: list[_Change]) -> tuple[_Change, ...]:
     """Leave out the addresses and CNAMEs at the name of an ALIAS that stays.
 
-    By default external-dns does not manage ALIAS records, and takes their names for free. ``adjust_rrsets`` cannot know
-    whether it will delete one.
+    By default external-dns does not manage ALIAS records, and assumes that their names are unused.
+    ``adjust_rrsets`` cannot know whether it will delete one.
     """
     deleted = {
         change.rrset.name
@@ -257,7 +261,7 @@ def _why_not_writable(state: State, request: Request, zone: Zone, name: Name, ty
 
 
 def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
-    """Return the RRset with what external-dns does not know of the present one. Raises ``Problem``."""
+    """Parse an RRset, and keep the stored attributes that external-dns does not know. Raises ``Problem``."""
     name, type_ = read_name(given.name), read_type(given.type)
     rdatas = read_rdatas(type_, given.targets or (), ROOT, "/targets")
     if not rdatas or not 0 <= given.ttl <= TTL_MAX:

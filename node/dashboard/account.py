@@ -52,7 +52,10 @@ def get_account(context: ApiContext, request: Request) -> Response:
 
 
 def _setup(context: ApiContext, request: Request) -> dict[str, str]:
-    """Return a new secret for an authenticator app; after a wrong code the same again, as the app has it by then."""
+    """Return a new secret for an authenticator app.
+
+    After a wrong code, return the same secret again, because the app has already stored it.
+    """
     totp.seal_secret(
         context, request.identity.user, ""
     )  # a node that cannot store it says so before the user scans it

@@ -111,7 +111,7 @@ def _can_undo(state: State, index: int) -> bool:
 
 @page("/activity/events", accepts_zone_scopes=True)
 def get_events(context: ApiContext, request: Request) -> Response:
-    """Show all events, also votes and other routine, newest first."""
+    """Show all events, including routine ones such as health votes, newest first."""
     return _events_page(context, request)
 
 

@@ -38,7 +38,7 @@ LINES_SHOWN = 5
 CHANGES_SHOWN = 200
 _FILTERS = ("name", "actor", "kind", "since", "until")
 _TIMES = {"since": "T00:00:00Z", "until": "T23:59:59.999Z"}
-"""The form has only dates. These times make both days count in full."""
+"""Times of day added to the form's dates, so that the first and last day are included in full."""
 
 
 @page("/audit", accepts_zone_scopes=True)

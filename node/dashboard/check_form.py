@@ -132,7 +132,7 @@ def _options_without_field(present: Check | None, scheme: str) -> dict[str, Any]
 
 
 def move_errors(problem: Problem, fields: Mapping[str, str]) -> Problem:
-    """Return a problem whose errors at these keys are at other fields; the key "" is the whole object."""
+    """Return the problem with its errors moved from these keys to other fields. The key "" is the whole object."""
     errors = []
     for error in problem.errors:
         key = error["pointer"].removeprefix("/").partition("/")[0]

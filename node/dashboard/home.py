@@ -43,12 +43,12 @@ _PAGES_OF_COMMANDS = {
     "token": ("Open tokens", "/settings/tokens"),
     "user": ("Open users", "/settings/users"),
 }
-"""The page that does the same as the second word of a problem's command."""
+"""The page that replaces a problem's suggested command, by the second word of that command."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProblemBanner:
-    """A problem with its cause, and the page on which to go on."""
+    """A problem with its cause, and a link to the page for the next step."""
 
     tone: str
     title: str
@@ -149,7 +149,7 @@ def _failed_endpoints(service: ServiceSummary) -> list[EndpointRow]:
 
 
 def _group_by_failure(status: ClusterStatus) -> dict[str, list[str]]:
-    """Return for each service that has failed over the names of all that lost the same servers, its own included."""
+    """Map each service that has failed over to all services that lost the same servers, including itself."""
     failures = [problem for problem in status.problems if problem.code in SERVICE_FAILURES]
     worse_off = {problem.subject for problem in failures if problem.code != "endpoint_down"}
     failed_over = {problem.subject for problem in failures} - worse_off

@@ -49,7 +49,7 @@ _PERMISSIONS = {
     "edit": "records:write",
     "lead": "cluster:admin",
 }
-"""What the templates ask for, and the scope that permits it."""
+"""The permissions that templates test, each with the scope that grants it."""
 _SETTINGS_TABS = {
     "users": "Users",
     "tokens": "Tokens",
@@ -340,7 +340,7 @@ _STATIC = _load_static()
 
 @cache
 def _environment() -> "jinja2.Environment":
-    """Return the templates. A node whose dashboard nobody opens does without the memory of jinja2."""
+    """Return the template environment. It is loaded on first use, to save the memory of jinja2 until then."""
     import jinja2  # noqa: PLC0415
     import markupsafe  # noqa: PLC0415
 

@@ -28,7 +28,7 @@ from node.zone.dnssec.keys import CannotDecrypt, Keyring
 logger = structlog.get_logger()
 _COOKIE_FLAGS = "Path=/; HttpOnly; SameSite=Strict"
 OWN_PAGE = re.compile(r"/(?![/\\])[\x21-\x7e]{0,2000}")
-"""A path of this site: two slashes would name another one."""
+"""Matches a path on this site. Two leading slashes are refused, because they would name another site."""
 TICKET_MS = 300_000
 _TICKET = b"login ticket"
 
@@ -176,7 +176,7 @@ def login_cookie(secret: str, *, is_https: bool) -> str:
 
 
 def is_https(request: Request) -> bool:
-    """Return whether the browser uses TLS. Only it knows whether a proxy in front of this node does."""
+    """Return whether the browser uses TLS. Behind a proxy, only the browser knows this."""
     page = request.headers.get("origin") or request.headers.get("referer", "")
     return request.is_tls or f"{page}/".startswith(f"https://{request.headers.get('host', '')}/")
 
@@ -196,7 +196,7 @@ def asked_page(request: Request) -> str:
 
 @Route("POST", "/logout", None, render_problem=render_problem_page, documented=False)
 async def log_out(context: ApiContext, request: Request) -> Response:
-    """End the session and delete the cookie; without a quorum only the cookie."""
+    """End the session and delete the cookie. Without a quorum, only the cookie is deleted."""
     secret = authentication.cookie_secret(request) or ""
     await end_token_session(context, secret)
     identity = authentication.find_identity(context, secret)

@@ -119,10 +119,13 @@ def propose_or_preview(
     submit_label: str = "Confirm",
     is_destructive: bool = False,
 ) -> Proposal | Response:
-    """Make the change if the form's ``step`` is commit, and show ``message`` at ``next_path``. Else show what it would do.
+    """Make the change if the form's ``step`` is commit, and show ``message`` at ``next_path``.
 
-    ``lines`` is the difference as ``diff`` writes it; without it, the preview shows what the audit log would, and then
-    the lines in ``details``. With it, the caller tries the command. ``no_undo`` is a sentence for a change that cannot be undone.
+    Else show what it would do.
+
+    ``lines`` is the difference as ``diff`` writes it; without it, the preview shows what the audit log would,
+    and then the lines in ``details``. A caller that passes ``lines`` must do the dry run of the command itself.
+    ``no_undo`` is a sentence for a change that cannot be undone.
     """
     if request.form.get("step") == "commit":
         return redirect_after(proposal, next_path, message)

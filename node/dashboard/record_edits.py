@@ -1,7 +1,7 @@
 """Turns edits of single records into one change of their RRsets.
 
-A page names a record by a key that covers all that it showed. So an edit is refused if somebody else changed that
-record meanwhile, but not if they changed another record of the same name.
+A page identifies a record by a key derived from all its displayed values. So an edit is refused if somebody
+else changed that record meanwhile, but not if they changed another record of the same name.
 """
 
 from hashlib import blake2b

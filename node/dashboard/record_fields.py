@@ -72,7 +72,7 @@ def field_values(type_: int, rdata: bytes) -> dict[str, str]:
 
 
 def _looks_like_address(text: str) -> bool:
-    """Return whether a host name is rather an IP address or a URL. With a final dot, it is taken as meant."""
+    """Return whether a supposed host name looks like an IP address or a URL. A final dot marks it as a host name."""
     return not text.endswith(".") and (":" in text or re.fullmatch(r"([0-9]+\.){3}[0-9]+", text) is not None)
 
 
@@ -124,7 +124,7 @@ def _read_part(field: DataField, text: str, apex: Name) -> str:
 
 
 def read_owner(text: str, apex: Name) -> Name:
-    """Read the name of a record, with or without the zone's. Empty is the zone itself. Raises ``Problem``."""
+    """Read a record's name, with or without the zone's name. An empty name means the apex. Raises ``Problem``."""
     if len(text.split()) > 1:
         raise invalid_body([("/name", "a name cannot contain spaces")])
     try:

@@ -10,7 +10,7 @@ from node.state.model.token_scopes import SCOPES_MAX, covers, zones_of
 from node.zone.name import plain
 
 ZONES_MAX = 2_000
-"""A form offers so many zones. Others can be entered as custom scopes."""
+"""Maximum number of zones that a form offers. Others can be entered as custom scopes."""
 ROLES = {
     "read": ("Viewer", "Can view zones, services and traffic."),
     "records:write": ("Record editor", "Can change zones and records."),
@@ -36,7 +36,7 @@ class Role:
 
     @property
     def title(self) -> str:
-        """The name for people."""
+        """The display name of the role."""
         return "Custom" if self.word == _CUSTOM else ROLES[self.word][0]
 
 

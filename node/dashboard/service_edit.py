@@ -124,7 +124,7 @@ def _digest(records: list[RRset]) -> str:
 
 @form("/new-service", "services:write", has_preview=True, accepts_zone_scopes=True)
 def post_new_service(context: ApiContext, request: Request) -> Reply:
-    """Create a service. The ``action`` test only tests it, and more adds a row for an endpoint."""
+    """Create a service. The action ``test`` only tests it, and ``more`` adds a row for an endpoint."""
     # Index 0 makes the write fail if the service exists already.
     sent = request.form = {**request.form, "index": "0"}
     if sent.get("action") == "more":
@@ -217,7 +217,7 @@ def _settings_page(context: ApiContext, request: Request, test: ServiceTestRow |
 
 @form("/services/{fqdn}/settings", "services:write", has_preview=True, accepts_zone_scopes=True)
 def post_settings(context: ApiContext, request: Request) -> Reply:
-    """Save the settings. The ``action`` test only tests them, and delete deletes the service."""
+    """Save the settings. The action ``test`` only tests them, and ``delete`` deletes the service."""
     sent, service = request.form, services.find_service(context.state(), request.values["fqdn"]).service
     name = plain(service.fqdn)
     if sent.get("action") == "delete":

@@ -226,7 +226,7 @@ async def _find_with_histories(
 
 
 def _read_history(answer: PeerAnswer, span: str) -> ProbeHistoryRow | None:
-    """A node of another version may send something else."""
+    """Validate another node's probe history, because a different version may send a different format."""
     try:
         row = msgspec.convert(answer.row, ProbeHistoryRow)
     except msgspec.ValidationError:

@@ -1,4 +1,4 @@
-"""Create, change and revoke API tokens: those of the cluster, and the own ones of a user."""
+"""Create, change and revoke the cluster's API tokens and users' personal tokens."""
 
 import hashlib
 from shlex import quote
@@ -151,7 +151,7 @@ def _create(context: ApiContext, request: Request, name: str, user: str) -> tupl
 
 
 def _change(context: ApiContext, request: Request, name: str) -> Proposal:
-    """Give a token other scopes; its secret and its end stay. Raises ``Problem``."""
+    """Change the scopes of a token, and keep its secret and expiry. Raises ``Problem``."""
     stored = _find_token(context, name)
     token = msgspec.structs.replace(stored.spec, scopes=read_scopes(request))
     index = read_numbers(request.form, "index").get("index", stored.index)

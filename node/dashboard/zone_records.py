@@ -156,7 +156,7 @@ def _row(state: State, zone: Zone, record: IndexedRecord, scopes: tuple[str, ...
 
 
 def _row_id(record: IndexedRecord) -> str:
-    """Return a short name for a row. The parameter ``focus`` leads the keyboard back to it after an edit."""
+    """Return a short ID for a row. The parameter ``focus`` uses it to restore the keyboard focus after an edit."""
     content = record.rrset.name + record.rrset.type.to_bytes(2, "big") + (record.rdata or b"")
     return blake2b(content, digest_size=5).hexdigest()
 

@@ -1,4 +1,4 @@
-"""Keeps alarms across a restart, so that receivers get their end."""
+"""Keeps alarms across a restart, so that receivers are still told when a problem is resolved."""
 
 import asyncio
 from functools import partial
@@ -15,7 +15,7 @@ logger = structlog.get_logger()
 
 FILE_NAME = "alarms.json"
 WAIT_S = 2.0
-"""Maximum seconds that a notification waits for the disk. It may be the one that says that the disk hangs."""
+"""Maximum seconds that a notification waits for the disk, because it may be reporting that the disk hangs."""
 
 
 class AlarmFile:

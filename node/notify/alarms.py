@@ -83,7 +83,7 @@ class Alarm(msgspec.Struct, frozen=True):
     """Whether the subject is a service."""
     has_ended: bool = False
     end_receivers: frozenset[str] = frozenset()
-    """The receivers when it ended: later ones do not get the end."""
+    """The receivers that existed when the alarm ended. Receivers added later are not told of the end."""
     delivered: frozenset[str] = frozenset()
 
     @property
@@ -101,7 +101,10 @@ class ClusterView:
     peers: Mapping[str, object]
     """``Alarms.shared`` of each node that has answered."""
     reports_only_itself: bool = False
-    """This node speaks only of itself: it is a replica, has halted, or cannot know what the leader has sent."""
+    """Whether this node reports only its own problems.
+
+    This applies if it is a replica, has halted, or cannot know what the leader has sent.
+    """
     index: int = 0
     services: Collection[str] = ()
     """The subjects that are services or ALIAS records. Receivers select both by ``services``."""
@@ -197,7 +200,7 @@ class Alarms:
         ]
 
     def _merge(self, alarm: Alarm) -> None:
-        """Keep the newer version of an alarm. Copies of one version add up who has received it."""
+        """Keep the newer version of an alarm. For equal versions, merge the lists of receivers that have got it."""
         stored = self._alarms.get(alarm.key)
         if stored is None or (alarm.version, alarm.node) > (stored.version, stored.node):
             self._alarms[alarm.key], self._learned_in_round[alarm.key] = alarm, self._round
@@ -400,7 +403,7 @@ def _is_for(alarm: Alarm, name: str, receiver: Receiver | None) -> bool:
 
 
 def _read_alarms(shared: object) -> list[Alarm]:
-    """Return the alarms of another node or process; one of another version may have something else."""
+    """Parse the alarms of another node or process. A different version may use a different format."""
     try:
         return msgspec.convert(shared, list[Alarm])[:SHARED_MAX]
     except msgspec.ValidationError:

@@ -31,7 +31,7 @@ _SERVICES = (
 )  # fmt: skip
 """The permitted services. Others read local files or reach the machine itself, which an API token must not allow."""
 _turns: "WeakValueDictionary[str, threading.Semaphore]" = WeakValueDictionary()
-"""By URL: taken by the thread that sends."""
+"""One lock for each URL, held by the thread that is sending to it."""
 
 
 @functools.cache

@@ -84,7 +84,7 @@ class ProblemTracker:
                     logger.info("problem.ended", code=key[0], subject=key[1], text=tracked.problem.text)
 
     def is_hidden(self, key: ProblemKey) -> bool:
-        """Return whether a problem is about a node whose status is unknown: a node that dies has not solved it."""
+        """Return whether a problem concerns a node whose status is unknown, and so must not count as resolved."""
         code, subject = key
         return code not in _STATUS_UNKNOWN and any(
             (cause, subject) in self.tracked for cause in _STATUS_UNKNOWN

@@ -244,7 +244,10 @@ def _due(
 def _due_from_older(
     schedule: ReceiverSchedule, state: State, since: int, limit: int, maintenances: MaintenanceHistory
 ) -> tuple[tuple[Event, ...], int]:
-    """Like ``_due``, for a receiver that is behind the newest events. It is told how many are gone."""
+    """Like ``_due``, for a receiver that is behind the newest events.
+
+    The receiver is told how many events were lost.
+    """
     older, first = state.older_events, first_number(state)
     numbers = sorted(number for number in older if number >= since)
     matching = (

@@ -30,8 +30,8 @@ _PROVIDERS = {
 class ThreadedClient:
     """A client that handles records outside the node's event loop.
 
-    Their authors decide how long that takes: dnspython needs 0.7 s to write and read a CSYNC record with all types,
-    and more than a second for a message with 240 names of 125 labels.
+    Crafted records can be very slow to process: dnspython needs 0.7 s to write and read a CSYNC record with all
+    types, and more than a second for a message with 240 names of 125 labels.
     """
 
     def __init__(self, client: PushClient, target: Target) -> None:

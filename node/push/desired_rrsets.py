@@ -38,7 +38,7 @@ RRSETS_MAX = 100_000
 
 
 class DesiredRRset(msgspec.Struct, frozen=True):
-    """The records to publish at one name and type; none removes ours."""
+    """The records to publish at one name and type. If there are none, our records are removed from the target."""
 
     name: Name
     type: int
@@ -172,7 +172,10 @@ def _whole_zones(state: State, target: Target) -> Iterator[Zone]:
 
 
 _newest_indexes: dict[int, int] = {}
-"""Results of ``zone_change_index`` by the ``id`` of a zone's names, while these exist. Their hash would visit them all."""
+"""Cached results of ``zone_change_index``, kept as long as a zone's map of names exists.
+
+The key is the ``id`` of that map, because hashing it would visit every name.
+"""
 
 
 def zone_change_index(zone: Zone) -> int:

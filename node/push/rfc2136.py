@@ -189,7 +189,8 @@ class Rfc2136:
         """Return the answers to these queries that no wildcard has produced, by their own name and type.
 
         If a.b.example.org does not exist, it gets the same answer as *.b.example.org, wherever the wildcard is
-        (RFC 4592 section 3.3.1). Only an answer that equals this one needs an update to tell.
+        (RFC 4592 section 3.3.1). Only if the two answers are equal is an UPDATE needed to find out whether the
+        name exists.
         """
         siblings = {key: (wildcard_of(parent(key[0])), key[1]) for key in answers if key[0] != zone}
         wildcards: ServerRRsets = {}

@@ -33,7 +33,7 @@ _SIGNATURES: tuple[tuple[type[Exception], str, str], ...] = (
     (
         dns.tsig.PeerBadTime,
         "bad-time",
-        "says that the clocks differ (BADTIME); set this machine's clock or its own",
+        "says that the clocks differ (BADTIME); synchronize the clocks of both machines",
     ),
     (dns.tsig.PeerBadTruncation, "bad-truncation", "wants a longer signature (BADTRUNC)"),
     (dns.tsig.PeerError, "bad-signature", "did not accept the signature"),

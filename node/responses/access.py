@@ -42,7 +42,7 @@ class UserStatus(Struct):
 
     name: str
     scopes: tuple[str, ...]
-    password: Annotated[bool, Meta(description="whether the user has one")]
+    password: Annotated[bool, Meta(description="whether the user has a password")]
     totp: Annotated[bool, Meta(description="whether the password has a second factor")]
     sessions: int
     changed_at: Timestamp
@@ -56,4 +56,4 @@ class QuotaRow(Struct):
     kind: QuotaKind
     name: str
     limits: Annotated[dict[str, int], doc("all limits that apply")]
-    own: Annotated[dict[str, int], doc("those that were set for this name")]
+    own: Annotated[dict[str, int], doc("the limits that were set for this name")]

@@ -18,19 +18,24 @@ class ServedRecord(Struct):
 class CacheWait(Struct):
     """How long resolvers may keep former answers."""
 
-    left_s: Annotated[int, doc("seconds until they have forgotten them; 0 if they have")]
-    until_at: Annotated[str | None, doc("when that is or was; null if no such answer is remembered")]
-    records: Annotated[list[ServedRecord], doc("the first that they may still have, the latest end first")]
+    left_s: Annotated[int, doc("seconds until the former answers expire from caches; 0 if they have expired")]
+    until_at: Annotated[
+        str | None, doc("when the former answers expire or expired; null if no such answer is remembered")
+    ]
+    records: Annotated[
+        list[ServedRecord],
+        doc("RRsets that may still be cached, latest expiry first; a long list is truncated"),
+    ]
 
 
 class ServerUse(Struct):
     """Where DNS sends clients to an address or host name, and how long caches may do so."""
 
-    server: Annotated[str, doc("empty for all former records")]
+    server: Annotated[str, doc("the address or host name; empty if all former records were requested")]
     index: Index
-    published: Annotated[list[ServedRecord], doc("the first RRsets that have it")]
+    published: Annotated[list[ServedRecord], doc("RRsets that lead to the server; a long list is truncated")]
     published_count: int
-    is_remembered: Annotated[bool, doc("whether a former record is known to have had it")]
+    is_remembered: Annotated[bool, doc("whether a former record is known to have led to the server")]
     cached: CacheWait
     own_addresses: Annotated[list[str], doc("the A and AAAA records of a host name, which do not count")]
     zones: Annotated[list[str], doc("the zones to ask /v1/confirmation for; empty for all")]

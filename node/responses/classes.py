@@ -22,8 +22,12 @@ class ClientRow(Struct):
 
     address: str
     class_name: str | None
-    network: Annotated[str, Meta(description="all of its addresses have this class")]
-    map: Annotated[str | None, Meta(description="null for an own network")]
+    network: Annotated[
+        str, Meta(description="a network around the address in which all addresses have this class")
+    ]
+    map: Annotated[
+        str | None, Meta(description="the map that matched; null if the class itself lists the network")
+    ]
     text: str
 
 
@@ -38,7 +42,7 @@ class ClassRRsetRow(Struct):
     ttl: int
     rdatas: list[str]
     comment: str
-    problem: Annotated[str, Meta(description="why it is not in answers; empty if it is")]
+    problem: Annotated[str, Meta(description="why the RRset is not served; empty if it is served")]
     index: Index
 
 

@@ -10,7 +10,7 @@ from node.responses.field_types import Index, doc
 class ConfirmedServers(Struct):
     """The servers that have the changes. Clients that are limited to zones get numbers for all but the nodes."""
 
-    nodes: Annotated[list[str], doc("without stopped ones, whose DNS port is closed")]
+    nodes: Annotated[list[str], doc("node names, excluding stopped nodes whose DNS port is closed")]
     secondaries: Annotated[list[str], doc("as ip:port")]
     push_targets: list[str]
 
@@ -18,7 +18,7 @@ class ConfirmedServers(Struct):
 class Confirmation(Struct):
     """The result of waiting for all servers."""
 
-    index: Annotated[Index, doc("they were asked for the changes up to this log index")]
+    index: Annotated[Index, doc("the servers were asked for the changes up to this log index")]
     confirmed: ConfirmedServers
     unconfirmed: Annotated[
         dict[str, str],

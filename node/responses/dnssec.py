@@ -36,13 +36,15 @@ class SignedZone(Struct):
     since_at: Timestamp
     next_at: Annotated[Timestamp, doc("earliest time of the next step")]
     nsec3: bool
-    keys: Annotated[list[DnssecKey], doc("during a roll-over the new one, too")]
+    keys: Annotated[list[DnssecKey], doc("the zone's keys, including the new key during a roll-over")]
     other_keys: Annotated[list[int], doc("tags of the DNSKEY records of other servers")]
     ds: Annotated[list[str], doc("DS records that the parent zone should have")]
-    ds_seen: Annotated[list[int], doc("key tags of the DS records that it has")]
+    ds_seen: Annotated[list[int], doc("key tags of the DS records that the parent zone has")]
     ds_seen_at: Timestamp
     signatures_end_at: Annotated[Timestamp, doc("no signature expires earlier")]
-    warnings: Annotated[list[str], doc("replicas whose answers the DS makes bogus")]
+    warnings: Annotated[
+        list[str], doc("warnings about replicas whose answers fail validation once the DS is published")
+    ]
     index: Index
 
 
@@ -58,7 +60,7 @@ class ZoneSigned(Written):
 class PrivateKey(Struct):
     """A key in the format of BIND."""
 
-    name: Annotated[str, doc("of the files, without .key and .private")]
+    name: Annotated[str, doc("the base name of the key files, without .key and .private")]
     tag: int
     public_key: str
     private_key: str

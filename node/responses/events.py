@@ -14,7 +14,7 @@ class EventRow(Struct):
     """A committed event."""
 
     index: Index
-    number: Annotated[int, doc("among the events of its index")]
+    number: Annotated[int, doc("the position among the events with the same log index")]
     at: Timestamp
     kind: str
     subject: str
@@ -40,8 +40,10 @@ class EventPage(Struct):
     """Events, oldest first."""
 
     items: list[EventRow]
-    next: Annotated[str | None, doc("send it as after for the next page")]
-    gap: Annotated[bool | UnsetType, doc("some events after that index may no longer be kept")] = UNSET
+    next: Annotated[str | None, doc("the value to send as `after` to get the next page")]
+    gap: Annotated[
+        bool | UnsetType, doc("true if some events after the requested index may no longer be kept")
+    ] = UNSET
 
 
 class LogEntry(Struct):
@@ -68,7 +70,7 @@ class AuditEvent(Struct):
 class AuditRequest(Struct):
     """What the author of an entry asked for."""
 
-    kind: Annotated[str, doc("that of an event, or one such as change.undone")]
+    kind: Annotated[str, doc("an event kind, or a request kind such as change.undone")]
     subject: str
     data: Mapping[str, str]
     text: str
@@ -77,12 +79,12 @@ class AuditRequest(Struct):
 class AuditEntryRow(Struct):
     """A change: who, what, when and why."""
 
-    number: Annotated[int, doc("counts the entries, also across a restore")]
+    number: Annotated[int, doc("the sequence number of the entry, which continues after a restore")]
     index: Index
     at: Timestamp
     actor: str
     reason: str
     request: AuditRequest
-    events: Annotated[list[AuditEvent], doc("the first 20")]
+    events: Annotated[list[AuditEvent], doc("the first 20 events")]
     changes: list[PlanChange]
     can_undo: bool

@@ -21,13 +21,13 @@ class ImportReport(Struct):
     diff_is_cut: bool
     findings: list[str]
     answers: list[AnswerChange] | UnsetType = UNSET
-    """Of a dry run: the answers of services, ALIAS records and automatic hints that would change, if there are any."""
+    """Only in a dry run: the answers of services, ALIAS records and automatic hints that would change, if there are any."""
     service_diff: list[str] | UnsetType = UNSET
-    """Of several zone files: the changes of services, client classes and their records."""
+    """Only when importing several files: the changes of services, client classes and their records."""
     shadowed: list[str] | UnsetType = UNSET
-    """Of several zone files: name and type of each RRset that is left out, because a service has its name."""
+    """Only when importing several files: name and type of each RRset that is left out, because a service has its name."""
     conflicts: list[str] | UnsetType = UNSET
-    """Of several zone files: the serial, services, overrides and client classes in the cluster that do not go with the zone."""
+    """Only when importing several files: the cluster's serial, services, overrides and classes that conflict with the zone."""
     index: Index | UnsetType = UNSET
     serial: int | UnsetType | None = UNSET
     changed: bool | UnsetType = UNSET
@@ -38,7 +38,7 @@ class ImportReports(Struct):
 
     zones: list[ImportReport]
     refused: dict[str, str]
-    """Of a dry run: zones that cannot be imported, and why."""
+    """Only in a dry run: zones that cannot be imported, and why."""
     index: Index | UnsetType = UNSET
     changed: bool = False
     missing_addresses: list[MissingAddresses] = []
@@ -46,7 +46,7 @@ class ImportReports(Struct):
 
 
 class ZoneRestored(Struct):
-    """What came back from a backup, or would in a dry run."""
+    """The result of restoring a zone from a backup, or of a dry run."""
 
     zone: str
     records: int
@@ -54,6 +54,6 @@ class ZoneRestored(Struct):
     key_tags: list[int]
     """The DNSSEC keys with which the cluster signs the zone."""
     problems: list[str]
-    """What did not come back as it was, or does not work."""
+    """Descriptions of anything that was not restored exactly, or does not work."""
     index: Index | UnsetType = UNSET
     changed: bool = False

@@ -24,7 +24,7 @@ class ProberStatus(Struct):
     load: float = 0.0
     isolated: bool = False
     stale: Annotated[int, doc("endpoints that the node cannot check")] = 0
-    why_stale: Annotated[str, doc("the reasons, three at most")] = ""
+    why_stale: Annotated[str, doc("up to three reasons why endpoints cannot be checked")] = ""
 
 
 class CertificateRow(Struct):
@@ -45,7 +45,9 @@ class Consistency(Struct):
     repair_error: Annotated[str, doc("why the latest repair failed")]
     repaired_s: Annotated[int | None, doc("seconds since the latest repair")]
     skipped_index: Annotated[int | None, doc("a log entry that it could not apply in the last hour")]
-    is_other_program: Annotated[bool, doc("it is not repaired, as another version may be the cause")] = False
+    is_other_program: Annotated[
+        bool, doc("true if the node is not repaired because a different version may be the cause")
+    ] = False
 
 
 class ReplicaReport(Struct):
@@ -58,12 +60,14 @@ class ReplicaReport(Struct):
     lag_entries: int | None
     version: str | None
     reads_format: int | None
-    is_empty: Annotated[bool, doc("it has confirmed no data to this leader")]
+    is_empty: Annotated[bool, doc("true if the replica has confirmed no data to this leader")]
     halt_reason: Annotated[str | None, doc("why it has stopped applying the log")]
 
 
 class NodeStatus(Struct):
-    """Status of a node; unknown values are null. Of a replica that was not asked, it has what the leader knows.
+    """Status of a node; unknown values are null.
+
+    For a replica that was not asked, the values come from the leader.
 
     Every field but the name has a default, as a node of another version may not send it.
     """
@@ -103,14 +107,16 @@ class NodeStatus(Struct):
     dns: list[str] = []
     format: int | None = None
     reads_format: int | None = None
-    config_hashes: Annotated[dict[str, str], doc("of the settings that must be equal")] = {}
+    config_hashes: Annotated[dict[str, str], doc("hashes of the settings that must be equal on all nodes")] = {}
     probes: ProberStatus | None = None
     answers: Annotated[dict[str, Any], doc("counts of DNS answers since the start")] = {}
-    stale_s: Annotated[float | None, doc("since it heard a leader")] = None
-    election_timeout_ms: Annotated[int | None, doc("minimum; grows with the round-trip time")] = None
+    stale_s: Annotated[float | None, doc("seconds since the node last heard from a leader")] = None
+    election_timeout_ms: Annotated[
+        int | None, doc("the minimum election timeout; it grows with the round-trip time")
+    ] = None
     heartbeat_ms: Annotated[int | None, doc("heartbeat interval while it is the leader")] = None
-    disk_write_ms: Annotated[int | None, doc("median of its latest writes to disk")] = None
-    stalled_s: Annotated[float | None, doc("for how long this leader cannot commit")] = None
+    disk_write_ms: Annotated[int | None, doc("the median duration of the node's latest disk writes")] = None
+    stalled_s: Annotated[float | None, doc("seconds for which this leader has been unable to commit")] = None
     lost_entries: Annotated[
         dict[str, int], doc("by node: acknowledged changes that it lacked in the last 5 minutes")
     ] = {}
@@ -118,19 +124,23 @@ class NodeStatus(Struct):
     worker_problem: Annotated[str | None, doc("which UDP or TCP workers do not answer, and why")] = None
     certificate: CertificateRow | None = None
     refusals: Annotated[dict[str, str], doc("by node: why there is no connection")] = {}
-    secondary_warnings: Annotated[list[str], doc("what the leader finds at secondaries")] = []
+    secondary_warnings: Annotated[list[str], doc("problems that the leader has found on secondaries")] = []
     unreadable: Annotated[
         list[str], doc("receivers and TSIG keys of the cluster that it cannot use, and why")
     ] = []
     faults: list[Fault] = []
     replica_problems: Annotated[
-        list[StatusProblem], doc("found by replicas; only on them and on the leader")
+        list[StatusProblem], doc("problems found by replicas; only replicas and the leader report them")
     ] = []
-    alarms: Annotated[list[dict[str, Any]] | UnsetType, doc("what was notified; only with scope=monitor")] = (
-        UNSET
-    )
+    alarms: Annotated[
+        list[dict[str, Any]] | UnsetType, doc("the alarms that the node knows of; only with scope=monitor")
+    ] = UNSET
     clock_offset_s: Annotated[float | None, doc("how far its clock is ahead of the cluster's time")] = None
-    round_trip_ms: Annotated[float | None, doc("between it and the node that answers")] = None
+    round_trip_ms: Annotated[
+        float | None, doc("the round-trip time between this node and the node that answers the request")
+    ] = None
     clock_ms: int | UnsetType = UNSET
-    replicas: Annotated[dict[str, ReplicaReport] | UnsetType, doc("by name; only with scope=local")] = UNSET
+    replicas: Annotated[
+        dict[str, ReplicaReport] | UnsetType, doc("reports on the replicas, by name; only with scope=local")
+    ] = UNSET
     since_at: Timestamp = None

@@ -19,10 +19,13 @@ class LeaderTermRow(Struct):
 class ReplicationHistoryRow(Struct):
     """Recent replication lag and leaders, as one node saw them."""
 
-    name: Annotated[str, doc("the node that saw it")]
+    name: Annotated[str, doc("the node that recorded this history")]
     step_s: int
     step: Annotated[int, doc("number of the last step")]
-    lag_entries: Annotated[dict[str, list[int | None]], doc("by node, oldest first; null where unknown")]
+    lag_entries: Annotated[
+        dict[str, list[int | None]],
+        doc("replication lag in log entries by node, oldest first; null where unknown"),
+    ]
     leaders: list[LeaderTermRow]
 
 

@@ -27,7 +27,9 @@ class AnswerChange(Struct):
     clients: Annotated[
         str, doc("who gets it: `class NAME`, or `site NAME` for the nodes there; empty for all others")
     ]
-    before: Annotated[list[str], doc("the records; with a selection by weight, all that an answer can have")]
+    before: Annotated[
+        list[str], doc("the records; with a selection by weight, all records that can appear in an answer")
+    ]
     after: list[str]
     ttl_before: int | None
     ttl: int | None
@@ -46,7 +48,7 @@ class PlanRow(Struct):
     """Changes that a request would make."""
 
     index: Index
-    plan: Annotated[str, doc("equal for plans that do the same")]
+    plan: Annotated[str, doc("a digest that is equal for plans that make the same changes")]
     changes: list[PlanChange]
     counts: PlanCounts
 

@@ -16,7 +16,7 @@ class ProbeOutcome(Struct):
     result: Annotated[Literal["up", "down", "untested"], doc("untested: the node could not check")]
     latency_ms: int
     evidence: str
-    host: Annotated[str, doc("for an address of a host name, that name; else empty")] = ""
+    host: Annotated[str, doc("the host name that resolved to this address; empty if there is none")] = ""
 
     @property
     def label(self) -> str:

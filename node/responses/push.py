@@ -41,7 +41,7 @@ class TargetStatus(msgspec.Struct):
     done_at: Timestamp
     detail: str
     failed: Annotated[int, Meta(description="how many RRsets could not be delivered")]
-    failures: Annotated[list[PushFailure], Meta(description="the first 100 of them")]
+    failures: Annotated[list[PushFailure], Meta(description="the first 100 RRsets that could not be delivered")]
     attempts: list[Attempt]
 
 

@@ -59,7 +59,7 @@ class SearchMatch(Struct):
     type: Annotated[str, doc("empty for a zone")]
     ttl: int | None
     data: str
-    note: Annotated[str, doc("comment, and whether DNS has it")]
+    note: Annotated[str, doc("the comment, and whether the match is published in DNS")]
 
 
 class SearchResult(Struct):
@@ -67,4 +67,6 @@ class SearchResult(Struct):
 
     items: list[SearchMatch]
     more: Annotated[bool, doc("whether there are more: add a word or raise the limit")]
-    withdrawn: Annotated[ServerUse | None, doc("if the search is for a server that is out of DNS")] = None
+    withdrawn: Annotated[ServerUse | None, doc("set only if the search is for a server that is out of DNS")] = (
+        None
+    )

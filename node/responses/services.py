@@ -15,7 +15,7 @@ class VoteRow(Struct):
 
     node: str
     up: bool
-    latency_ms: Annotated[int, doc("of the probe that changed the vote, not the latest")]
+    latency_ms: Annotated[int, doc("latency of the probe that changed the vote, not of the latest probe")]
     evidence: str
     at: Timestamp
 
@@ -81,9 +81,9 @@ class EndpointRow(Struct):
     withdrawn_votes: list[WithdrawnVoteRow]
     override: OverrideRow | None
     hold: HoldRow | None
-    host: Annotated[str, doc("for an address of a host name, that name, whose settings it has; else empty")] = (
-        ""
-    )
+    host: Annotated[
+        str, doc("the host name that this address and its settings come from; empty if there is none")
+    ] = ""
     presence: Annotated[
         Presence,
         doc(
@@ -116,8 +116,10 @@ class HostRow(Struct):
 
     name: str
     state: HostStatus
-    addresses: Annotated[list[str], doc("those that count; an unresolved name keeps its last ones for an hour")]
-    text: Annotated[str, doc("where they come from, or why there are none")]
+    addresses: Annotated[
+        list[str], doc("the addresses in use; an unresolved name keeps its last addresses for an hour")
+    ]
+    text: Annotated[str, doc("where the addresses come from, or why there are none")]
     unresolved_at: Timestamp
     lookups: list[LookupRow]
 

@@ -24,7 +24,7 @@ class LastQueried(Struct):
     reason: Annotated[
         str, doc("why nothing is known about the time before unused_s; empty if it was queried then")
     ]
-    sentence: Annotated[str, doc("the same as a sentence")]
+    sentence: Annotated[str, doc("the result as a full sentence")]
 
 
 class TopRow(Struct):
@@ -64,8 +64,8 @@ class RecentQueries(Struct):
     """The latest sampled queries, oldest first."""
 
     items: list[QueryRow]
-    next: Annotated[str, doc("the value of after that gets newer ones")]
-    has_gap: Annotated[bool, doc("whether samples since after were left out")]
+    next: Annotated[str, doc("the value to send as `after` to get newer samples")]
+    has_gap: Annotated[bool, doc("whether samples newer than `after` were left out")]
     missing: list[MissingNode]
 
 

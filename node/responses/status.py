@@ -25,7 +25,7 @@ class ClusterStatus(Struct):
     """Status of the cluster as one node sees it."""
 
     cluster: str
-    health: Annotated[Health, doc("of the cluster and its services together")]
+    health: Annotated[Health, doc("the combined health of the cluster and its services")]
     node: str
     leader: str | None
     term: int

@@ -15,12 +15,12 @@ def format_time(at_ms: int) -> str | None:
 
 @lru_cache(maxsize=1024)
 def _format_second(at_s: int) -> str:
-    """The status has thousands of times, and votes come in bursts."""
+    """Format a whole second. This is cached, because the status has thousands of times and many share a second."""
     return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H:%M:%S}"
 
 
 def parse_time(text: object) -> int | None:
-    """Read such a time into ms since 1970; None for anything else."""
+    """Parse the output of ``format_time`` into ms since 1970; return None for anything else."""
     if not isinstance(text, str):
         return None
     try:

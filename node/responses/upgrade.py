@@ -15,7 +15,7 @@ class UpgradeNode(Struct):
     name: str
     role: Literal["leader", "voter", "learner", "replica"]
     version: str | None
-    reads_format: Annotated[int | None, doc("the newest format of its version")]
+    reads_format: Annotated[int | None, doc("the newest format that the node's version can read")]
 
 
 class UpgradeStatus(Struct):
@@ -29,7 +29,7 @@ class UpgradeStatus(Struct):
         ),
     ]
     next_node: Annotated[str | None, doc("the node to upgrade next; with step none, the one to begin with")]
-    text: Annotated[str, doc("what to do, for people")]
+    text: Annotated[str, doc("a human-readable description of the next step")]
     format: Annotated[int, doc("the format of the cluster")]
     newest_format: Annotated[int, doc("the newest format that a voter or learner reads")]
     nodes: Annotated[list[UpgradeNode], doc("in the order in which to upgrade them")]

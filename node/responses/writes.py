@@ -13,7 +13,7 @@ class Written(Struct):
 
     index: Index
     serial: Annotated[int | None, doc("the zone's serial")]
-    changed: Annotated[bool, doc("whether it made a difference")]
+    changed: Annotated[bool, doc("whether the write changed anything")]
 
 
 class MissingAddresses(msgspec.Struct, frozen=True):

@@ -18,7 +18,7 @@ class ZoneSummary(Struct):
 
     zone: str
     serial: int
-    rrsets: Annotated[int, doc("how many there are")]
+    rrsets: Annotated[int, doc("the number of RRsets")]
     is_served: Annotated[bool, doc("false for catalogs, and secondary zones without data")]
 
 

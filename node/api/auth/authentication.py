@@ -6,8 +6,8 @@ A browser on this machine is a client on loopback, too, and any page can make it
 a token must name this server by address or as localhost (DNS rebinding), and a write must not come from a page of
 another site.
 
-A token decides alone. Without one, users of the Unix socket are administrators, and so are clients on this machine while
-there are no tokens at all.
+If a request has a token, only that token determines its rights. Without one, users of the Unix socket are
+administrators, and so are clients on this machine while there are no tokens at all.
 
 A secret is one of these:
 
@@ -52,12 +52,12 @@ LOCAL_READER = Identity("local", ("read",), is_from_log=True)
 COOKIE = "qdns_token"
 """Cookie with the session of a dashboard user; it permits reading and the dashboard's forms."""
 LEADER_CONTACT_S_MAX = 0.25
-"""A node with more recent contact to the leader is not behind."""
+"""A node counts as up to date if it has had contact with the leader within this many seconds."""
 READ_INDEX_TIMEOUT_S = 4.0
 OTHER_NODE = Identity("node", ("read",))
 """A client with the cluster's internal token."""
 _NODE_PATHS = ("/v1/replication-history", "/v1/stats/node", "/v1/probe-history", "/v1/trial", "/v1/trial-run")
-"""What nodes ask each other, besides their status."""
+"""The paths that nodes request from each other, besides their status."""
 _CHALLENGE = {"WWW-Authenticate": 'Bearer realm="quorumdns"'}
 _HINT = "send: Authorization: Bearer qdns_..."
 

@@ -65,7 +65,7 @@ def needed_scopes(command: Command, state: State) -> Iterable[Need]:
 def _is_own(user: str, command: Command) -> bool:
     """Return whether users may do this for themselves: log in and out, manage tokens, change the password.
 
-    Their tokens may not: somebody who stole a narrow one could make a wider one.
+    A user's tokens may not, because a thief could use a token with few scopes to create one with more.
     """
     match command:
         case AddUserToken() | RevokeUserTokens():
@@ -117,7 +117,9 @@ def _zone_of(state: State, fqdn: Name) -> Name | None:
 
 
 def _key_scopes(command: Command, signed: Container[Name]) -> Iterator[Need]:
-    """Only administrators add keys: who has such a key can sign even after his token is revoked.
+    """Return the scopes needed for the DNSSEC keys in a command.
+
+    Only administrators may add keys, because the holder of a key can still sign after their token is revoked.
 
     Others may import them with a whole zone that is signed elsewhere. If the cluster signs it meanwhile, the import is refused.
     """

@@ -83,7 +83,10 @@ def has_privileged_probe(context: ApiContext, command: Command, state: State) ->
 
 
 def _may_send_secrets(check: Check) -> bool:
-    """Decide without the configuration of this node: other nodes may have other secrets."""
+    """Return whether a check may send a secret from any node.
+
+    This node's configuration is ignored, because other nodes may have different secrets.
+    """
     if check.credentials or check.kind == "exec":
         return True
     return any(_may_send_secrets(part.check) for part in check.parts)

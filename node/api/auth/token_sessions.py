@@ -24,7 +24,7 @@ logger = structlog.get_logger()
 
 
 async def start_token_session(context: ApiContext, token: str, name: str) -> str:
-    """Return the secret of a new session for a valid token. Like that of a token, it has the name in it."""
+    """Return the secret of a new session for a valid token. The secret contains the token's name."""
     secret, now_ms = f"qdns_{name}_{secrets.token_hex(32)}", context.cluster.now_ms()
     session = TokenSession(hash_secret(secret), hash_secret(token), now_ms + SESSION_MS)
     attempts, attempt_key, now_s = context.login_attempts, f"to log in with {owner_of(name)}", time.monotonic()
@@ -45,7 +45,7 @@ def find_token_session(context: ApiContext, secret: str) -> TokenSession | None:
 
 
 async def end_token_session(context: ApiContext, secret: str) -> None:
-    """End a session, if there is one with this secret. One in the log needs a quorum for that."""
+    """End the session with this secret, if any. Ending a session that is stored in the log needs a quorum."""
     sha256, local = hash_secret(secret), context.local_sessions
     if sha256 in local.by_hash:
         local.by_hash = local.by_hash.delete(sha256)

@@ -5,7 +5,7 @@ from node.api.http.http_types import Identity, Operation
 from node.util.capacity import Capacity, Holder
 
 FREE_BYTES = 64 * 1024
-"""Bytes of each body that do not count: the number of connections limits these."""
+"""Bytes of each body that do not count against the budget, because the connection limit already bounds them."""
 
 
 PUBLIC_BYTES_MAX = 4_096

@@ -51,11 +51,11 @@ class Identity:
     name: str
     scopes: tuple[str, ...]
     is_from_log: bool = False
-    """Whether it depends on the State, which may be outdated: on a token there, or on there being none."""
+    """Whether the identity relies on the State, which may be outdated: on a stored token, or on there being no tokens."""
     user: str = ""
     """The user who logged in; empty for tokens, also for those of users."""
     is_session: bool = False
-    """Whether the client has only shown the result of a log-in; see ``node.api.auth.confirmation``."""
+    """Whether the client authenticated with a session; see ``node.api.auth.confirmation``."""
 
     def has_scope(self, scope: str) -> bool:
         """Return whether one of the scopes includes this one, under whatever conditions."""
@@ -141,7 +141,10 @@ class Operation:
     body_bytes_max: int | None = None
     """The maximum length of the body; None for the usual limit."""
     has_secrets: bool = False
-    """Whether the body has secrets: the log then gets no digest of it, which could be guessed."""
+    """Whether the body contains secrets.
+
+    If so, the log gets no digest of it, because that would allow guessing them.
+    """
     form: FormHandling | None = None
     """Set if the body is the form of a page, authenticated by the cookie."""
     is_get_write: bool = False
@@ -191,7 +194,7 @@ class Request:
     identity: Identity = LOCAL
     """Who the client is. On a route without a scope, the dispatcher leaves this default: do not trust it there."""
     authenticated_s: float = 0.0
-    """When that was last checked, by the monotonic clock."""
+    """When the identity was last verified, by the monotonic clock."""
     form: Mapping[str, str] = field(default_factory=dict)
     """Fields of a dashboard form, after its CSRF token was checked."""
     form_lists: Mapping[str, list[str]] = field(default_factory=dict)
@@ -311,7 +314,7 @@ class Compute:
 
 Streamed = EventStream | Download
 Reply = Response | Proposal | Streamed | Compute | Awaitable[Any]
-"""An awaitable returns one of the others."""
+"""The result of a handler. An awaitable resolves to one of the other types."""
 Handler = Callable[[ApiContext, Request], Reply]
 
 

@@ -108,7 +108,7 @@ def named_zone(state: State, text: str, name: Name | None = None) -> Zone:
 
 
 def default_settings(state: State, apex: Name) -> ZoneSettings:
-    """Return the settings of a zone without its own. Raises ``Problem``."""
+    """Return the default settings for a zone. Raises ``Problem``."""
     try:
         return initial_settings(state, apex)
     except BadName as error:

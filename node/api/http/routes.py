@@ -64,7 +64,9 @@ _WAIT_ALL = Parameter(
     "with expired, cached.left_s has the seconds until resolvers have forgotten the old data",
 )
 DRY_RUN = Parameter(
-    "dry_run", FLAG, "change nothing; the response has changed, changes, answers, events and can_undo instead"
+    "dry_run",
+    FLAG,
+    "only preview the write; the response has the keys changed, changes, answers, events and can_undo",
 )
 ALLOW_EMPTY = Parameter(
     "allow_empty", FLAG, "true: a service may lose its last healthy endpoint, or publish one that is down"
@@ -99,7 +101,7 @@ class Route(Operation):
 
 ROUTES: list[Route] = []
 _BY_LENGTH: dict[int, list[tuple[list[str], Route]]] = defaultdict(list)
-"""By number of segments; at 0 those that match any number."""
+"""Routes by their number of path segments. The key 0 has the routes that match any number."""
 
 
 def find_route(method: str, path: str) -> tuple[Route, Mapping[str, str]]:

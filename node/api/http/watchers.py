@@ -25,11 +25,14 @@ PROCESSOR_SHARE = 0.1
 """The part of a processor for the watches of one client."""
 BURST_S = 0.1
 WAKE_S = 0.0005
-"""What it costs to wake a watch, besides the work that it reports. So a client has 200 wake-ups a second."""
+"""Seconds charged for waking a watch, besides the work that it reports.
+
+This allows a client 200 wake-ups a second.
+"""
 _COMMON_TABLES = attrgetter("tokens", "users", "token_sessions", "quotas", "members", "classes", "catalogs")
-"""Their changes concern all watches: a client whose token was revoked must lose its stream, for example."""
+"""Tables whose changes wake all watches. For example, a client whose token was revoked must lose its stream."""
 _ZONE_TABLES = attrgetter("secondary_zones", "signing")
-"""Their rows can change without an event or a new serial, for example when a transfer fails again."""
+"""Tables whose rows can change without an event or a new serial, for example when a transfer fails again."""
 _Group = tuple[Literal["zone", "below"], Name] | None
 """What watches wait for: a change of one zone, of any zone at or below a name, or with None any change."""
 _after_index = attrgetter("after_index")
@@ -97,7 +100,7 @@ class Watchers:
         """The thread and the loop of the watches; None while there are none, so that commits wake no thread."""
         self._watches: set[StateWatch] = set()
         self._early: list[StateWatch] = []
-        """The watches for an index that the log has not passed, in its order. They are in no other group yet."""
+        """Watches for an index that the log has not passed yet, sorted by index. They are in no other group yet."""
         self._groups_of_early: dict[StateWatch, list[_Group]] = {}
         self._groups: dict[_Group, set[StateWatch]] = {}
         self._paces: dict[Holder, _Pace] = {}
@@ -209,7 +212,7 @@ def _changed_zones(before: State, state: State, changed: Changed) -> set[Name]:
 
 
 def _with_new_rows(before: State, state: State, zones: list[Name]) -> set[Name]:
-    """Return those of the zones that have another row in one of ``_ZONE_TABLES``."""
+    """Return the zones among these whose row in one of ``_ZONE_TABLES`` has changed."""
     changed: set[Name] = set()
     for old_rows, rows in zip(_ZONE_TABLES(before), _ZONE_TABLES(state), strict=True):
         if rows is not old_rows:

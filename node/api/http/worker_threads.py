@@ -22,7 +22,10 @@ from node.util.threads import start_thread
 T = TypeVar("T")
 
 QUICK_S = 0.003
-"""Seconds for which the event loop blocks until a job ends. Most do, and that costs far less than waking the loop."""
+"""Maximum seconds that the event loop blocks while waiting for a job.
+
+Most jobs finish within this time, and blocking costs far less than waking the loop later.
+"""
 _ACCOUNT_POLL_S = 0.05
 
 
@@ -37,7 +40,7 @@ class JobQueue(NamedTuple):
     key: Hashable
     threads_max: int
     account: TimeAccount | None = None
-    """No job starts while it has a debt."""
+    """No job starts while this account has exceeded its processor time."""
 
 
 class _Job:
@@ -52,7 +55,7 @@ class _Job:
         self.running.acquire()
         self.on_end: Callable[[], object] | None = None
         self.ended: asyncio.Future[None] | None = None
-        """Only a job that is not quick has it."""
+        """Set only for a job that did not finish quickly."""
         self._work = work
         self._context = copy_context()
         self._result: Any = None
@@ -179,7 +182,7 @@ class WorkerThreads:
             job.ended.set_result(None)
 
     def _dequeue(self, job: _Job) -> None:
-        """Take a job from its queue, which then has the last turn."""
+        """Remove a job from its queue, and move that queue to the end of the rotation."""
         jobs = self._waiting.pop(job.queue.key)
         jobs.remove(job)
         if jobs:
@@ -230,7 +233,7 @@ class WorkerThreads:
         self._poll_accounts()
 
     def _poll_accounts(self) -> None:
-        """Try the waiting jobs again soon: nothing tells when a debt is paid."""
+        """Retry the waiting jobs soon, because an account does not signal when it has processor time again."""
 
         def poll() -> None:
             self._timer = None

@@ -169,7 +169,7 @@ class DryRunOutcome(NamedTuple):
     """The outcome of commands on a copy of the State."""
 
     applied: Applied
-    """Of the last command."""
+    """The result of applying the last command."""
     answers: list[AnswerChange]
 
 
@@ -233,7 +233,7 @@ def _follow_postponed(
     ):
         raise_if_cancelled()
         if state.index >= index + FOLLOW_ENTRIES_MAX:
-            request.warnings.append("more answers would change a moment later; they are too many to list")
+            request.warnings.append("more answers would change a moment later; there are too many to list")
             break
         applied = _try_command(state, ApplySchedule(context.cluster.now_ms()), request, context)
         state = applied.state
@@ -398,7 +398,10 @@ def post_apply(context: ApiContext, request: Request) -> Reply:
 
 
 def propose_plan(plan: Plan, agreed_digest: str, state: State, purpose: Purpose | None = None) -> Reply:
-    """Propose the steps of a plan. Raises ``Problem`` if ``agreed_digest`` is the digest of another one; empty for any."""
+    """Propose the steps of a plan.
+
+    Raises ``Problem`` if ``agreed_digest`` belongs to a different plan. An empty digest accepts any plan.
+    """
     if agreed_digest and agreed_digest != plan.digest:
         raise Problem("precondition", "the cluster changed since the plan was made", "make the plan again")
     if not plan.steps:

@@ -29,11 +29,13 @@ REQUESTS_PER_MINUTE_MAX = 60
 class RenewalBody(Body, forbid_unknown_fields=False):
     """The request of a replica for a new certificate. A later version may send more fields."""
 
-    certificate: Annotated[str, doc("its present Raft or API certificate in PEM; it may have expired")]
+    certificate: Annotated[
+        str, doc("the replica's current Raft or API certificate in PEM; it may have expired")
+    ]
     request: Annotated[str, doc("certificate signing request for the same key, in PEM")]
-    raft_certificate: Annotated[str, doc("its Raft certificate in PEM, whose key the cluster knows")]
+    raft_certificate: Annotated[str, doc("the replica's Raft certificate in PEM, whose key the cluster knows")]
     raft_request: Annotated[str, doc("certificate signing request for that key, in PEM")]
-    data_dir_id: Annotated[str, doc("identity of its data directory")]
+    data_dir_id: Annotated[str, doc("the ID of the replica's data directory")]
 
 
 @Route("POST", replicas.PATH, None, RenewalBody, returns=RenewedCertificate)

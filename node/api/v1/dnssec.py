@@ -43,10 +43,12 @@ _FORCE = Parameter("force", FLAG, "true: remove the signatures at once, although
 class SignBody(Body):
     """How to sign a zone. Without ``keys`` the node makes a new key."""
 
-    nsec3: Annotated[bool, Meta(description="a zone that is signed elsewhere keeps its NSEC3 without this")] = (
-        False
+    nsec3: Annotated[
+        bool, Meta(description="use NSEC3; a zone that was signed elsewhere with NSEC3 keeps it in any case")
+    ] = False
+    algorithm: Annotated[str, Meta(pattern="^(p256|ed25519)$", description="the algorithm of a new key")] = (
+        "p256"
     )
-    algorithm: Annotated[str, Meta(pattern="^(p256|ed25519)$", description="of a new key")] = "p256"
     keys: Annotated[
         tuple[KeyFile, ...],
         Meta(max_length=KEY_FILES_MAX, description="keys to import: the KSK, and the ZSK if there is one"),
@@ -57,7 +59,8 @@ class RollBody(Body):
     """How to replace a zone's key."""
 
     emergency: Annotated[
-        bool, Meta(description="without waiting; resolvers refuse the zone until the DS is replaced")
+        bool,
+        Meta(description="replace the key immediately; resolvers refuse the zone until the DS is replaced"),
     ] = False
     algorithm: Annotated[
         str, Meta(pattern="^(p256|ed25519|)$", description="change to this algorithm (RFC 6781 section 4.1.4)")
@@ -140,7 +143,7 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
 
 @Route("DELETE", _DNSSEC, "records:write", query=(_FORCE,), accepts_zone_scopes=True)
 def delete_dnssec(context: ApiContext, request: Request) -> Proposal:
-    """Stop signing a zone, when its DS is gone or at once."""
+    """Stop signing a zone, either after its DS is removed or immediately."""
     zone, _ = _signed_zone(context.state(), request)
     return Proposal(unsign(context, zone, force=bool(read_flag(request, "force"))), write_response)
 

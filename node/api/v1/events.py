@@ -129,7 +129,7 @@ PATTERNS_CHARACTERS_MAX = 1_000
         Parameter(
             "after",
             {"type": "string", "pattern": "^[0-9]{1,18}(\\.[0-9]{1,18})?$"},
-            "an index, or next of the previous page",
+            "a log index, or the value of `next` from the previous page",
         ),
     ),
     accepts_zone_scopes=True,

@@ -56,10 +56,12 @@ _Text = Annotated[str, Meta(max_length=300)]
 
 
 class JoinSecrets(Body, forbid_unknown_fields=False):
-    """What shows that a machine may join. A later version may send more fields."""
+    """The secrets that prove that a machine may join. A later version may send more fields."""
 
     token: Annotated[_Text, doc("the secret of the join token")]
-    attempt: Annotated[_Text, doc("a secret of the machine; with the same one, it can repeat its join")]
+    attempt: Annotated[
+        _Text, doc("a secret that the machine chooses; sending it again lets the machine retry its join")
+    ]
 
 
 class JoinBody(JoinSecrets):
@@ -72,7 +74,7 @@ class JoinBody(JoinSecrets):
     api_request: Annotated[str, doc("certificate signing request in PEM")]
     oldest_format: int
     newest_format: int
-    now_ms: Annotated[int, Meta(ge=0, lt=2**53), doc("its clock, in milliseconds since 1970 UTC")]
+    now_ms: Annotated[int, Meta(ge=0, lt=2**53), doc("the machine's time, in milliseconds since 1970 UTC")]
     site: Annotated[str, Meta(max_length=63)] = ""
 
 
@@ -161,7 +163,7 @@ async def join_cluster(context: ApiContext, request: Request) -> Response:
 async def cancel_join(context: ApiContext, request: Request) -> Response:
     """Remove a node whose join has failed.
 
-    A node that was to replace a lost one stays, as that one did.
+    If it was meant to replace a lost node, it remains a member, as the lost node was.
     """
     row, state = _accepted_token(context, read_model(JoinSecrets, request)), context.state()
     if any(member.name == row.node for member in state.members):
@@ -243,7 +245,7 @@ def _new_member(context: ApiContext, body: JoinBody) -> Member:
 
 
 def _require_granted_host(context: ApiContext, request: Request, token: JoinToken, host: str) -> None:
-    """Refuse a host that only the machine has chosen: it gets a certificate for it. Raises ``Problem``.
+    """Refuse a host that the machine merely claims, because it would get a certificate for it. Raises ``Problem``.
 
     A voter gets the key of the CA anyway.
     """

@@ -30,7 +30,7 @@ class JoinTokenBody(Body):
         str,
         Meta(
             pattern="^[0-9a-f]{64}$",
-            description="of the whole secret in hexadecimal",
+            description="SHA-256 of the whole secret in hexadecimal",
             examples=["9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"],
         ),
     ]

@@ -110,7 +110,9 @@ class BatchOperation(Body):
     path: Annotated[
         str, Meta(min_length=1, max_length=2_048, examples=["/v1/zones/example.org/rrsets/www.example.org/A"])
     ]
-    body: Annotated[dict[str, Any] | None, Meta(description="as in a single request")] = None
+    body: Annotated[
+        dict[str, Any] | None, Meta(description="the body that the operation would have as a separate request")
+    ] = None
     if_match: Annotated[str, Meta(max_length=32, description="as the header If-Match")] | None = None
     if_none_match: Annotated[Literal["*"] | None, Meta(description="as the header If-None-Match")] = None
 
@@ -172,4 +174,6 @@ class KeyFile(Body):
     public_key: Annotated[
         str, Meta(max_length=KEY_CHARACTERS_MAX, description="BIND's K*.key, to check the private key")
     ] = ""
-    name: Annotated[str, Meta(max_length=1_000, description="of the file, for messages")] = "the key"
+    name: Annotated[str, Meta(max_length=1_000, description="the name of the file, used in messages")] = (
+        "the key"
+    )

@@ -240,8 +240,15 @@ def _response_schema(returns: Any) -> Schema:
     references = [{"$ref": _REFERENCE.format(name=each.__name__)} for each in _types(returns)]
     if get_origin(returns) is not list:
         return references[0] if len(references) == 1 else {"anyOf": references}
-    after: Schema = {"type": ["string", "null"], "description": "send it as after for the next page"}
-    notes: Schema = {"type": "array", "items": {"type": "string"}, "description": "what the list no longer has"}
+    after: Schema = {
+        "type": ["string", "null"],
+        "description": "the value to send as `after` to get the next page",
+    }
+    notes: Schema = {
+        "type": "array",
+        "items": {"type": "string"},
+        "description": "notes about items that were dropped from the list",
+    }
     return {
         "type": "object",
         "required": ["items", "next"],

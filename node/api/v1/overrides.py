@@ -63,7 +63,7 @@ class TimedBody(Body):
 
 
 class DrainBody(TimedBody):
-    """An endpoint is withdrawn."""
+    """A request to drain an endpoint."""
 
     automated: Annotated[
         bool, Meta(description="set by an automation, which never replaces the override of a person")
@@ -71,7 +71,7 @@ class DrainBody(TimedBody):
 
 
 class ForceBody(DrainBody, kw_only=True):
-    """An endpoint is up or down, regardless of votes."""
+    """A request to force an endpoint up or down, regardless of the health votes."""
 
     verdict: Literal["up", "down"]
 
@@ -93,7 +93,7 @@ class OverridesBody(DrainBody, kw_only=True):
 
 
 class MaintenanceBody(TimedBody):
-    """The DNS records of a service do not change."""
+    """A request to freeze the DNS records of a service."""
 
     from_at: Annotated[
         _Timestamp | None,
@@ -106,7 +106,7 @@ class MaintenanceBody(TimedBody):
 
 
 class FailoverBody(TimedBody, kw_only=True):
-    """Only some endpoints are used: an address, a name, a pattern of these, a network, tag:TAG or site:SITE."""
+    """The endpoints to fail over to: an address, a name, a pattern of these, a network, tag:TAG or site:SITE."""
 
     to: Annotated[str, Meta(examples=["198.51.100.20"])]
 
@@ -178,7 +178,11 @@ def _matching(services: list[ServiceState], pattern: str) -> Iterator[EndpointKe
 
 
 def _matching_keys(stored: ServiceState, pattern: str) -> Iterator[str]:
-    """An address of a host name matches only by itself. Its name, tags and site select the host name."""
+    """Yield the keys of the endpoints that match a pattern.
+
+    An address resolved from a host name matches only by address. A name, tag or site selects the host name
+    itself.
+    """
     for endpoint, health in iter_endpoints(stored):
         if matches_endpoint(Endpoint(endpoint.address) if health.host else endpoint, pattern):
             yield endpoint.key
@@ -413,7 +417,7 @@ def delete_maintenance(context: ApiContext, request: Request) -> Proposal:
     makes_entry=False,
 )
 def post_refresh(context: ApiContext, request: Request) -> Response:
-    """Compare the push targets of a service now."""
+    """Compare the push targets of a service with their desired records now."""
     state = context.state()
     stored = find_service(state, request.values["fqdn"])
     names = [

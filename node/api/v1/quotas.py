@@ -60,27 +60,27 @@ def list_quotas(context: ApiContext, request: Request) -> Response:
 
 @Route("GET", "/v1/quotas/zones/{zone}", QUOTA.read_scope, returns=QuotaRow)
 def get_zone_quota(context: ApiContext, request: Request) -> Response:
-    """Show the quota of a zone, or with * the default."""
+    """Show the quota of a zone. Use * for the default quota."""
     state = context.state()
     return json_response(_row(state, "zone", _zone_name(request)), state.index)
 
 
 @Route("PUT", "/v1/quotas/zones/{zone}", QUOTA.write_scope, ZoneQuotaBody)
 def put_zone_quota(_context: ApiContext, request: Request) -> Proposal:
-    """Replace the quota of a zone, or with * the default."""
+    """Replace the quota of a zone. Use * for the default quota."""
     return _propose("zone", _zone_name(request), read_model(ZoneQuotaBody, request))
 
 
 @Route("GET", "/v1/quotas/clients/{client}", QUOTA.read_scope, returns=QuotaRow)
 def get_client_quota(context: ApiContext, request: Request) -> Response:
-    """Show the quota of a client, or with * the default."""
+    """Show the quota of a client. Use * for the default quota."""
     state = context.state()
     return json_response(_row(state, "client", _client_name(request)), state.index)
 
 
 @Route("PUT", "/v1/quotas/clients/{client}", QUOTA.write_scope, ClientQuotaBody)
 def put_client_quota(_context: ApiContext, request: Request) -> Proposal:
-    """Replace the quota of a client, or with * the default.
+    """Replace the quota of a client. Use * for the default quota.
 
     A client is a token, a user, tsig:NAME for a TSIG key, or primary:ADDRESS.
     """

@@ -115,7 +115,7 @@ def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
     query=(
         name_parameter("records"),
         Parameter("type", {"type": "string", "examples": ["AAAA"]}, "only records of this type"),
-        Parameter("published", FLAG, "false: only disabled records; true: only others"),
+        Parameter("published", FLAG, "false: only disabled records; true: only enabled records"),
     ),
     accepts_zone_scopes=True,
 )

@@ -146,14 +146,14 @@ def _as_indexed(word: str, zone_text: str) -> str:
 
 
 def _address_prefix(network: Network) -> str:
-    """Return a text that all addresses of a network have: ``192.0`` for 192.0.2.0/23."""
+    """Return the text with which all addresses of a network begin: ``192.0`` for 192.0.2.0/23."""
     if network.version == 6:
         return ":"
     return ".".join(str(network.network_address).split(".")[: network.prefixlen // 8])
 
 
 def _take(words: list[str], read: Callable[[str], T | None]) -> tuple[T | None, list[str]]:
-    """Return the value of the first word that has one, and the other words."""
+    """Return the value of the first word that can be parsed, and the remaining words."""
     for position, word in enumerate(words):
         value = read(word)
         if value is not None:
@@ -304,7 +304,7 @@ def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMa
         Parameter(
             "q",
             {"type": "string", "maxLength": PATTERN_CHARACTERS_MAX, "examples": ["192.0.2.0/24"]},
-            "words that a match has, in any order; an address also finds networks, and a network its addresses",
+            "words to search for, in any order; an address also finds networks that contain it, and vice versa",
         ),
         LIMIT,
     ),

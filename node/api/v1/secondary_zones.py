@@ -25,7 +25,7 @@ from node.zone.name import plain
     "/v1/zones/{zone}/source",
     SECONDARY_ZONE.write_scope,
     SecondaryZone,
-    query=(Parameter("replace", FLAG, "allow a zone that is the cluster's own"),),
+    query=(Parameter("replace", FLAG, "allow an existing primary zone to become a secondary zone"),),
 )
 def put_source(context: ApiContext, request: Request) -> Proposal:
     """Create a secondary zone, or change its primaries."""
@@ -59,6 +59,6 @@ def refresh_zone(context: ApiContext, request: Request) -> Proposal:
 
 @Route("POST", "/v1/zones/{zone}/promote", "cluster:admin")
 def promote_zone(context: ApiContext, request: Request) -> Proposal:
-    """Make a secondary zone, or all members of a catalog, the cluster's own."""
+    """Turn a secondary zone, or all members of a catalog, into primary zones."""
     name = read_name(request.values["zone"])
     return propose_write(context, request, PromoteZone(name), partial(source_row, name=name))

@@ -36,7 +36,7 @@ from node.zone.name import Name, plain
 LIMITED_ENDPOINTS_MAX = 16
 """Maximum number of endpoints in a test of a client without the scope ``admin``."""
 TESTS_PER_MINUTE = 10
-"""For each such client, on each node."""
+"""Maximum tests per minute on each node for a client without the scope ``admin``."""
 _ID = Parameter("id", {"type": "string", "maxLength": 64}, "the test")
 logger = structlog.get_logger()
 
@@ -64,7 +64,8 @@ def post_test(context: ApiContext, request: Request) -> Awaitable[Response]:
 def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Command | None) -> Trial:
     """Return the trial for a service as it is, or as it would be after a command. Raises ``Problem``.
 
-    The command passes all that its commit would have to, so a test can send nothing that the client could not save.
+    The command must pass the same checks as for a commit, so a test can send nothing that the client could not
+    save.
     """
     identity, state = request.identity, context.state().whole
     if command is None:

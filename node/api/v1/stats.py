@@ -78,7 +78,9 @@ async def get_stats(context: ApiContext, request: Request) -> Response:
     if question.name and group in ("zone", "class", "type"):
         raise Problem("bad_request", f"queries of a name cannot be grouped by {group}", "group them by client")
     if question.name and group == "client" and question.zones is None:
-        raise Problem("bad_request", "the clients of a name are kept by zone", "name the zone too")
+        raise Problem(
+            "bad_request", "grouping the queries of a name by client requires its zone", "name the zone too"
+        )
     tops = () if group in ("rcode", "node") else ((cast("Topic", group), question.rcode),)
     span_s = read_count(request, "since_s", 3_600)
     traffic = await ask_nodes(context, msgspec.structs.replace(question, span_s=span_s, tops=tops))
@@ -125,7 +127,7 @@ def query_rows(traffic: Traffic) -> list[QueryRow]:
     "/v1/stats/recent",
     "read",
     returns=RecentQueries,
-    query=(*_FILTERS, Parameter("after", {"type": "string"}, "next of the previous response")),
+    query=(*_FILTERS, Parameter("after", {"type": "string"}, "the value of `next` from the previous response")),
     accepts_zone_scopes=True,
 )
 async def get_recent_queries(context: ApiContext, request: Request) -> Response:
@@ -156,7 +158,11 @@ async def get_recent_queries(context: ApiContext, request: Request) -> Response:
     returns=LastQueriedList,
     query=(
         Parameter("names", {"type": "string"}, "up to 1,000 names of one zone, separated by spaces"),
-        Parameter("zone", {"type": "string"}, "their zone; default: the closest one of the first name"),
+        Parameter(
+            "zone",
+            {"type": "string"},
+            "the zone of the names; default: the closest zone that contains the first name",
+        ),
     ),
     accepts_zone_scopes=True,
 )

@@ -39,7 +39,7 @@ class TokenBody(Body):
         str,
         Meta(
             pattern="^[0-9a-f]{64}$",
-            description="of the whole secret in hexadecimal; the secret itself is never sent",
+            description="SHA-256 of the whole secret in hexadecimal; the secret itself is never sent",
             examples=["9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"],
         ),
     ]
@@ -177,7 +177,10 @@ def require_not_file_token(context: ApiContext, name: str) -> None:
 
 
 def has_no_other_way(context: ApiContext, request: Request) -> bool:
-    """Return whether only the cluster's users and tokens can be administrators; then the last one stays."""
+    """Return whether only the cluster's users and tokens give administrator access.
+
+    If so, the last administrator must not be removed.
+    """
     in_file = any(allows(token.scopes, _ADMIN) for token in context.file.tokens)
     return not in_file and not request.client.startswith(UNIX)
 

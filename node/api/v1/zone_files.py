@@ -58,7 +58,10 @@ ZONE_FILE_TYPE = "text/dns"
 """RFC 4027."""
 SMALL_FILE_BYTES = 64 * 1024
 IMPORT_WAIT_S = 20.0
-"""A small file waits up to this many seconds while others are read; a large one would wait with all its memory."""
+"""Maximum seconds that a small file waits for other imports.
+
+Large files do not wait, because they hold much memory.
+"""
 ATTEMPTS_MAX = 3
 """An import is planned again if the zone changed meanwhile, unless the client sent ``if_serial``."""
 _SERVICES_COMMENT = (

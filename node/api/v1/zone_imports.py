@@ -127,7 +127,10 @@ async def _find_missing_addresses(
 
 
 def _require_service_rights(context: ApiContext, request: Request, plans: list[ZoneImportPlan]) -> None:
-    """Refuse early what the last entry would be refused for: staged zones stay until they expire. Raises ``Problem``."""
+    """Check the rights for the last entry before any zone is staged. Raises ``Problem``.
+
+    A later refusal would leave the staged zones behind until they expire.
+    """
     with translate_import_refusal():
         steps = class_steps(context.state(), plans) + list(iter_steps([plan.services for plan in plans]))
     command, state = BatchCommand(tuple(steps)), context.state().whole

@@ -44,7 +44,7 @@ TRIALS_MAX = 8
     "/v1/zones/{zone}/backup",
     "cluster:admin",
     returns=ZoneRestored,
-    query=(Parameter("dry_run", FLAG, "true: only return what would come back"),),
+    query=(Parameter("dry_run", FLAG, "true: only show what would be restored"),),
     body_bytes_max=FILE_BYTES_MAX,
 )
 async def put_backup(context: ApiContext, request: Request) -> Response:
@@ -86,7 +86,7 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> ZoneRestore:
         backup = msgspec.msgpack.decode(request.body, type=ZoneBackup)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise Problem(
-            "invalid", f"the body cannot be used: {error}", "use a qdns of the node's version"
+            "invalid", f"the body cannot be used: {error}", "use the same version of qdns as the node"
         ) from None
     if backup.zone != apex:
         raise Problem("invalid", f"the body is not a backup of {plain(apex)}")
@@ -145,8 +145,8 @@ async def _with_verdicts(context: ApiContext, restore: ZoneRestore) -> tuple[Ste
             )
         if unknown := [endpoint.key for endpoint in step.service.endpoints if endpoint.key not in verdicts]:
             restore.problems.append(
-                f"{plain(step.service.fqdn)}: the health of {format_some(unknown)} is that in the backup, "
-                "until the nodes have a verdict; an endpoint that had none there starts as a new one"
+                f"{plain(step.service.fqdn)}: the health of {format_some(unknown)} is taken from the backup "
+                "until the nodes have a verdict; an endpoint without a verdict in the backup is treated as new"
             )
         return msgspec.structs.replace(step, first_health=tuple(health.values()))
 

@@ -1,1 +1,1 @@
-"""Waits until all servers have a change (``all_servers``), and until resolvers have forgotten the past (``caches``)."""
+"""Waits until all servers have a change (``all_servers``), and until old answers expire from caches (``caches``)."""

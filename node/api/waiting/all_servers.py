@@ -171,7 +171,7 @@ class _SecondaryWait:
             del self._pending[zone]
 
     def _describe_ns_record(self, zone: Name, lag: SecondaryLag) -> str:
-        """Say why a server counts that nobody configured, such as the old name server of an imported zone."""
+        """Explain why the wait includes a server that nobody configured, such as an imported zone's old name server."""
         host = self._context.dns.monitor.find_ns_host(zone, lag.secondary)
         if host is None:
             return ""

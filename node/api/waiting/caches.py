@@ -85,7 +85,9 @@ def _measure(
 
 
 def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUse:
-    """Return where an address or host name is in use; with an empty one, what is cached at all. Run it in a thread.
+    """Return where an address or host name is in use; if ``server`` is empty, all cached former records.
+
+    Run it in a thread.
 
     Changes up to ``after_index`` are left out. Raises ``ValueError``.
     """
@@ -204,10 +206,11 @@ def seconds_of_former_addresses(context: ApiContext, zone: Name, name: Name) -> 
 async def measure_write(
     context: ApiContext, index: int, commands: Sequence[Command]
 ) -> tuple[CacheWait, dict[str, str], list[str]]:
-    """Return the wait for a write that all servers have just confirmed; see ``find_scope`` for ``index``.
+    """Return how long caches may keep old answers after a write that all servers have just confirmed.
 
-    Endpoints that it withdraws may be published all the same. The second value has the reason for each of their own
-    services that does so, and the third has warnings about other names.
+    See ``find_scope`` for ``index``. An endpoint that the write withdraws may still be published. The second
+    value gives the reason for each of its own services that still publishes it, and the third has warnings
+    about other names.
     """
 
     def measure() -> tuple[CacheWait, dict[str, str], list[str]]:

@@ -25,7 +25,7 @@ class Delay(NamedTuple):
     to_ms: int
 
     def covers(self, row: FormerRecord) -> bool:
-        """Return whether the change of a row is one of them. A row of type ANY has changes of several times."""
+        """Return whether a row changed during this delay. A row of type ANY combines changes from several times."""
         at_ms = row.until_ms - 1000 * row.ttl
         return at_ms <= self.to_ms and self.from_ms <= (row.until_ms if row.type == ANY else at_ms)
 

@@ -125,7 +125,7 @@ async def _ask_dns_port(
 
 
 async def _ask_serials(address: ListenAddress, zones: Sequence[Name]) -> dict[Name, int | None] | OSError:
-    """Return the serials of zones, or the error of the first query. The first one without a serial is the last."""
+    """Return the serials of zones, or the error of the first query. Stop at the first zone without a serial."""
     serials: dict[Name, int | None] = {}
     for zone in zones:
         try:

@@ -49,7 +49,7 @@ def _find_started_target(state: State, step: Command) -> Target | None:
 
 
 def _iter_zone_of(state: State, name: Name) -> Iterator[Name]:
-    """Yield the zone of a name, if it has one. That of a service may exist on a push target only."""
+    """Yield the zone of a name, if any. The zone of a service may exist only on a push target."""
     if publisher := find_publisher(state, name):
         yield publisher.zone
     elif zone := next(filter(state.zones.__contains__, iter_ancestors(name)), None):
@@ -77,7 +77,8 @@ def with_following_zones(state: State, zones: Iterable[Name]) -> set[Name]:
 def has_stale_publishers(state: State, index: int, zones: set[Name]) -> bool:
     """Return whether a service or ALIAS has yet to follow a change up to this index.
 
-    Each link of a chain may be queued by a later entry than the one before it. So in these zones, all count.
+    Each link of a chain may be queued by a later entry than the one before it. So within these zones, every
+    pending update counts, whatever its index.
     """
     for fqdn, queued_index in state.stale_publishers.items():
         publisher = find_publisher(state, fqdn)

@@ -399,7 +399,7 @@ def _watched_zones(
 
 @keys.etcd_route("GET", "/version", None)
 def get_version(_context: ApiContext, _request: Request) -> Response:
-    """The version it behaves like (etcd v2)."""
+    """Show the etcd version that this API imitates (etcd v2)."""
     return json_response({"etcdserver": "2.3.8", "etcdcluster": "2.3.0"})
 
 

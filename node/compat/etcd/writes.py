@@ -395,7 +395,7 @@ def _zone_for_write(context: ApiContext, name: Name) -> tuple[Name, ZoneSettings
 
 
 def _default_apex(name: Name) -> Name:
-    """Return the last two labels of the name, or the last alone when the other could be no zone."""
+    """Return the last two labels of the name, or only the last label if the two cannot be a zone name."""
     labels = list(iter_labels(name))[-2:]
     if len(labels) == 2 and labels[0][:1] in (b"*", b"_"):
         labels = labels[1:]

@@ -199,7 +199,7 @@ def delete_zone(context: ApiContext, request: Request) -> Proposal:
 
 @powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}/notify", "records:write", accepts_zone_scopes=True)
 def notify_zone(context: ApiContext, request: Request) -> Response:
-    """PowerDNS: tell secondaries, which happens anyway."""
+    """PowerDNS: notify secondaries. This has no effect, because they are notified automatically."""
     find_zone(context.state(), request)
     return json_response({"result": "Notification queued"})
 
@@ -217,7 +217,7 @@ def retrieve_zone(context: ApiContext, request: Request) -> Proposal:
 
 @powerdns_route("PUT", "/api/v1/servers/localhost/cache/flush", "records:write", accepts_zone_scopes=True)
 def flush_cache(_context: ApiContext, request: Request) -> Response:
-    """PowerDNS: drop cached answers. There are none: each change reaches the answers by itself."""
+    """PowerDNS: flush the cache. This has no effect, because answers follow each change automatically."""
     read_absolute_name(request.query.get("domain", ""))
     return json_response({"count": 0, "result": "Flushed cache."})
 
@@ -226,7 +226,7 @@ def flush_cache(_context: ApiContext, request: Request) -> Response:
     "PUT", "/api/v1/servers/localhost/zones/{id}/rectify", "records:write", accepts_zone_scopes=True
 )
 def rectify_zone(context: ApiContext, request: Request) -> Response:
-    """PowerDNS: put in order, which is never needed."""
+    """PowerDNS: rectify a zone. This has no effect, because zones never need it."""
     find_zone(context.state(), request)
     return json_response({"result": "Rectified"})
 

@@ -71,7 +71,7 @@ def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:
 
 
 def join_comments(comments: Iterable[WrittenComment]) -> str:
-    """Return comments as the one that other interfaces show; some programs send empty ones."""
+    """Join comments into the single comment that other interfaces show. Some programs send empty comments."""
     return "; ".join(comment.content for comment in comments if comment.content)[:COMMENT_CHARACTERS_MAX]
 
 

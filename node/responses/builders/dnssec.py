@@ -59,7 +59,7 @@ def _signing_progress(signing: ZoneSigning, zone: Zone) -> SigningProgress | Non
 
 
 def _describe(state: State, zone: Zone) -> str:
-    """Return ``describe_step`` with what the zones add to it."""
+    """Return the text of ``describe_step``, with details from the zone and its parent."""
     signing, above = state.signing[zone.name], zone_for_ds(state, zone.name)
     if progress := _signing_progress(signing, zone):
         return f"{describe_step(signing)}: {progress.signed_names:,} of {progress.total_names:,} names are done"

@@ -20,7 +20,7 @@ RECORDS_SHOWN_MAX = 100
 
 
 class UnknownEntry(ValueError):
-    """The State has no events of a log entry. ``is_old``: it may have had some."""
+    """The State has no events for a log entry. ``is_old`` means that they may have been dropped."""
 
     def __init__(self, text: str, *, is_old: bool = False) -> None:
         super().__init__(text)

@@ -342,7 +342,7 @@ class Check(Spec, frozen=True):
         return with_options(check, options)
 
     def to_keys(self) -> dict[str, Any]:
-        """Return the URL, and the options that it has no place for and that differ from their defaults."""
+        """Return the URL, and the non-default options that a URL cannot express."""
         values: dict[str, Any] = {} if self.kind == "composite" else {"url": write_check(self)}
         for field in self.__struct_fields__:
             if field not in _IN_URL and getattr(self, field) != getattr(_PLAIN, field):
@@ -393,7 +393,7 @@ NO_CHECK = Check("none", 0)
 _PLAIN = Check("tcp", 0)
 """A check whose options have their defaults."""
 _IN_URL = ("grpc_service", "query_name", "query_type")
-"""Options that are a key, and can also be a part of the URL."""
+"""Options that can be set either by a key or in the URL."""
 
 
 def _key_of(field: str) -> str:

@@ -89,7 +89,10 @@ def describe_addresses(verdicts: Sequence[str]) -> str:
 
 
 def describe_hold(kind: str, end: str) -> str:
-    """Return why an endpoint that is up is not published yet. ``end`` is such as ``until 14:05``; empty if it has none."""
+    """Return why an endpoint that is up is not published yet.
+
+    ``end`` is a text such as ``until 14:05``, or empty if the hold has no end time.
+    """
     if kind == "flapping":
         return f"held {end}".rstrip()
     return f"waits {end or 'for failback'}"

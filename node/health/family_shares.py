@@ -57,7 +57,7 @@ def _having(
 def _describe_shares(
     answered: Sequence[Endpoint], by_family: Mapping[str, Sequence[Endpoint]]
 ) -> Iterator[str]:
-    """Yield for each family the server that gets too much of it."""
+    """Yield a sentence for each family in which one server gets far more than its expected share."""
     shares = {family: _shares(endpoints) for family, endpoints in by_family.items()}
     of_all = _shares(answered)
     hosts = {_server(endpoint) for endpoint in answered if isinstance(endpoint.address, HostName)}

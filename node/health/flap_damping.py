@@ -102,7 +102,7 @@ def write_failback(failback: Failback) -> str:
 
 
 def is_valid_failback(failback: Failback) -> bool:
-    """Return whether it has a time if, and only if, it needs one."""
+    """Return whether a failback setting has a delay exactly when its kind needs one."""
     if failback.kind == "after":
         return 0 < failback.after_ms <= TIME_MS_MAX
     return failback.after_ms == 0

@@ -13,17 +13,20 @@ from node.zone.name import Name
 from node.zone.rrset import AAAA, A
 
 FAMILY_ADDRESSES_MAX = 512
-"""Addresses that a host name has at most in each of IPv4 and IPv6: more than a service takes, so that the rest is noticed."""
+"""Maximum number of IPv4 addresses of a host name, and likewise of IPv6 addresses.
+
+It is higher than the limit of a service, so that omitted addresses are noticed.
+"""
 LEVELS_MAX = 4
-"""Services and ALIAS records that a chain has at most."""
+"""Maximum number of services and ALIAS records in a chain."""
 KEEP_MS = 3_600_000
 """Time for which a name that no longer resolves keeps its addresses."""
 SILENT_WAIT_MS = 30_000
-"""Time for which voters that differ on a new name wait for those without a report."""
+"""How long to wait for missing reports when the voters disagree about a new name."""
 CHANGE_WAIT_MS = 360_000
-"""Time for which voters may differ while a target changes. Each looks it up at least every five minutes."""
+"""How long voters may disagree while a target changes. Each voter looks it up at least every five minutes."""
 LOOKUP_TTL_MIN, LOOKUP_TTL_MAX = 5, 3600
-"""Limits in seconds of the TTL that counts for a name on other servers."""
+"""Minimum and maximum seconds to which the TTL of an external name is clamped."""
 NO_ADDRESS = "no-address"
 
 Basis = Literal["first", "majority", "differing", "own"]
@@ -45,7 +48,8 @@ class HostReport(msgspec.Struct, frozen=True, omit_defaults=True):
 class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     """The addresses of a host name for one service or ALIAS.
 
-    Two of them that name the same host do not share it: their families, rights and loops differ.
+    Publishers with the same host name each have their own state, because their families, rights and loops can
+    differ.
     """
 
     addresses: tuple[str, ...] = ()
@@ -57,7 +61,7 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     reports: tuple[tuple[str, HostReport], ...] = ()
     """Results for ``lookup``, by node name."""
     disputed_ms: int = 0
-    """Since when ``agree`` waits for voters that differ, in milliseconds since 1970 UTC; else 0."""
+    """When ``agree`` began to wait because the voters disagree, in milliseconds since 1970 UTC, or 0."""
     unresolved_ms: int = 0
     """Since when the name has no address, in milliseconds since 1970 UTC; else 0. ``addresses`` stay for ``KEEP_MS``."""
     problem: str = ""
@@ -124,9 +128,10 @@ def unresolved(host: HostState, problem: str, basis: Basis, at_ms: int) -> HostS
 def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over: bool = False) -> HostState:
     """Return the host name with the addresses that follow from the reports of these voters.
 
-    The result of a majority counts. Voters that differ may have a CDN as target, but one of them may also lie while
-    the target changes: ns1 invents an address, ns2 has the new one, and ns3 still has the old one. So they wait before
-    ``_combine`` decides. After that the target is known to differ, and its changes count at once.
+    The result of a majority counts. Voters may disagree because the target is a CDN, or because one of them
+    lies while the target changes: ns1 invents an address, ns2 has the new one, and ns3 still has the old one.
+    So they wait before ``_combine`` decides. After that the target is known to give each voter different
+    answers, and its changes count at once.
     """
     host = replace(host, reports=tuple(row for row in host.reports if row[0] in voters))
     reports = [report for _, report in host.reports]
@@ -173,7 +178,11 @@ def _is_confirmed(host: HostState) -> bool:
 
 
 def _combine(results: Sequence[tuple[str, ...]], majority: int) -> tuple[str, ...]:
-    """Return for each family the addresses that a majority has, or else the most frequent result, or the first."""
+    """Combine reports that disagree, separately for each family.
+
+    Use the addresses that a majority found. If there are none, use the most frequent result, and the first one
+    in a tie.
+    """
     combined: list[str] = []
     for is_ipv6 in (False, True):
         families = [tuple(address for address in result if (":" in address) == is_ipv6) for result in results]
@@ -187,7 +196,7 @@ def _combine(results: Sequence[tuple[str, ...]], majority: int) -> tuple[str, ..
 
 
 def wait_end_ms(host: HostState) -> int | None:
-    """Return until when ``agree`` waits for voters that differ; None if it does not."""
+    """Return until when ``agree`` waits for voters that disagree; None if it is not waiting."""
     if not host.disputed_ms:
         return None
     return host.disputed_ms + (CHANGE_WAIT_MS if _is_confirmed(host) else SILENT_WAIT_MS)

@@ -19,7 +19,7 @@ from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
 
 SERVICE_TYPES = (A, AAAA, CNAME)
-"""At the name of a service, all records of these types are its own."""
+"""The record types that a service manages at its name."""
 
 WITHDRAWN: Final[dict[str, Reason]] = {"drain": "drained", "down": "forced down"}
 _WAITING: Final[dict[str, Reason]] = {"flapping": "flapping", "failback": "waiting"}
@@ -177,7 +177,10 @@ def _select(
 
 
 def _has_fallen_back(service: Service, last: Collection[str], hosts: Mapping[str, str]) -> bool:
-    """Return whether ``last`` has a fallback. One that is also an endpoint may be there as that."""
+    """Return whether ``last`` has a fallback.
+
+    A fallback that is also an endpoint may have been published as an endpoint.
+    """
     keys = {endpoint.key for endpoint in service.endpoints}
     keys.update([hosts[key] for key in keys if key in hosts])
     return any(key in last and key not in keys for key in service.fallback_keys)
@@ -224,7 +227,7 @@ def _remove_unready(
 def _apply_zero_weights(
     service: Service, chosen: tuple[Endpoint, ...], ready: tuple[Endpoint, ...] = ()
 ) -> tuple[Endpoint, ...]:
-    """Keep the endpoints with a positive weight, or those with weight 0 if only such are ready."""
+    """Keep the endpoints with a positive weight, or those with weight 0 if no others are ready."""
     if service.selection == "all":
         return chosen
     ready_addresses = {endpoint.key for endpoint in ready}

@@ -45,7 +45,7 @@ class ProbeSummary:
     host_names: int = 0
     """Different names that this node looks up."""
     host_names_failing: int = 0
-    """Those of them whose last two lookups failed."""
+    """Number of host names whose last two lookups failed."""
 
 
 class Histogram:

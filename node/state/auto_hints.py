@@ -86,14 +86,17 @@ def count_followers(state: State, fqdn: Name) -> int:
 
 
 def key_weight(state: State, fqdn: Name) -> int:
-    """Return how many names each name counts as that changes with a publisher; more than 1 in a zone with slow keys."""
+    """Return the cost factor for changing a name in a publisher's zone; more than 1 if its keys are slow."""
     publisher = find_publisher(state, fqdn)
     signing = None if publisher is None else state.signing.get(publisher.zone)
     return 1 if signing is None else signing.name_weight
 
 
 def size_cost(state: State, fqdn: Name) -> int:
-    """Return how many further publishers a large service counts as, because an evaluation reads all its addresses."""
+    """Return the extra cost of a large service, as a number of ordinary publishers.
+
+    It costs more because an evaluation reads all of its addresses.
+    """
     stored = state.services.get(fqdn)
     if stored is None:
         return 0
@@ -102,7 +105,7 @@ def size_cost(state: State, fqdn: Name) -> int:
 
 
 def evaluation_cost(state: State, fqdn: Name, index: int) -> int:
-    """Return how many publishers this one counts as after the entry at ``index`` has evaluated it."""
+    """Return the cost of a publisher's evaluation in the entry at ``index``, in ordinary publishers."""
     if get_publisher(state, fqdn).published_index != index:
         return 1 + size_cost(state, fqdn)
     return (1 + count_followers(state, fqdn)) * key_weight(state, fqdn) + size_cost(state, fqdn)

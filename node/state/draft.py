@@ -88,7 +88,7 @@ KEY_TTL = 3600
 """TTL of DNSKEY, CDS and CDNSKEY in zones that the cluster signs."""
 
 DELEGATED = "added by the cluster"
-"""Comment of NS records in a signed zone that go when the zone below is deleted."""
+"""Comment that marks NS records in a signed zone as generated. They are deleted with the child zone."""
 
 _Record = tuple[Name, int, bytes]
 """Name, type and data."""
@@ -113,7 +113,7 @@ class Draft:
         self.changed_alias_records: dict[tuple[Name, Name], tuple[RRset | None, RRset | None]] = {}
         """The enabled ALIAS records before and after the present command, by zone and name, if they differ."""
         self.writable: set[Name] = set()
-        """Zones that only the cluster writes, while it does so."""
+        """The read-only zones that the cluster itself is writing at the moment."""
         self.changed_zones: dict[Name, set[Name] | None] = {}
         """For each zone the names at which its RRsets may differ; None for any."""
         self.grown_zones: set[Name] = set()
@@ -127,7 +127,7 @@ class Draft:
         self.followed_zones: set[str] = set()
         """Zones that changed only because their publishers follow a host name; known after ``following``."""
         self.step_events: list[tuple[Step, list[Event]]] = []
-        """The steps of a batch that had events, each with them."""
+        """The steps of a batch that caused events, each paired with its events."""
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
         self._digests: list[tuple[Name, int]] = []
@@ -178,7 +178,10 @@ class Draft:
         self._touched.setdefault(table, {})[key] = None
 
     def touched_keys(self, table: str) -> Collection[Any]:
-        """Return the keys that ``put_row`` or ``mark_service`` got so far. Their rows may be as they were."""
+        """Return the keys passed to ``put_row`` or ``mark_service`` so far.
+
+        Their rows have not necessarily changed.
+        """
         return self._touched.get(table, ())
 
     def add_event(self, kind: str, subject: str, /, **data: str) -> None:
@@ -784,7 +787,10 @@ def _halve_fairly(removed: Collection[RemovedRecord]) -> tuple[RemovedRecord, ..
 
 
 def _without_repetitions(events: list[Event]) -> list[Event]:
-    """Keep the last ``REPEATED_EVENTS_MAX`` events about records of each kind and zone; the first of them counts the others."""
+    """Keep only the last ``REPEATED_EVENTS_MAX`` record events of each kind and zone.
+
+    The first event that is kept says how many were omitted.
+    """
     totals = Counter((event.kind, event.zone) for event in events if event.kind in _RECORD_EVENTS)
     left = totals.copy()
     kept = []

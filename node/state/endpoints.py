@@ -36,7 +36,10 @@ def has_address_rows(stored: ServiceState) -> bool:
 
 
 def iter_endpoints(stored: ServiceState) -> Iterator[tuple[Endpoint, EndpointState]]:
-    """Yield each row with its settings. An address has those of its host name, also the undivided weight."""
+    """Yield each row with its settings.
+
+    An address inherits the settings of its host name, including the full weight.
+    """
     defined = {endpoint.key: endpoint for endpoint in stored.service.endpoints}
     for key, state in stored.endpoints:
         yield replace(defined[state.host], address=IpAddress(key)) if state.host else defined[key], state
@@ -226,7 +229,7 @@ def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict
 
 
 def counted_states(stored: ServiceState) -> dict[str, EndpointState]:
-    """Return the rows that summaries count: the addresses of a host name stand for it."""
+    """Return the rows that summaries count. A host name is represented by its addresses."""
     rows = {key: state for key, state in stored.endpoints if state.presence != "gone"}
     with_addresses = {state.host for state in rows.values()}
     return {key: state for key, state in rows.items() if key not in with_addresses}

@@ -14,7 +14,7 @@ from node.zone.rrset import AAAA, ANY, A, RRset, served_rrset
 
 
 class Publication(NamedTuple):
-    """An RRset that has a server. The type ALIAS means that it has the addresses of a host name."""
+    """An RRset that points to a server. The type ALIAS means that it has the addresses of a host name."""
 
     name: Name
     type: int
@@ -27,7 +27,7 @@ class Exposure(NamedTuple):
     published: list[Publication]
     """Sorted; empty if no answer has the server."""
     former: list[FormerRecord]
-    """The rows that have the server or may have it, also those that have ended; the latest end first."""
+    """The former records that may point to the server, including expired ones; the latest expiry first."""
 
     @property
     def until_ms(self) -> int:

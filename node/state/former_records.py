@@ -48,12 +48,12 @@ from node.zone.rrset import (
 from node.zone.zone import Zone, negative_ttl
 
 ROWS_MAX = 256
-"""Rows of a zone besides the recent ones."""
+"""Maximum number of rows of a zone, not counting the recent ones."""
 RECENT_ROWS_MAX = 48
 COMPARED_NAMES_MAX = 10_000
 """A larger zone that is replaced or deleted as a whole gets one row for all of its records."""
 CACHED_S_MAX = 7 * 86_400
-"""Resolvers keep no record longer, whatever its TTL (RFC 8767 section 4)."""
+"""Maximum seconds for which resolvers cache a record, whatever its TTL (RFC 8767 section 4)."""
 KEPT_MS = 86_400_000
 """Rows stay this long after their end, to show that a server is safe to switch off."""
 
@@ -66,7 +66,7 @@ _HOUR_MS = 3_600_000
 _NAME_STEPS = 3
 _ROW_STEPS = 2
 _FREE_BYTES_MAX = 512
-"""The steps of a change itself cover the search for servers in an RRset of this size."""
+"""Searching an RRset of up to this many bytes for servers costs no extra budget steps."""
 _BYTES_PER_STEP = 4
 _NO_ROWS = FormerRecords()
 _end_of = attrgetter("until_ms")
@@ -270,13 +270,16 @@ def _fold(apex: Name, rows: Sequence[FormerRecord], now_ms: int) -> FormerRecord
 
 
 def needs_expiry(former: FormerRecords, now_ms: int) -> bool:
-    """Return whether the rows of a zone can go, or have a time from a clock that was ahead."""
+    """Return whether the rows of a zone can be dropped, or were written while the clock was ahead."""
     # Whole hours, so that one entry serves many zones.
     return former.until_ms + KEPT_MS < now_ms - now_ms % _HOUR_MS or is_in_future(former.at_ms, now_ms)
 
 
 def after_expiry(former: FormerRecords, now_ms: int) -> FormerRecords | None:
-    """Return the rows of a zone that ``needs_expiry``; None if they go. A TTL that began in the future begins now."""
+    """Return the corrected rows of a zone that ``needs_expiry``, or None to drop them.
+
+    A TTL whose start lies in the future starts now.
+    """
     if not is_in_future(former.at_ms, now_ms):
         return None
 

@@ -149,7 +149,7 @@ def _has_publisher(state: State, zone: Zone, name: Name) -> bool:
 
 
 def _is_kept_by_publisher(state: State, zone: Zone, name: Name) -> bool:
-    """Return whether a publisher is at or below a name, which then exists also while nothing is published."""
+    """Return whether a publisher is at or below a name. Such a name exists even while nothing is published."""
     return _has_publisher(state, zone, name) or (zone.name, name) in state.publisher_ancestors
 
 
@@ -281,7 +281,10 @@ def _served(zone: Zone, name: Name, type_: int) -> tuple[int, tuple[bytes, ...]]
 
 
 def ancestor_changes(before: State, after: State, fqdn: Name) -> Iterator[Watch]:
-    """Yield the names above a publisher that came or went with it. They decide where wildcards apply."""
+    """Yield the names above a publisher that were created or removed with it.
+
+    These names decide where wildcards apply.
+    """
     if before.publisher_ancestors is after.publisher_ancestors:
         return
     for zone, name in (

@@ -93,17 +93,20 @@ class BaseKind(ABC, Generic[S]):
     """What the audit log, plans and undo know about one kind of object."""
 
     name: str
-    """The word for it in commands, events and the audit log."""
+    """The name of the kind in commands, events and the audit log."""
     spec: type[S]
     table: str
     """The field of the State that holds the objects."""
     describe: Callable[[S], str]
     """Return a short text for plans. It never has a secret."""
     shown_as: str = ""
-    """The word for it in plans, if that is not ``name``."""
+    """The name of the kind in plans, if it differs from ``name``."""
     deletion_verb: str = "deleted"
     deletion_warning: str = ""
-    """Plans show this and then delete by force, as people confirm the plan."""
+    """The warning that plans show for a deletion.
+
+    They then delete by force, because the user has confirmed the plan.
+    """
     has_secret: bool = False
     """Plans show only the description, and undo never merges two versions."""
     hashed_field: str = ""
@@ -113,7 +116,7 @@ class BaseKind(ABC, Generic[S]):
 
     @property
     def label(self) -> str:
-        """The word for it in plans."""
+        """The name of the kind in plans."""
         return self.shown_as or self.name
 
     @property
@@ -194,7 +197,7 @@ class Kind(BaseKind[S]):
     since: int = 1
     """The format that added the kind and its table; see ``node.util.since``."""
     noun: str
-    """The words for one object in messages."""
+    """The singular noun for messages."""
     key: Callable[[S], Any] = attrgetter("name")
     count_max: int | None
     """None if ``apply`` enforces a limit."""
@@ -231,7 +234,7 @@ class Kind(BaseKind[S]):
 
     @property
     def plural(self) -> str:
-        """The words for several objects."""
+        """The plural noun for messages."""
         return f"{self.noun}es" if self.noun.endswith("s") else f"{self.noun}s"
 
     def rows(self, state: State) -> "Map[Any, Row[S]]":
@@ -276,7 +279,7 @@ class SingleKind(Kind[S]):
 
     @property
     def plural(self) -> str:
-        """The noun, as there are never several."""
+        """The singular noun, because there is at most one such object."""
         return self.noun
 
     def get(self, state: State) -> S | None:

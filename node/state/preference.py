@@ -13,7 +13,7 @@ from node.state.state import State
 
 
 def describe_idle_preference(state: State, service: Service) -> str | None:
-    """Return why no answer of the service can prefer a site, and what to do; None if one can, or need not."""
+    """Return a warning with advice if the service's ``prefer`` has no effect, otherwise None."""
     if service.prefer == "none":
         return None
     sites = {endpoint.site for endpoint in service.endpoints if endpoint.site}
@@ -23,7 +23,10 @@ def describe_idle_preference(state: State, service: Service) -> str | None:
 
 
 def describe_missing_sites(state: State, prefer: str, sites: frozenset[str] = frozenset()) -> str | None:
-    """Return that no class, or no node, has one of the endpoints' ``sites``; without them, any site. Else None."""
+    """Return a warning if no class or node (depending on ``prefer``) has one of ``sites``, otherwise None.
+
+    If ``sites`` is empty, any site is enough.
+    """
     if prefer == "nearest":
         known = _class_sites(state.whole.classes)
         owner, remedy = "client class", "qdns class create NAME NETWORK --sites SITE,SITE"

@@ -56,7 +56,7 @@ from node.zone.name import ROOT, plain, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 
 _LATEST_MS = 253_402_300_799_000
-"""The end of the year 9999, the last time that has a text."""
+"""The end of the year 9999, which is the latest time that can be formatted."""
 _NAMES_MAX = 100
 
 
@@ -242,7 +242,7 @@ def _host_verdict_lines(service_state: ServiceState, name: str, health: Endpoint
     if host.is_down:
         why = "all endpoints of that service are down"
     elif verdicts:
-        why = f"{describe_addresses(verdicts)}; a host name is up while one of its addresses is"
+        why = f"{describe_addresses(verdicts)}; a host name is up if any of its addresses is up"
     else:
         why = "it has no address"
     yield Line(1, f"verdict {health.verdict}: {why}")
@@ -264,7 +264,7 @@ def _verdict_lines(
         yield Line(1, f"verdict {endpoint_state.verdict}: the service has no health check")
         return
     if endpoint_state.host and not is_checked_by_address(service, endpoint):
-        yield Line(1, f"verdict {endpoint_state.verdict}: it has that of {endpoint_state.host}")
+        yield Line(1, f"verdict {endpoint_state.verdict}: taken from its host name {endpoint_state.host}")
         return
     voters, votes = _voters(state, endpoint), dict(endpoint_state.votes)
     missing_votes = dict(endpoint_state.withdrawn_votes)
@@ -315,7 +315,7 @@ def _rule_text(service: Service) -> str:
     rule = service.rule
     least = f", with at least {pluralize(rule.min_voters, 'vote')}" if rule.min_voters else ""
     if service.check.kind == "push":
-        return f"one heartbeat to any node is enough for up, and {rule} must say down{least}"
+        return f"one heartbeat to any node keeps it up, and {rule} must say down{least}"
     return f"the rule is that {rule} must say down{least}"
 
 
@@ -394,7 +394,7 @@ def _change_lines(
     elif override is not None:
         yield Line(1, "it follows its health check again when the override ends")
     elif reason == "new":
-        yield Line(1, "it counts from its first verdict up, or when no other endpoint is up")
+        yield Line(1, "it counts once it has been found up, or when no other endpoint is up")
     elif reason in ("flapping", "waiting"):
         yield Line(1, "it is published earlier if no better endpoint is left")
     elif service.check.kind == "none":

@@ -87,7 +87,10 @@ class Shares(msgspec.Struct, frozen=True):
         return Shares(by_owner, following.finish(), self.size - size)
 
     def find_oversized(self, writer: str) -> str:
-        """Return the owner who gives way in a full store: the writer if its share is above the average, else the largest."""
+        """Return the owner that loses items when the store is full.
+
+        This is the writer if its share is above the average, and otherwise the owner of the largest share.
+        """
         own = self.by_owner.get(writer)
         # The writer's only item may be the one just added, so it does not give way for being above the average.
         if own is not None and own.count > 1 and own.size * len(self.by_owner) >= self.size:

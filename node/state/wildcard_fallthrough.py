@@ -63,7 +63,7 @@ def is_served_elsewhere(state: State, zone: Name, wildcard: Name, has_secondarie
 
 
 def describe_fallthrough(publisher: Publisher, wildcard: Name) -> str:
-    """Return the warning, to follow the name of the publisher."""
+    """Return the warning, worded so that it can follow the publisher's name."""
     # No other record can be at the name of a CNAME.
     remedy = (
         "give the service a fallback" if publisher.definition.answer == "cname" else "add a TXT record to it"

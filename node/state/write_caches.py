@@ -31,7 +31,10 @@ from node.zone.zone import Delta, Zone, negative_ttl
 
 @dataclass(slots=True)
 class WriteScope:
-    """What a write is about. The names count also if it changed nothing, as when a script repeats it."""
+    """The names and endpoints that a write concerns.
+
+    They count even if the write changed nothing, for example when a script repeats it.
+    """
 
     index: int
     """Its log index; 0 if it changed nothing."""
@@ -42,14 +45,14 @@ class WriteScope:
     withdrawn: list[EndpointKey] = field(default_factory=list)
     """The endpoints that it drains, forces down or deletes."""
     is_withdrawal: bool = False
-    """Whether it does nothing else."""
+    """Whether the write only withdraws endpoints."""
 
     def add(self, name: Name, type_: int) -> None:
         """Add an RRset. A CNAME replaces all other types, and an ALIAS writes several."""
         self.types.setdefault(name, set()).add(ANY if type_ in (CNAME, ALIAS) else type_)
 
     def has(self, name: Name, type_: int) -> bool:
-        """Return whether an RRset is one of the write, or stood in its place."""
+        """Return whether the write concerns an RRset, or replaces it with another type."""
         types = self.types.get(name)
         return types is not None and (type_ in types or ANY in types or type_ == CNAME)
 

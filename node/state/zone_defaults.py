@@ -15,7 +15,7 @@ def default_ttl(state: State, zone: Name) -> int:
 
 
 def initial_settings(state: State, apex: Name) -> ZoneSettings:
-    """Return the settings of a zone without its own. Raises ``BadName`` if its name is too long for them."""
+    """Return the default settings of a zone. Raises ``BadName`` if its name is too long for them."""
     servers = default_name_servers(state, apex) or (_subdomain(b"ns1", apex),)
     return ZoneSettings(nameservers=servers, contact=_subdomain(b"hostmaster", apex))
 

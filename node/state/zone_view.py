@@ -1,4 +1,4 @@
-"""The State as a client sees it that may read only some zones.
+"""The view of the State for a client that may read only some zones.
 
 A view begins empty and gets what belongs to these zones. So a new field of the State stays hidden until it is added here,
 or until its ``Kind`` has a ``view``.
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 def update_view(view: ZoneView, state: State) -> ZoneView:
-    """Return the view of another State. Of the events it reads only those that are new."""
+    """Return the view for another State, reading only the events that are new."""
     if view.source is state:
         return view
     # A view only moves forward. For an earlier State, or after a restore, it is built again.

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 API_PORT = 7380
 IPV6_PREFIX_BITS = 64
-"""A client can use all addresses of its network (RFC 6177)."""
+"""Prefix length that identifies an IPv6 client, which can use any address of its network (RFC 6177)."""
 _BRACKETED = re.compile(r"\[([^\]]*)\](?::([0-9]{1,5}))?")
 _PLAIN = re.compile(r"([^:\[\]]*)(?::([0-9]{1,5}))?")
 _HOST_NAME = re.compile(
@@ -147,7 +147,7 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 def read_plain(address: str | bytes) -> Address:
-    """Read an address, or its bytes; an IPv4 address that IPv6 carries counts as IPv4."""
+    """Parse an IP address from text or bytes. An IPv4-mapped IPv6 address counts as IPv4."""
     parsed = ipaddress.ip_address(address)
     if isinstance(parsed, ipaddress.IPv6Address) and parsed.ipv4_mapped is not None:
         return parsed.ipv4_mapped

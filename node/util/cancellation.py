@@ -39,7 +39,7 @@ class _ThreadState(threading.local):
     cancelled: threading.Event | None = None
     slice_began_s = 0.0
     ends_s = 0.0
-    """On ``time.perf_counter`` for brief work, else on ``time.thread_time``."""
+    """The deadline, by ``time.perf_counter`` for brief work and otherwise by ``time.thread_time``."""
     is_brief = False
 
 

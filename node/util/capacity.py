@@ -1,4 +1,4 @@
-"""Divides something of which a node has only so much, such as streams or memory, among its clients."""
+"""Divides a limited resource of a node, such as streams or memory, among its clients."""
 
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -77,7 +77,7 @@ class Capacity:
         return None
 
     def release(self, holder: Holder, amount: int = 1) -> None:
-        """Return an amount that the holder has taken."""
+        """Release an amount that the holder has taken."""
         self._add(holder, -amount)
 
     def _add(self, holder: Holder, amount: int) -> None:

@@ -10,7 +10,10 @@ Model = TypeVar("Model")
 
 ERRORS_LISTED_MAX = 50
 _ERROR_CHARACTERS_MAX = 1_000
-"""Of a pointer and of a sentence: both can hold a key or a value as long as the body."""
+"""Maximum length of a JSON pointer or an error message.
+
+Both can quote a key or value that is as long as the request body.
+"""
 
 
 class InvalidData(Exception):

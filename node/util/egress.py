@@ -103,7 +103,7 @@ class EgressPolicy:
         return None
 
     def _search_rules(self, address: Address) -> str:
-        """Return what a forbidden address is, else an empty text."""
+        """Return the description of a forbidden address, or an empty text if the address is permitted."""
         for network, kind in self._rules:  # the longest prefix first
             if address in network:
                 return kind

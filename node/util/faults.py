@@ -1,4 +1,4 @@
-"""Faults of this process that last: a fallback that is in use, a setting that was refused, a task that has died.
+"""Ongoing faults of this process, such as a fallback in use, a refused setting or a task that has died.
 
 Any thread may report one. The status lists them as problems of this node, so they also reach metrics and receivers.
 Clients without the scope ``admin`` read their texts: leave out secrets and the messages of unexpected exceptions.

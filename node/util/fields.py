@@ -90,7 +90,7 @@ class Typed:
     metavar: str
     function: Callable[[str], Any] | None = None
     write: Callable[[Any], str] | None = None
-    """The reverse of ``function``, if ``write_typed`` is not."""
+    """The inverse of ``function``, for values that ``write_typed`` cannot convert."""
     is_lines: bool = False
     """Whether a form offers several lines."""
 
@@ -221,7 +221,7 @@ class Field:
         return text[0].upper() + text[1:] if self.key.text[0].isalpha() else text
 
     def read_typed(self, text: str) -> Any:
-        """Return the written form of what somebody typed; of a list, all items. Raises ``ValueError``."""
+        """Return the written form of typed input, with all items for a list. Raises ``ValueError``."""
         typed = _find_mark(self.annotation, Typed)
         if typed is not None and typed.function is not None:
             return typed.function(text)

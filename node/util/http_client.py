@@ -197,7 +197,10 @@ class _DeadlineResponse(http.client.HTTPResponse):
 
 
 def _check_deadline() -> None:
-    """Nothing interrupts the lookup of a host name. A request that went out long afterwards could undo a newer one."""
+    """Fail if the deadline has passed during the lookup of the host name, which cannot be interrupted.
+
+    A request that is sent so late could undo a newer one.
+    """
     if time.monotonic() >= _deadline_s.get():
         raise TimeoutError
 

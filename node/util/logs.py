@@ -67,7 +67,7 @@ _HAVE_OWN_PROBLEM = frozenset(
 
 
 def _report_exception(_logger: object, _method: str, event: EventDict) -> EventDict:
-    """Make a problem of every exception that is logged, so that no ``except`` hides one from the status."""
+    """Report every logged exception as a problem, so that no ``except`` hides one from the status."""
     if event.get("exc_info") and event["event"] not in _HAVE_OWN_PROBLEM:
         faults.note_internal_error(event["event"])
     return event
@@ -78,14 +78,14 @@ logger = structlog.get_logger()
 WINDOW_S = 60.0
 LINES_MAX = 5
 KINDS_MAX = 1_000
-"""Number of different lines that are limited; others are all written."""
+"""Maximum number of distinct lines whose repetitions are tracked. Further lines are always written."""
 EVENT_LINES_MAX = 200
 """Warnings of one event per window, whatever their texts."""
 _REPEATED = "log.repeated"
 _DROPPED = "log.dropped"
 _REPORT_INTERVAL_S = 10.0
 _BLOCKED_S = 5.0
-"""Seconds from which a write to the log counts as blocked."""
+"""Seconds after which a write to the log counts as blocked."""
 _LINE_CHARACTERS_MAX = 300
 _NOT_COMPARED = frozenset({"event", "level", "component", "pathname", "func_name"})
 _COUNTED = frozenset({"warning", "error", "exception", "critical"})
@@ -284,7 +284,7 @@ _EVENT_WIDTH = 26
 _tracebacks = structlog.processors.ExceptionRenderer(
     structlog.tracebacks.ExceptionDictTransformer(show_locals=False)
 )
-"""No local variables: they may contain tokens and keys."""
+"""Tracebacks leave out local variables, because those may contain tokens and keys."""
 
 
 def configure_logging(level: str = "info", log_format: LogFormat = "auto") -> None:

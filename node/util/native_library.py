@@ -40,7 +40,7 @@ def _is_whole(data: bytes) -> bool:
 def open_checked(path: Path) -> ctypes.PyDLL:
     """Load a library; it stays loaded if the file is replaced. Raises ``Unusable``."""
     if not path.exists():
-        raise Unusable(f"there is not a compiled reader at {path}: install quorumdns with a C compiler")
+        raise Unusable(f"there is no compiled reader at {path}: install quorumdns with a C compiler")
     try:
         source, data = checksum().encode(), path.read_bytes()
         # Check before loading: the linker caches libraries by name, and a truncated file ends the process.

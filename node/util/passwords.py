@@ -32,7 +32,7 @@ def hash_password(password: str) -> str:
 
 
 def is_password(password: str, hashed: str) -> bool:
-    """Return whether a hash is of this password. An empty hash takes as long as any other."""
+    """Return whether the password matches the hash. The check takes just as long if the hash is empty."""
     from cryptography.exceptions import InvalidKey  # noqa: PLC0415
 
     try:
@@ -48,7 +48,7 @@ def _encode(password: str) -> bytes:
 
 
 def _argon2() -> Any:
-    """Import it when somebody logs in: it needs cryptography 45 and OpenSSL 3.2."""
+    """Import Argon2 only when it is used, because it needs cryptography 45 and OpenSSL 3.2."""
     from cryptography.hazmat.primitives.kdf import argon2  # noqa: PLC0415
 
     return argon2

@@ -20,7 +20,10 @@ _ACCOUNTS_MIN = 1_000
 
 
 class TimeAccount:
-    """Seconds of processor time that grow back at the rate ``share``, for at most ``burst_s``. Any thread may use it."""
+    """An allowance of processor time that refills at the rate ``share``.
+
+    Unused time accumulates for at most ``burst_s`` seconds. Any thread may use the account.
+    """
 
     def __init__(self, share: float, burst_s: float) -> None:
         self._burst_s = burst_s

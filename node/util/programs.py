@@ -37,7 +37,10 @@ class Program:
     async def start(
         cls, argv: Sequence[str], environment: Mapping[str, str], stdin: int, stderr: int | None
     ) -> "Program":
-        """Start the program without a shell. That waits for its disk, so a thread does it. Raises ``OSError``."""
+        """Start the program without a shell.
+
+        This happens in a thread, because it may block on the disk. Raises ``OSError``.
+        """
 
         def spawn() -> "subprocess.Popen[bytes]":
             return subprocess.Popen(  # noqa: S603 - from the node's configuration, or our own program

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from node.util.text import one_line
 
 DELAY_S = 1.0
-"""Work that takes less time shows nothing, and does not pay for importing rich."""
+"""Seconds before the progress line appears. Shorter work avoids the cost of importing rich."""
 REFRESH_S = 0.1
 
 

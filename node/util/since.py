@@ -1,4 +1,4 @@
-"""Mark what a later format added, and derive what follows from that.
+"""Mark the fields and values that later formats added, and read data as older formats do.
 
     warm_up_ms: Annotated[Duration, Key("time before the first probe", since=2)] = 0
     is_urgent: Annotated[bool, Since(2)] = False  # a field without a Key
@@ -27,7 +27,7 @@ FORMAT_MAX = 255
 
 
 class Since:
-    """In ``Annotated``: the format that added the field. With ``values``: that added these values of its ``Literal``."""
+    """In ``Annotated``: the format that added the field, or that added ``values`` to its ``Literal``."""
 
     def __init__(self, since: int, *values: str | int) -> None:
         self.since = since

@@ -1,6 +1,7 @@
 """Background work whose failure must not go unnoticed.
 
-asyncio keeps the exception of a task until somebody awaits it. For a task that runs as long as the node, that is never.
+asyncio keeps the exception of a task until somebody awaits it. Nobody awaits a task that runs as long as the
+node, so its exception would stay hidden.
 """
 
 import asyncio

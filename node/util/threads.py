@@ -28,7 +28,7 @@ T = TypeVar("T")
 ABANDONED_MAX = 8
 """Maximum number of threads for one subject that still run although their callers have given up."""
 STOP_WAIT_S = 3.0
-"""Seconds for which a node that stops waits for a file that it can do without."""
+"""Seconds for which a stopping node waits for a file that is not essential."""
 QUEUE_BYTES_MAX = 1024 * 1024
 EXIT_WAIT_S = 2.0
 """Seconds for which a process that ends waits for a ``WriteQueue``."""
@@ -163,7 +163,10 @@ class WriteQueue:
         atexit.register(self.flush)
 
     def add(self, write: Write, message: bytes) -> None:
-        """Queue a message, or drop it if ``QUEUE_BYTES_MAX`` are waiting. Neighbours with the same ``write`` share a call."""
+        """Queue a message, or drop it if ``QUEUE_BYTES_MAX`` are waiting.
+
+        Consecutive messages with the same ``write`` are written in one call.
+        """
         with self._lock:
             if self._bytes >= QUEUE_BYTES_MAX:
                 self.dropped += 1

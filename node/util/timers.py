@@ -1,4 +1,7 @@
-"""Periodic work. Waking up costs an idle node more than the work does, so all of it starts at the same moments."""
+"""Timers for periodic work.
+
+They fire at the same moments, because waking up costs an idle node more than the work itself.
+"""
 
 import asyncio
 

@@ -39,7 +39,10 @@ _LIMITS: Mapping[str, tuple[Callable[[Any, Any], object], str]] = {
 
 
 class Model:
-    """Mixed into a ``msgspec.Struct`` that ``read`` makes. It is no struct itself, so that these can be frozen or not."""
+    """A mixin for the structs that ``read`` builds.
+
+    It is not a ``msgspec.Struct`` itself, so that both frozen and mutable structs can use it.
+    """
 
     __slots__ = ()
 
@@ -49,7 +52,7 @@ class Model:
 
     @classmethod
     def completed(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the data as it is read, with what follows from other keys."""
+        """Return the data to read, with the values that follow from other keys filled in."""
         return data
 
     @classmethod
@@ -105,7 +108,7 @@ class ValueLimits:
 
 @dataclass(frozen=True, slots=True)
 class Require:
-    """In ``Annotated``: a function that raises ``ValueError`` for what is not possible. The value stays as given."""
+    """In ``Annotated``: a function that raises ``ValueError`` for an invalid value, and changes nothing."""
 
     function: Callable[[Any], Any]
 
@@ -143,7 +146,10 @@ INVALID: Any = object()
 
 
 def read(model: type[M], value: object, faults: DocumentErrors) -> M | None:
-    """Return the value as this model, None if too much is wrong with it. Invalid optional keys get their defaults."""
+    """Return the value as this model, or None if errors prevent building it.
+
+    Invalid optional keys get their defaults.
+    """
     parsed = read_value(_readers_of_model(model), value, (), faults)
     return None if parsed is INVALID else parsed
 
@@ -301,7 +307,7 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
 
 @functools.cache
 def _fields(model: type[msgspec.Struct]) -> tuple[Mapping[str, Readers], frozenset[str], Mapping[str, Any]]:
-    """Return how each key is read, which must be there, and the defaults that are read like given values."""
+    """Return the reader of each key, the required keys, and the defaults that are parsed like input."""
     readers, required, defaults = {}, set(), {}
     for field in msgspec.structs.fields(model):
         readers[field.encode_name] = readers_of(field.type)

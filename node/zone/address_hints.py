@@ -102,7 +102,10 @@ def written_rdata(rdata: bytes) -> bytes:
 
 
 def filled_rdata(rdata: bytes, records: Mapping[int, tuple[int, Sequence[bytes]]]) -> bytes:
-    """Return a record with filled automatic hints. ``records`` has TTL and addresses by the types that the target has."""
+    """Return a record with its automatic hints filled in.
+
+    ``records`` maps each address type of the target to its TTL and addresses.
+    """
 
     def value(key: int) -> bytes:
         if ADDRESS_TYPES[key] not in records:

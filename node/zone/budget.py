@@ -109,7 +109,7 @@ def can_afford(steps: int) -> bool:
 
 
 def try_charge(steps: int) -> bool:
-    """Count the steps if the budget has them left, and return whether it had."""
+    """Charge the steps and return True, or return False if the budget has too few left."""
     budget = _current.get()
     if budget is None:
         return True
@@ -122,7 +122,7 @@ def try_charge(steps: int) -> bool:
 
 
 def scan(items: _Items, steps_each: int = 0) -> _Items:
-    """Charge for a simple test of each item, or for more, and return the items. Raises ``OverBudget``."""
+    """Charge for a loop over the items, and return them. Raises ``OverBudget``."""
     charge(len(items) * steps_each + len(items) // _SCANNED_PER_STEP)
     return items
 

@@ -24,7 +24,10 @@ class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     """Some nodes, some owners or the totals of a zone. All parts together make up the zone."""
 
     nodes: list[NameNode] = []
-    """Nodes with RRsets, which hold the name. Empty non-terminals have none, so ``empty_nodes`` has it as a key."""
+    """The nodes that have RRsets, from which their names can be read.
+
+    Empty non-terminals have no RRsets, so ``empty_nodes`` stores them by name.
+    """
     empty_nodes: dict[Name, NameNode] = {}
     nsec_owners: list[Name] = []
     nsec3_nodes: list[NameNode] = []

@@ -49,7 +49,7 @@ _SEARCHED_RECORDS_MAX = 10 * SEARCHED_NAMES_MAX
 _BYTES_PER_STEP = 64
 _NO_ZONES: Mapping[Name, Zone] = MappingProxyType({})
 _HOST_TYPES = frozenset({NS, MX, SRV})
-"""Their targets must have addresses, and must not be aliases."""
+"""The types whose targets must have addresses and must not be aliases."""
 _POINTING_TYPES = _HOST_TYPES | {CNAME, ALIAS}
 _DELEGATION_TYPES = frozenset({NS, DS, RRSIG, NSEC, NSEC3})
 """The records of the parent at a delegation (RFC 4035 section 2)."""

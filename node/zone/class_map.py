@@ -27,7 +27,7 @@ _STEP = 16
 _SPLIT = {width: [struct.Struct(f"{width}s" * count).unpack for count in range(_STEP + 2)] for width in WIDTHS}
 
 Range = tuple[int, int, int, int]
-"""Bytes of an address, first address, the address after the last one, class."""
+"""The size of an address in bytes, the first address, the address after the last one, and the class."""
 
 
 class Bytes(Protocol):
@@ -44,7 +44,7 @@ def canonical_network(text: str) -> str:
     except ValueError:
         raise ValueError(f"{text[:60]} is not a network; write 10.0.0.0/8 or 2001:db8::/32") from None
     if "%" in text or getattr(given.ip, "ipv4_mapped", None):
-        raise ValueError(f"{text[:60]}: write an IPv4 network as such, and no zone index")
+        raise ValueError(f"{text[:60]}: a network cannot be IPv4-mapped or have a zone index")
     if given.ip != given.network.network_address:
         raise ValueError(f"{text} has bits after its prefix; write {given.network}")
     return str(given.network)
@@ -72,7 +72,7 @@ def make_layer(ranges: Iterable[Range]) -> bytes:
 
 
 def _boundaries(ordered: list[Range]) -> dict[int, int]:
-    """Return the class from each address on at which a range begins or ends, in ascending order."""
+    """Return each address at which a range begins or ends, with the class that starts there, in order."""
     class_from = {0: 0}
     # A stack of the ranges that contain the current address, the innermost last. Its bottom is a range of class 0 that
     # never ends. The extra range in the loop begins after all addresses, and so ends all that are still open.
@@ -145,7 +145,10 @@ def make_stack(layers: Sequence[bytes]) -> bytes:
 
 
 class StackSearch:
-    """Searches the stack at ``position``. It copies every 16th address, so that ``bisect`` needs no Python in its steps."""
+    """Searches the stack at ``position``.
+
+    It copies every 16th address, so that ``bisect`` can compare them without calling Python code.
+    """
 
     def __init__(self, stack: Bytes, position: int = 0) -> None:
         self._stack = stack

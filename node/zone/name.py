@@ -100,7 +100,7 @@ def to_text(name: Name) -> str:
 
 @lru_cache(maxsize=256)
 def _parent_text(name: Name) -> str:
-    """Most names share their parent with many others."""
+    """Return the text of a parent name. It is cached because many names have the same parent."""
     return "".join(f"{_label_text(label)}." for label in iter_labels(name))
 
 
@@ -174,7 +174,10 @@ def sort_key(name: Name) -> tuple[bytes, ...]:
 
 @lru_cache(maxsize=256)
 def _parent_key(name: bytes) -> tuple[bytes, ...]:
-    """Most names share their parent with many others, and their keys share its labels."""
+    """Return the sort key of a parent name.
+
+    It is cached so that the keys of its children share these labels.
+    """
     labels = []
     position = 0
     while length := name[position]:  # twice as fast as iter_labels()

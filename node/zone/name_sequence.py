@@ -19,7 +19,7 @@ from node.zone.name import Name, sort_key
 T = TypeVar("T")
 SortKey = tuple[bytes, ...]
 _cached_key = lru_cache(maxsize=2048)(sort_key)
-"""Searches compare with the same names again and again."""
+"""A cached sort key, because searches compare with the same names repeatedly."""
 _first_key = attrgetter("first_key")
 
 
@@ -104,7 +104,7 @@ class SortedNames(ABC, Generic[T]):
         return self._names((number + 1) % len(self._blocks))[0]
 
     def links_after(self, added: Collection[Name], removed: Collection[Name]) -> dict[Name, Name]:
-        """Return, in order, the names that would have another next name after this change, each with that name."""
+        """Return the names whose successor would change, in order, each with its new successor."""
         changed, gone = {*added, *removed}, set(removed)
         _charge_searches(changed)
         # Only the changed names and their neighbours matter. With a, c, e, g, adding d and removing e, the small ring is
@@ -178,7 +178,10 @@ class NameSequence(SortedNames[tuple[Name, ...]]):
         return self._blocks[number].content
 
     def with_changes(self, added: Collection[Name], removed: Collection[Name]) -> "NameSequence":
-        """Return the sequence with and without these names; they may be there already, or not."""
+        """Return a copy with names added and removed.
+
+        It is no error to add a present name or to remove a missing one.
+        """
         return self._with_changes(added, removed, lambda _, names: tuple(names))
 
 
@@ -203,7 +206,10 @@ def _edit(block: Sequence[Name], added: list[Name], removed: list[Name]) -> list
 
 
 def _split(names: list[Name], usual: int) -> Iterator[list[Name]]:
-    """Yield the names as one block, as blocks of the usual size if they are twice as many, or nothing if there are none."""
+    """Yield the names in blocks.
+
+    They stay in one block until it has twice the usual size. An empty block is left out.
+    """
     size = len(names) if len(names) < 2 * usual else usual
     for begin in range(0, len(names), size or 1):
         yield names[begin : begin + size]

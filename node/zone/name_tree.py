@@ -46,7 +46,10 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
     packed: bytes = b""
     """The RRSIG, NSEC and NSEC3 records as bytes: this takes half the memory."""
     packed_name: Name = _NO_NAME
-    """The owner of the packed records if no plain RRset has it, as at most owners of NSEC3 records."""
+    """The owner name of the packed records, if there is no plain RRset to read it from.
+
+    This is the case for most owners of NSEC3 records.
+    """
 
     @property
     def name(self) -> Name:
@@ -281,7 +284,7 @@ class TreeEditor:
         self._has_nsec3 = not isinstance(former, Map)
         self._touched: dict[Name, NameNode] = {}
         self._new_names: list[Name] = []
-        """New names with an enabled RRset: most changes are such."""
+        """New names with an enabled RRset, which is the most common kind of change."""
         self._children: dict[Name, int] = {}
         """Changes of the number of direct children, by parent."""
         self._visible: dict[Name, int] = {}

@@ -90,7 +90,10 @@ class WrittenComment(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class WrittenForm(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How a client of the PowerDNS API wrote an RRset. It compares that with what it reads; DNS does not use it."""
+    """An RRset as a client of the PowerDNS API wrote it.
+
+    Such clients expect to read back exactly what they wrote. DNS does not use this form.
+    """
 
     texts: tuple[tuple[bytes, str], ...] = ()
     """Records with their texts, where we would write them differently."""

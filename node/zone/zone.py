@@ -261,7 +261,7 @@ def with_changes(
 def put_all(editor: TreeEditor, replacements: Iterable[Replacement], index: int) -> None:
     """Make changes of the entry at this log index.
 
-    Conditions on a name hold when only its signatures change, so it keeps its index then.
+    A name keeps its index if only its signatures change, so that conditional writes still succeed.
     """
     for replacement in replacements:
         new_index = None if replacement.type in GENERATED_TYPES else index
@@ -480,7 +480,7 @@ def next_version(
 
 
 def delta_size(delta: Delta) -> int:
-    """Return what a change counts for ``HISTORY_RRSETS_MAX``: its RRsets, or more if they are long."""
+    """Return the size of a change for ``HISTORY_RRSETS_MAX``, in RRsets. Long RRsets count as several."""
     rrsets = delta.removed + delta.added
     size = 0
     for rrset in rrsets:

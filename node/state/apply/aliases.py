@@ -38,7 +38,7 @@ from node.zone.rrset import ALIAS, RRset
 from node.zone.zone import Replacement
 
 LIMITED_ALIASES_MAX = 400
-"""Maximum ALIAS records that one change of a client with a small budget adds or changes. More would exceed it."""
+"""Maximum number of ALIAS records that a limited client can write at once. More would exceed its budget."""
 _PUT_STEPS = 230
 _DELETION_STEPS = 115
 

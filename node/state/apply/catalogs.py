@@ -143,7 +143,10 @@ CATALOG = Kind(
 
 
 def update_members(draft: Draft) -> Refused | None:
-    """Write the zones that an entry created or deleted into the catalogs; all zones if it changed a catalog."""
+    """Update the catalogs for the zones that an entry created or deleted.
+
+    If the entry changed a catalog, all zones are checked.
+    """
     state = draft.state
     if not state.catalogs or not (draft.created or draft.deleted or draft.catalogs):
         return None
@@ -184,7 +187,10 @@ def update_members(draft: Draft) -> Refused | None:
 
 
 def _leaving_records(draft: Draft, catalog: Name, owners: Owners) -> list[Replacement]:
-    """Remove former members. One that moved stays, with its new catalog, until this one is put again."""
+    """Return the record changes for the members that leave a catalog.
+
+    A member that has moved stays listed, with a pointer to its new catalog, until the old catalog is put again.
+    """
     zone = draft.state.zones[catalog]
     records: list[Replacement] = []
     members = sorted((name, label) for name, label in iter_members(zone) if name in owners)

@@ -58,7 +58,7 @@ from node.zone.rrset import (
 from node.zone.zone import Zone
 
 NETWORKS_MAX = 5_000
-"""Maximum own networks of all classes together. More belong in a map."""
+"""Maximum number of networks that all classes together list directly. Longer lists belong in a map."""
 _TOO_MANY_NETWORKS = f"all classes together can list at most {NETWORKS_MAX} networks"
 SITES_MAX = 64
 NAMES_MAX = 10_000
@@ -147,7 +147,7 @@ def class_uses(state: State) -> dict[str, str]:
 
 
 def check_restored(rows: dict[str, ClassState], content: State) -> None:
-    """Raise ``ValueError`` unless classes of a backup fit those that came before."""
+    """Raise ``ValueError`` if classes from a backup conflict with those that are already restored."""
     classes = content.classes.update(rows)
     if len({row.number for row in classes.values() if 0 < row.number <= CLASSES_MAX}) != len(classes):
         raise ValueError("its client classes conflict")
@@ -156,7 +156,10 @@ def check_restored(rows: dict[str, ClassState], content: State) -> None:
 
 
 def _without_networks(rows: "Map[str, ClassState]", _zones: frozenset[Name]) -> "Map[str, ClassState]":
-    """Records need the names of classes, but networks and authors may be private."""
+    """Hide the networks and authors of classes, which may be private.
+
+    The names stay visible because records refer to them.
+    """
     return Map(
         {name: replace(row, spec=replace(row.spec, networks=()), actor="") for name, row in rows.items()}
     )

@@ -3,9 +3,10 @@
 The State caches the results of request IDs, refusals too: one cache for the nodes' own requests, one for the keys
 that API clients choose, so that neither pushes out the other.
 
-Each cache is bounded, and a new row removes the oldest one; a client removes only its own, or those of a larger share.
-No clock is involved. An entry without a row is refused as stale if its proposer began before the newest removed row:
-it may be a retry. Rows are per request and not per client, so requests of one node may overtake each other.
+Each cache is bounded, and a new row removes the oldest one; a client pushes out only its own rows, or those of
+a client with a larger share. No clock is involved. An entry without a row is refused as stale if its proposer
+began before the newest removed row: it may be a retry. Rows are per request and not per client, so requests of
+one node may overtake each other.
 """
 
 import hashlib
@@ -152,7 +153,7 @@ def _cache_for(state: State, request_id: RequestId) -> ResultCache:
 
 
 def _digest(number: int, row: CachedResult) -> int:
-    """Leave out the text of a refusal: versions may word it differently, and still agree."""
+    """Hash a row without the text of its refusal, because other versions may word that differently."""
     if row.refused is not None:
         row = msgspec.structs.replace(row, refused=Refused(row.refused.index, row.refused.code, ""))
     return int.from_bytes(hashlib.blake2b(_encode((number, row)), digest_size=16).digest(), "big")

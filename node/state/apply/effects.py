@@ -129,7 +129,7 @@ def _is_own_signal(home: Name, name: Name, own: Collection[Name]) -> bool:
 
 
 def _takeover_refusal(draft: Draft, name: Name) -> Refused | None:
-    """Refuse a new zone of a client that may not change the zone above, if that answers for its names."""
+    """Refuse a new zone that takes names from the zone above it, unless the client may change that zone."""
     if draft.entry.own_zones is None or name in draft.base.zones or name not in draft.state.zones:
         return None  # a catalog's members: see ``member_problem``
     above = zone_above(draft.base, name)

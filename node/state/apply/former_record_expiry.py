@@ -8,7 +8,7 @@ from node.state.state import Result
 from node.zone.budget import charge
 
 EXPIRED_ZONES_MAX = 200
-"""Zones in one entry."""
+"""Maximum number of zones in one entry."""
 
 
 @applies(ExpireFormerRecords)

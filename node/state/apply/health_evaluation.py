@@ -51,7 +51,7 @@ from node.zone.name import Name, plain, to_text
 from node.zone.zone import Replacement
 
 LISTED_MAX = 4
-"""Items of a long list that events keep and texts show."""
+"""Maximum number of items of a list that events store and texts show."""
 _VALUE_CHARACTERS_MAX = 200
 RETIRED_MAX = 64
 
@@ -449,7 +449,7 @@ def _update_verdict(
 def _is_blind(
     service_state: ServiceState, address: str, state: EndpointState, sites: Mapping[str, str]
 ) -> bool:
-    """Return whether an endpoint that is down would not be so without the blind votes."""
+    """Return whether an endpoint is down only because of blind votes; see ``Vote.is_blind``."""
     key = state.host or address
     if verdict_without_votes(service_state, key)[0] is not None:
         return key in service_state.hosts and service_state.hosts[key].is_blind

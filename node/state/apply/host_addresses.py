@@ -80,7 +80,8 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
 def _assign_addresses(stored: ServiceState) -> dict[str, list[str]]:
     """Return the addresses of each endpoint that is a host name, each address once.
 
-    An address that is an endpoint itself belongs to no name. One of several names belongs to the one that would publish it.
+    An address that is an endpoint itself belongs to no name. If several names have the same address, it belongs
+    to the name that would publish it.
     """
     withdrawn = {key for key, override in stored.overrides if override.kind != "up"}
 
@@ -157,7 +158,7 @@ def _limit_former_rows(rows: Sequence[Row], overrides: Mapping[str, Override]) -
 
 
 def without_deleted_names(stored: ServiceState) -> ServiceState:
-    """Take the kept addresses from deleted names of our own zones, if another endpoint is up.
+    """Drop the last addresses of host names that were deleted from our zones, if another endpoint is up.
 
     They are kept for an hour in case the deletion is a mistake, but a server that signs off must not get clients that long.
     """

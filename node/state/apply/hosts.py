@@ -189,7 +189,10 @@ def refuse_loops(draft: Draft) -> Refused | None:
 
 
 def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str | None:
-    """Read the chain from the zones: the publishers on it have not followed this entry yet."""
+    """Return why a chain of host names is invalid, or None.
+
+    The chain is read from the zones, because its publishers have not been updated for this entry yet.
+    """
     state = draft.state
     target = find_target(state, key, host.zones)
     if target.problem == CNAME_LOOP:
@@ -207,7 +210,7 @@ def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str |
 
 
 def _refuse_longer_chains(draft: Draft) -> Refused | None:
-    """Refuse a definition that makes a chain too long for a publisher above it, if that is the author's, too."""
+    """Refuse a definition that makes the chain of another publisher in the author's zones too long."""
     if not draft.defined_publishers:
         return None
     own_zones = draft.entry.own_zones
@@ -315,7 +318,7 @@ def _at_time(draft: Draft, host: HostState, now_ms: int) -> HostState:
 
 
 def began_in_future(host: HostState, now_ms: int) -> bool:
-    """Return whether a wait of the host name began by a clock that was ahead."""
+    """Return whether a timer of the host name was started while the clock was ahead."""
     return is_in_future(max(host.disputed_ms, host.unresolved_ms), now_ms)
 
 
@@ -433,7 +436,10 @@ def _find_watchers(state: State, changes: Iterable[Watch]) -> set[Name]:
 
 
 def _refresh_publishers(draft: Draft, fqdns: set[Name]) -> set[Name]:
-    """Refresh publishers and those that they affect, inner ones first. Return those that the budget leaves over."""
+    """Refresh these publishers and those that depend on them, innermost first.
+
+    Return the publishers for which the budget was not enough.
+    """
     waiting = set(fqdns)
     queue = sorted(_queue_item(draft, fqdn) for fqdn in waiting)
     write_steps = 0
@@ -464,8 +470,9 @@ def _refresh_publishers(draft: Draft, fqdns: set[Name]) -> set[Name]:
 
 
 def _queue_item(draft: Draft, fqdn: Name) -> tuple[int, int, bool, Name]:
-    """Those that have waited longest come first: a target that keeps changing must not hold up others.
+    """Return a queue item that puts the publisher with the longest wait first.
 
+    Otherwise a target that keeps changing could hold up the others.
     Services come before the ALIAS records of their level, as ``worse_answers`` cannot check one that is left over.
     """
     state = draft.state
@@ -476,7 +483,10 @@ def _queue_item(draft: Draft, fqdn: Name) -> tuple[int, int, bool, Name]:
 
 
 def _shares_answers(publisher: Publisher) -> bool:
-    """Return whether it mirrors another publisher: its answers by class and weight can change while its records stay."""
+    """Return whether a publisher mirrors another one.
+
+    If so, its answers by class and weight can change while its records stay the same.
+    """
     target = mirrored_host(publisher.definition)
     host = None if target is None else publisher.hosts[target]
     return host is not None and host.publisher is not None and not host.unresolved_ms

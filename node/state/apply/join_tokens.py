@@ -172,7 +172,10 @@ def _refuse_taken(draft: Draft, row: JoinTokenState, command: UseJoinToken) -> R
 
 
 def _refuse_second_identity(draft: Draft, row: JoinTokenState, command: UseJoinToken) -> Refused | None:
-    """Keep a replica to its first name and host: with repeated joins, it could collect those of future voters."""
+    """Refuse a replica that repeats its join with another name or host.
+
+    Otherwise it could collect certificates for the names and hosts of future voters.
+    """
     if row.spec.role != "replica" or not row.node:
         return None
     if (command.node, host_of(command.raft)) == (row.node, host_of(row.raft)):

@@ -59,7 +59,7 @@ Overlay = dict[tuple[Name, int], RRset | None]
 
 
 def describe_lease(key: LeaseKey) -> str:
-    """Write for people what a lease is on."""
+    """Return a readable description of the records that a lease covers."""
     if key.type == SUBTREE:
         return f"everything at and below {to_text(key.name)}"
     charge(2 * len(key.rdata))
@@ -103,7 +103,10 @@ def update_leases(draft: Draft, before: Zone, overlay: Overlay, command: ChangeZ
 
 
 def _may_end_leases(draft: Draft, zone: Name, overlay: Overlay) -> bool:
-    """Return False if the zone has no leases. For a small change it is faster not to find out."""
+    """Return whether a change may end leases.
+
+    For a small change, assuming so is faster than checking whether the zone has any leases.
+    """
     leases = draft.state.leases
     if len(leases) > _SCANNED_PER_RRSET * len(overlay):
         return True
@@ -315,7 +318,7 @@ def _list_changed_names(draft: Draft, zone: Zone, names: Collection[Name]) -> No
 
 
 def _list_directories(draft: Draft, zone: Zone, directories: list[Name]) -> None:
-    """List these directories from the beginning, in one pass through the zone."""
+    """Rebuild the lists of RRsets of these directories, in one pass through the zone."""
     has_children = any(zone.nodes.get(directory, NO_NODE).children for directory in directories)
     names = scan(zone.nodes, 1) if has_children else directories
     tops = frozenset(directories)
@@ -437,7 +440,11 @@ def _end_below(draft: Draft, above: LeaseKey) -> None:
 
 
 def _leased_rrsets(draft: Draft, zone: Zone, key: LeaseKey) -> Iterator[tuple[Name, int]]:
-    """Yield the RRsets of a lease, without those that a service manages, or that lead to another zone of a signed one."""
+    """Yield the RRsets that expire with a lease.
+
+    The lease of a directory spares the addresses of services and ALIAS records. In a signed zone, it also
+    spares the delegations to other zones of the cluster.
+    """
     if key.type != SUBTREE:
         yield key.name, key.type
         return

@@ -25,7 +25,10 @@ def postpone() -> None:
 
 
 def with_long_entry(state: State, index: int, entry: Entry) -> State:
-    """Return the State in which this entry, if it is long, is the newest of its client. Raises ``EntryPostponed``."""
+    """Return the State with this entry recorded as its client's newest long entry, if it is long.
+
+    Raises ``EntryPostponed``.
+    """
     if entry.long_after_index is None:
         return state
     owner = owner_of(entry.actor)

@@ -224,7 +224,7 @@ def _update_timers(draft: Draft, fqdn: Name, now_ms: int) -> None:
 
 
 def _has_future_times(service_state: ServiceState, now_ms: int) -> bool:
-    """Return whether an override, the maintenance or a hold has begun by a clock that was ahead."""
+    """Return whether an override, the maintenance or a hold was started while the clock was ahead."""
     starts_ms = [override.at_ms for _, override in service_state.overrides]
     if service_state.maintenance is not None and service_state.maintenance.active:
         starts_ms.append(service_state.maintenance.from_ms or service_state.maintenance.at_ms)
@@ -240,7 +240,7 @@ def _hold_start_ms(service_state: ServiceState, hold: Hold) -> int:
 
 
 def _correct_future_times(draft: Draft, fqdn: Name, now_ms: int) -> None:
-    """Let what has begun in the future begin now, and last as long as was asked for.
+    """Restart timers that were started while the clock was ahead, keeping their durations.
 
     A drain for 10 minutes, made while the clock was a year ahead, would otherwise last for a year.
     """

@@ -26,7 +26,7 @@ from node.zone.zone import Zone
 QUOTAS_MAX = 20_000
 NAME_CHARACTERS_MAX = 1_024
 NAME_BYTES = 64
-"""Bytes that each name counts as. One record with 100 labels makes 100 names."""
+"""Bytes of quota that each name uses. One record with 100 labels creates 100 names."""
 SIGNED_RRSET_BYTES = 300
 """Estimated bytes that signing adds for an RRset: its signature, and an NSEC or NSEC3 record with its own."""
 
@@ -65,7 +65,11 @@ def quota_problem(quota: Quota) -> str | None:
 
 
 def _apply(draft: Draft, edit: Edit[Quota]) -> None:
-    """Delete a quota that has no limits. It stays when its zone is deleted: else the zone's client could get rid of it."""
+    """Store a quota, or delete it if it has no limits.
+
+    A quota outlives its zone. Otherwise a client could get rid of it by deleting the zone and creating it
+    again.
+    """
     if edit.after is not None and not edit.after.limits:
         edit = Edit(QUOTA, edit.key, edit.before, None)
     store(draft, edit)
@@ -244,7 +248,10 @@ def refuse_many_aliases(draft: Draft, zones: Iterable[Name]) -> Refused | None:
 
 
 def _surely_fits(state: State, name: Name) -> bool:
-    """Return True for the records of most zones, faster than ``zone_usage`` would: this runs for every write."""
+    """Return True if a quick estimate shows that the zone's records fit its quota.
+
+    This runs for every write, and is faster than ``zone_usage``.
+    """
     zone = state.zones.get(name)
     if zone is None:
         return True

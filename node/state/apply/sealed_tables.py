@@ -98,7 +98,10 @@ TSIG_KEY = Kind(
 
 
 def _apply_push_token(draft: Draft, edit: Edit[SealedTable]) -> None:
-    """To people the token is a part of its target, so it has no events of its own."""
+    """Store the token of a push target.
+
+    Users see the token as a part of the target, so it has no events of its own.
+    """
     if edit.before == edit.after:
         return
     write_row(draft, edit)

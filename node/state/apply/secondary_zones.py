@@ -253,7 +253,7 @@ def _add_event(draft: Draft, kind: str, zone: Name, **data: str) -> None:
 
 @applies(RequestRefresh)
 def request_refresh(draft: Draft, command: RequestRefresh) -> Result:
-    """Mark zones for the leader."""
+    """Mark zones so that the leader refreshes them."""
     for secondary in filter(None, map(draft.state.secondary_zones.get, command.zones)):
         forced = draft.index if command.force else secondary.forced
         _store(draft, replace(secondary, requested=draft.index, forced=forced))
@@ -333,7 +333,7 @@ def _expire(draft: Draft, secondary: SecondaryState) -> SecondaryState:
 
 @applies(UpdateTimers)
 def update_timers(draft: Draft, command: UpdateTimers) -> Result:
-    """Set the timers of unchanged zones, and expire zones whatever their transfers do."""
+    """Set the timers of unchanged zones, and expire overdue zones even if a transfer is running."""
     if len(command.confirmed) + len(command.overdue) > TIMERS_PER_ENTRY:
         return draft.refused("invalid", f"an entry has the timers of up to {TIMERS_PER_ENTRY} zones")
     for confirmation in command.confirmed:
@@ -405,7 +405,10 @@ def _store_version(draft: Draft, command: FinishRefresh, serial: int, *, is_firs
 
 
 def _replace_zone(draft: Draft, zone: Zone, serial: int) -> None:
-    """Put a version that the history does not lead to: our own secondaries get it as a whole."""
+    """Replace a zone with a version that does not follow from its history.
+
+    Our own secondaries then need a full transfer.
+    """
     draft.put_zone(with_serial(zone, serial, (Delta(serial, serial, draft.index, (), ()),)))
     _add_event(draft, "zone.imported", zone.name, serial=str(serial))
 
@@ -434,9 +437,10 @@ def member_problem(
 ) -> str | None:
     """Return why a catalog may not have this member, or None. ``enclosing`` is from ``enclosing_names``.
 
-    It never takes names from others (RFC 9432 section 5.2). A zone inside another one would answer for its names, also for
-    those that it delegates. A zone above another one would answer for its DS, which steers the replacement of its keys.
-    An administrator allows such a member by following it from the same primaries.
+    A catalog must not take over the names of other zones (RFC 9432 section 5.2). A zone inside another one
+    would answer for its names, also for those that it delegates. A zone above another one would answer for its
+    DS, which steers the replacement of its keys. An administrator allows such a member by following it from the
+    same primaries.
     """
     secondary = state.secondary_zones.get(name)
     if secondary is not None and secondary.catalog is not None:

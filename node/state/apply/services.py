@@ -333,7 +333,8 @@ def publish_zone(draft: Draft, zone: Name) -> None:
 def update_voters(draft: Draft, begin: Name) -> None:
     """The members changed: remove the votes and reports of former ones, and evaluate the publishers again.
 
-    One entry does this for some of them from the name ``begin`` on, and ``ApplySchedule`` for the next ones.
+    One entry handles a limited number of publishers, starting at the name ``begin``. ``ApplySchedule``
+    continues with the rest.
     """
     later = (fqdn for fqdn, _ in iter_publishers(draft.state) if fqdn >= begin)
     fqdns = heapq.nsmallest(EVALUATED_MAX + 1, later)
@@ -367,7 +368,10 @@ def _without_former_voters(draft: Draft, service_state: ServiceState) -> Service
 
 
 def _drain_joining_endpoints(draft: Draft, old: ServiceState, after: ServiceState) -> ServiceState:
-    """Drain the endpoints that come to a site which was drained as a whole, and whose endpoints all still are."""
+    """Drain endpoints that join a drained site.
+
+    This applies if the site was drained as a whole and all of its endpoints are still drained.
+    """
     old_overrides = dict(old.overrides)
     drains: dict[str, Override] = {}
     in_use = set()
@@ -452,7 +456,7 @@ def name_problem(draft: Draft, definition: Service | Alias) -> Refused | None:
 
 
 def _records_problem(draft: Draft, zone: Zone, definition: Service | Alias) -> Refused | None:
-    """Refuse a name whose records cannot be beside those that the definition publishes."""
+    """Refuse a service if existing records at its name conflict with those that it would publish."""
     text, old = to_text(definition.fqdn), find_publisher(draft.state, definition.fqdn)
     node = zone.node(definition.fqdn)
     types = set() if node is None else {rrset.type for rrset in scan(node.plain)}

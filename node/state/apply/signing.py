@@ -96,7 +96,7 @@ DELEGATIONS_MAX = 100
 _KEY_STEPS = 1_000
 """Budget steps to decrypt and check a key."""
 _STEPS_PER_NAME = 400
-"""A name counts as one more name for each time that signing its records takes this many budget steps."""
+"""Budget steps of signing work that count as one extra name."""
 SLACK_S = 3600
 """Seconds added to the waits of a roll-over, for secondaries that are late."""
 DS_TTL_MAX = 7 * 86_400
@@ -166,7 +166,10 @@ def find_own_rrset(state: State, zone: Zone, name: Name, type_: int) -> RRset | 
 
 @applies(SignZone)
 def sign_zone(draft: Draft, command: SignZone) -> Result:
-    """Start to sign a zone; a small one is signed at once. Takes ``UnsignZone`` back while the DS exists."""
+    """Start to sign a zone; a small one is signed at once.
+
+    This also cancels an earlier ``UnsignZone`` as long as the DS exists.
+    """
     zone = draft.state.zones.get(command.zone)
     if zone is None:
         return zone_not_found(draft, command.zone)
@@ -332,7 +335,10 @@ def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | N
 
 
 def _find_stray_denial(zone: Zone) -> Name | None:
-    """Return the owner of an NSEC or NSEC3 in an unsigned zone, or that of an NSEC3 if it is no hash."""
+    """Return the owner of an NSEC or NSEC3 record that belongs to no chain, or None.
+
+    In an unsigned zone, this is any such record. In a signed zone, it is an NSEC3 whose owner is not a hash.
+    """
     if not zone.is_signed:
         return next(chain(zone.nsec_owners, zone.nsec3_owners), None)
     # The owner of an NSEC3 is one label of 32 (0x20) base32hex characters directly below the apex.
@@ -348,7 +354,7 @@ def _with_first_signatures(signing: ZoneSigning, longest_ttl: int) -> ZoneSignin
 
 
 def _take_back_unsign(draft: Draft, signing: ZoneSigning, command: SignZone) -> Result:
-    """Go on with the present keys: the DS may still name any of them."""
+    """Cancel ``UnsignZone``. The present keys are kept because the DS may still refer to any of them."""
     signing = advanced(signing, command.now_s)
     if len(signing.ksks) > 1:
         _enter(draft, command.zone, signing, "publish", _publishing_s(signing))
@@ -492,7 +498,7 @@ def unsign_zone(draft: Draft, command: UnsignZone) -> Result:
 
 @applies(NoteDs)
 def note_ds(draft: Draft, command: NoteDs) -> Result:
-    """Record the DS; a step that waits for it goes on after the TTL of the old one."""
+    """Record the parent zone's DS. A step that waits for it continues once the old DS has left the caches."""
     signing = draft.state.signing.get(command.zone)
     if signing is None:
         return _refuse_unsigned(draft, command.zone)
@@ -676,7 +682,7 @@ def _is_small(zone: Zone, signing: ZoneSigning) -> bool:
 
 
 def _records_weight(rrsets: tuple[RRset, ...]) -> int:
-    """Return the number of extra names that a name counts as because of its large RRsets."""
+    """Return the extra work of signing a name's large RRsets, as a number of ordinary names."""
     return (
         sum(covering_steps(rrset) for rrset in rrsets if rrset.type not in GENERATED_TYPES) // _STEPS_PER_NAME
     )

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from node.state.state import ZoneSigning
 
 DOUBT_S = 7 * 86_400
-"""Seconds after which a clock that was set back is believed."""
+"""Seconds until a clock that was set back is trusted again."""
 
 
 def advanced(signing: ZoneSigning, now_s: int) -> ZoneSigning:

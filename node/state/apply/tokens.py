@@ -144,7 +144,7 @@ def end_session(draft: Draft, command: EndTokenSession) -> Result:
 
 
 def has_future_tokens(state: State, now_ms: int) -> bool:
-    """Return whether a token or session that expires was made by a clock that was ahead."""
+    """Return whether an expiring token or session was created while the clock was ahead."""
     return next(_future_tokens(state, now_ms), None) is not None
 
 
@@ -160,7 +160,7 @@ def _future_tokens(state: State, now_ms: int) -> Iterator[tuple[str, TokenState]
 
 
 def correct_future_tokens(draft: Draft, now_ms: int) -> None:
-    """Count the lifetime of tokens and sessions that were made in the future from now."""
+    """Restart the lifetimes of tokens and sessions that were created while the clock was ahead."""
     for name, row in sorted(_future_tokens(draft.state, now_ms), key=lambda pair: pair[0]):
         lifetime_ms = max(0, row.spec.expires_ms - row.at_ms)
         token = msgspec.structs.replace(row.spec, expires_ms=now_ms + lifetime_ms)
@@ -211,7 +211,7 @@ def lockout(draft: Draft, name: str) -> Refused | None:
 
 
 def has_administrator(state: State) -> bool:
-    """Return whether a token without end or a user with a password can create others."""
+    """Return whether there is an administrator: a token that never expires, or a user with a password."""
     if any(is_administrator(row.spec) and not row.spec.expires_ms for row in state.tokens.values()):
         return True
     return any(user.password and allows(user.scopes, _ADMIN) for user in state.users.values())

@@ -1,6 +1,7 @@
 """Apply changes of users, their sessions and their tokens.
 
-A session has the rights that its user has now. A token of a user has those of its scopes that the user's cover now.
+A session has the rights that its user has now. A user's token keeps only the scopes that the user's current
+scopes cover.
 
 ``PutUser`` creates and changes users, and says why. Their kind deletes, restores and compares them.
 """
@@ -25,7 +26,7 @@ SESSIONS_MAX = 10
 """Maximum sessions of one user. A further one ends the oldest."""
 USER_TOKENS_MAX = 10
 WRONG_CODES_MAX = 5
-"""After so many wrong codes in a row, a user must wait. Each further one doubles the time."""
+"""Number of wrong codes in a row after which a user must wait. Each further one doubles the wait."""
 LOCK_MS_MIN = 30_000
 LOCK_MS_MAX = 3_600_000
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.@+-]{0,98}[A-Za-z0-9])?")
@@ -255,7 +256,7 @@ def token_rights(user: UserState, token: ApiToken) -> tuple[str, ...]:
 def _gives_way(present: ApiToken, new: ApiToken, now_ms: int) -> bool:
     """Return whether an expired token or session is removed for a new one.
 
-    A login removes only sessions: by a clock that is ahead, it would delete tokens that are still valid.
+    A login removes only sessions. Otherwise it would delete valid tokens whenever the clock is ahead.
     """
     is_expired = 0 < present.expires_ms <= now_ms
     return is_expired and (bool(new.scopes) or not present.scopes or present.name == new.name)

@@ -34,9 +34,10 @@ def extra_writes(command: Command) -> float:
 
 
 def processor_share(state: State, actor: str) -> float:
-    """Return the part of a processor that the requests of an actor may use on one node, also its reads.
+    """Return the share of a processor that an actor's reads and writes may use on one node.
 
-    It grows with the quota of writes. A quota below the default leaves it, as that is not meant to slow down reads.
+    It grows with the quota of writes. A quota below the default does not reduce the share, because it is not
+    meant to slow down reads.
     """
     return max(_SHARE_MIN, _rate_of(state, actor) * _PROCESSOR_S_PER_WRITE)
 
@@ -61,8 +62,9 @@ def describe_wait(state: State, client: str, wait_s: int) -> str:
 class WriteRates:
     """A token bucket for each client. Times are seconds of a monotonic clock; use it in one thread.
 
-    A large request is never too large: it leaves a debt, for which the next request waits. The tokens of a user
-    have one bucket and the user has another, so that a token cannot keep its user from revoking it.
+    No request is refused for its size. A large one overdraws the bucket, so the next request has to wait. The
+    tokens of a user have one bucket and the user has another, so that a token cannot keep its user from
+    revoking it.
     """
 
     def __init__(self) -> None:
@@ -85,7 +87,10 @@ class WriteRates:
             self._clients_max = _CLIENTS_MIN + 2 * len(self._buckets)
 
     def _bucket_of(self, state: State, owner: str) -> TokenBucket:
-        """Return its bucket or a full one, with the present quota: a raised quota must shorten the wait at once."""
+        """Return the actor's bucket, or a full one if it has none.
+
+        The current quota is applied, so that raising it shortens the wait at once.
+        """
         rate = _rate_of(state, owner)
         bucket = self._buckets.get(owner) or TokenBucket(rate, BURST_S * rate)
         bucket.rate, bucket.capacity = rate, BURST_S * rate

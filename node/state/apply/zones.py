@@ -204,7 +204,7 @@ def _alias_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRse
 
 
 def _settle_alias_addresses(zone: Zone, overlay: Overlay) -> None:
-    """Delete the addresses of each ALIAS that goes, unless the overlay has others.
+    """Delete the addresses of each removed ALIAS, unless the overlay replaces them.
 
     An ALIAS that is written again keeps them. So "delete A, put ALIAS" can be repeated.
     """

@@ -142,7 +142,7 @@ def object_changes(audited: AuditedChanges) -> list[Change[Any]]:
 
 
 def is_about(entry: AuditEntry, name: Name) -> bool:
-    """Return whether an entry changed something at or below a name, or what has this name."""
+    """Return whether an entry changed an object with this name, or anything at or below this domain name."""
     text = plain(name)
     subjects = (event.subject.partition(" ")[0].rstrip(".") for event in entry.events)
     if any(subject == text or subject.endswith(f".{text}") for subject in subjects):
@@ -350,7 +350,10 @@ def _data_bytes(rrset: RRset | None) -> int:
 
 
 def _has_same_index(old: Zone | None, new: Zone | None, name: Name) -> bool:
-    """Return whether at most the serial and generated records changed at a name: they leave its index."""
+    """Return whether a name has the same log index in both versions of a zone.
+
+    If so, only the serial and generated records can have changed there.
+    """
     if old is None or new is None:
         return False
     return old.nodes.get(name, NO_NODE).index == new.nodes.get(name, NO_NODE).index != 0

@@ -75,7 +75,10 @@ def _is_too_large(share: Share) -> bool:
 
 
 def _owner_to_shorten(log: AuditLog, writer: str, now_ms: int) -> str:
-    """Return who loses an entry in a full log: the owner of the oldest one if that has expired, else one with a large share."""
+    """Return the owner that loses an entry when the log is full.
+
+    If the oldest entry has expired, this is its owner. Otherwise it is an owner with a large share.
+    """
     number, owner = min((share.oldest, owner) for owner, share in log.shares.by_owner.items())
     return owner if _is_old(log.entries[number].at_ms, now_ms) else log.shares.find_oversized(writer)
 

@@ -55,14 +55,17 @@ _OWN_KINDS: dict[type[BaseCommand], tuple[str, ...]] = {
     Seed: ("cluster.seeded", "node."),  # a change of the members has this command, too
     RestorePieces: ("restore.completed",),
 }
-"""Prefixes of the own events of commands that have others, too."""
+"""For commands that cause several kinds of events, the prefixes of the events that stand for the request."""
 _FIXED_KINDS: dict[type[BaseCommand], str] = {
     SignZone: "dnssec.signing_started",
     RollKey: "dnssec.roll_started",
     UnsignZone: "dnssec.unsigning_started",
     PromoteZone: "zone.promoted",
 }
-"""No event of their zone says what these commands are: DNSSEC only takes a step, and a promoted catalog is deleted."""
+"""The request kinds of commands that cannot be recognized by their events.
+
+A DNSSEC command only reports its next step, and a promoted catalog is reported as deleted.
+"""
 
 
 def find_request(draft: Draft, events: Sequence[Event]) -> EventValues:

@@ -123,7 +123,7 @@ def _rrset_text(rrset: RRset) -> str:
 
 
 class _ZoneRow(msgspec.Struct, frozen=True):
-    """An RRset, or without one the zone itself. The keys ascend in the order of a sorted snapshot."""
+    """An RRset, or the zone itself if ``rrset`` is None. The keys ascend in the order of a sorted snapshot."""
 
     key: tuple[object, ...]
     name: str

@@ -34,7 +34,11 @@ def with_older_event(older: "Map[int, Event]", newest: int, event: Event) -> "Ma
 
 
 def _owner_of(event: Event) -> str:
-    """Return whose share an event uses. One catalog can add thousands of zones, so these get none by their existence."""
+    """Return the owner whose share an event uses.
+
+    Events of the kinds ``zone.*`` have one share per kind instead of per zone, because one catalog can add
+    thousands of zones.
+    """
     return event.kind if not event.zone or event.kind.startswith("zone.") else event.zone
 
 

@@ -359,7 +359,7 @@ def _with_disabled_records(zone: Zone, rrset: RRset) -> RRset:
 
 
 def _is_as_desired(present: RRset, desired: RRset) -> bool:
-    """Return whether an RRset needs no change. Another comment or written form alone is none."""
+    """Return whether an RRset needs no change. Differences in its comment or written form are ignored."""
     comparable = msgspec.structs.replace(present, comment=desired.comment, written=desired.written)
     return not present.is_marked_deleted and is_same(comparable, desired)
 
@@ -383,7 +383,7 @@ def _require_unchanged(rrset: RRset, present: RRset | None) -> Prerequisite:
 
 
 def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
-    """Return whether a file decides about this RRset, so that it is deleted if the file lacks it."""
+    """Return whether the file manages this RRset, which is then deleted if the file does not list it."""
     if rrset.type == SOA or (rrset.type == NS and rrset.name == zone):
         return False
     if rrset.type in SERVICE_TYPES and has_publisher(builder.state, rrset.name):

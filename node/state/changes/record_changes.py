@@ -38,7 +38,7 @@ class RecordPlanBuilder(PlanBuilder):
         """Names whose addresses a service or ALIAS decides."""
 
     def add_zone(self, zone: Zone, pairs: Sequence[Pair]) -> None:
-        """Add the changes of a zone, without the records that others decide about."""
+        """Add the changes of a zone, except for records that are managed automatically or cannot be edited."""
         changed: list[Pair] = []
         is_foreign = is_read_only(self.state, zone)
         own = {
@@ -110,7 +110,7 @@ def _changed(rrset: RRset, old: bytes | None, new: bytes | None, ttl: int | None
 
 
 def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Callable[[Name], bool]) -> None:
-    """Name the services that would be selected: they decide about their records."""
+    """List the matching services as unchanged, because they manage their own records."""
     if selected.type not in (None, A, AAAA):
         return
     rdata, type_ = selected.rdata, selected.type or A

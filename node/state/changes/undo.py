@@ -228,7 +228,7 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
 
 
 def _mark_limited_aliases(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
-    """Let an ALIAS of a limited client come back limited, also if an administrator undoes."""
+    """Keep a restored ALIAS limited if a limited client wrote it, even if an administrator runs the undo."""
     limited = {fqdn for fqdn, _, _ in changes.limited}
     names: dict[Name, list[Name]] = {}
     for zone, was, _ in changes.records:
@@ -430,7 +430,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
 
 
 def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: list[Pair]) -> bool:
-    """Return whether records of a zone changed after a log index, at which it was created with these.
+    """Return whether a zone's records have changed since it was created at ``index`` with ``pairs``.
 
     A service changes the index of its name with its addresses, so the other records there are compared.
     """
@@ -448,7 +448,7 @@ def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: l
 
 
 def _former_rrset(rrset: RRset) -> RRset:
-    """Return an RRset of a deleted zone; secondaries need a later serial."""
+    """Return an RRset that restores a deleted zone. The SOA gets a later serial, so that secondaries follow."""
     return soa_with_serial(rrset, add(serial_of(rrset), 1)) if rrset.type == SOA else rrset
 
 

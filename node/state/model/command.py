@@ -130,7 +130,7 @@ class SetZoneMetadata(ZoneCommand, frozen=True):
     serial_policy: Policy | None = None
     """As in ``PutZone``."""
     is_added: bool = False
-    """Add the values to those that their key has."""
+    """Whether to add the values to the key's existing values instead of replacing them."""
 
 
 class DeleteZone(ZoneCommand, frozen=True):
@@ -509,7 +509,7 @@ class RequestId(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Purpose(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a client wants with a command that does not say it; for the audit log."""
+    """The client's intent, for the audit log, if the command alone does not show it."""
 
     kind: Literal["undo", "import", "apply", "convert", "restore"]
     """``apply``: a configuration file. ``convert``: records become a service, which is the last step."""

@@ -31,7 +31,7 @@ class BaseCommand(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op
     is_step: ClassVar[bool] = False
     """It may be part of a batch."""
     is_automatic: ClassVar[bool] = False
-    """Nodes propose it on their own. It is not audited, and never refused for its work."""
+    """Whether nodes propose the command on their own. If so, it is not audited and may exceed its budget."""
     has_budget: ClassVar[bool] = True
     """It is refused if it is too much work; see ``node.zone.budget``."""
     has_quota: ClassVar[bool] = False
@@ -43,7 +43,10 @@ class BaseCommand(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op
     is_for_all_zones: ClassVar[bool] = False
     """It may change every zone. Only nodes propose such commands."""
     gives_access: ClassVar[bool | None] = None
-    """It can give access that outlives a session, so a person must confirm it. None: if it needs an administrator."""
+    """Whether the command can grant access that outlives a session, so that a person must confirm it.
+
+    None means that this is true if the command needs an administrator.
+    """
 
     def own_zones(self) -> Iterable[Name]:
         """Return the zones that it may change, besides those of its services; see ``node.state.apply.effects``."""

@@ -110,7 +110,9 @@ class RecordTokenUses(BaseCommand, frozen=True):
     """Days since 1970-01-01 UTC, by the proposer's clock; for people to read."""
     names: tuple[str, ...]
     corrects: bool = False
-    """Also replace a day that is later by more than one: the clock of another node was ahead.
+    """Whether to also replace a stored day that is more than one day later.
+
+    Such a day was written by a node whose clock was ahead.
 
     Only the leader sets it. Otherwise a node whose clock is behind would replace every day.
     """
@@ -687,7 +689,7 @@ class NoteDs(ZoneCommand, frozen=True):
     tags: tuple[int, ...]
     ttl: int
     index: int | None = None
-    """That of the step in which the leader looked (``ZoneSigning.index``); None for any step."""
+    """``ZoneSigning.index`` at the time of the leader's lookup; None matches any step."""
 
 
 class KeepSignatures(ZoneCommand, frozen=True):

@@ -57,20 +57,20 @@ class SecondaryState(Row[SecondaryZone], frozen=True):
 
     status: Literal["empty", "loaded", "expired"] = "empty"
     refreshed_ms: int = 0
-    """When a primary last confirmed the zone; it expires counted from here."""
+    """When a primary last confirmed the zone. The expiry timer starts at this time."""
     checked_ms: int = 0
     due_ms: int = 0
     requested: int = 0
     """Log index of a NOTIFY or request that no refresh has covered yet, or 0."""
     forced: int = 0
-    """The same for a request to take the whole zone, whatever its serial."""
+    """Like ``requested``, but for a request to transfer the whole zone regardless of its serial."""
     failures: int = 0
     problem: str = ""
     """Why the last refresh failed, or which members of a catalog it left out."""
     catalog: Name | None = None
     """The catalog that added it."""
     label: bytes = b""
-    """Its label there."""
+    """The zone's member label in that catalog."""
 
 
 class PromoteZone(ZoneCommand, frozen=True):
@@ -117,7 +117,7 @@ class FollowCatalog(BaseCommand, frozen=True):
     if_serial: int
     members: tuple[Name, ...]
     labels: tuple[bytes, ...]
-    """One for each member; empty deletes it."""
+    """The label of each member. An empty label deletes the member."""
 
 
 class SerialConfirmation(msgspec.Struct, frozen=True, array_like=True):

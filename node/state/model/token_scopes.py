@@ -74,7 +74,10 @@ class Scope:
         return not self.types or need.type in self.types
 
     def covers(self, other: "Scope") -> bool:
-        """Return whether the other one permits nothing more. Different patterns of names are never compared."""
+        """Return whether this scope permits everything that the other one does.
+
+        Different name patterns are never compared.
+        """
         if other.word == "read":  # names and types restrict no reads
             return "read" in _INCLUDES[self.word] and self.zone in (None, other.zone)
         return (

@@ -11,7 +11,10 @@ from node.zone.name import to_text
 from node.zone.rrset import type_to_text
 
 ISOLATED = "no endpoint answers"
-"""The reason why a node clears its own votes. A leader that clears those of another node gives a reason."""
+"""The reason shown when a node clears its own votes.
+
+A leader that clears another node's votes supplies its own reason.
+"""
 _HOST_PROBLEMS = {
     NO_ADDRESS: "it does not exist or has no address",
     NOT_SERVED: "its zone is not served",

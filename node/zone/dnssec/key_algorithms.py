@@ -86,7 +86,7 @@ def public_key_problem(algorithm: int, public: bytes) -> str | None:
 
 
 def key_bits(algorithm: int, public: bytes) -> int:
-    """Return the size of a key in bits; of RSA that of the modulus, rounded up to whole bytes."""
+    """Return the size of a key in bits. For RSA, this is the size of the modulus, rounded up to whole bytes."""
     return 8 * secret_bytes(algorithm, public)
 
 
@@ -246,8 +246,9 @@ def is_signature(algorithm: int, public: bytes, signature: bytes, data: bytes) -
 def signs_correctly(private: PrivateKey) -> bool:
     """Return whether an RSA key from a file makes valid signatures; takes up to 0.2 s.
 
-    If a factor is not prime, signatures are wrong, and differ by node. The library's own check would find that, but it
-    stops all threads for 0.3 s. Such a key fails for at least every second text, so some trials find it, too.
+    If a factor is not prime, signatures are wrong, and differ by node. The library's own check would find that,
+    but it stops all threads for 0.3 s. Such a key signs at least half of all messages wrongly, so a few test
+    signatures detect it, too.
     """
     sign, public = sign_function(RSASHA256, private), encode_public(private)
     texts = (ChaCha20Poly1305.generate_key() for _ in range(_TRIAL_SIGNATURES))  # random bytes

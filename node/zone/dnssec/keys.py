@@ -153,7 +153,7 @@ class Keyring:
             if len(secret) < SECRET_BYTES_MIN:
                 raise ValueError(f"it has {len(secret)} bytes, and at least {SECRET_BYTES_MIN} are needed")
         self._secrets: dict[str, bytes] = {}
-        """By ID, which is the same for a secret and a replica's form of it."""
+        """The secrets by ID. A secret has the same ID as the form of it that replicas get."""
         for secret in secrets:
             self._secrets.setdefault(_derive(replica_secret(secret), b"dnssec id", _ID_BYTES).hex(), secret)
         self._zone_secrets = {secret_id: replica_secret(secret) for secret_id, secret in self._secrets.items()}
@@ -219,7 +219,11 @@ class Keyring:
         return ZoneKey(algorithm, public, bytes.fromhex(self.secret_id) + encrypted, flags)
 
     def _decrypt(self, zone: Name, key: ZoneKey) -> PrivateKey:
-        """Raise ``BadKey`` if the key was not encrypted for this zone: on all nodes with the same secret."""
+        """Decrypt a private key.
+
+        Raises ``BadKey`` if it was not encrypted for this zone. All nodes with the same secret get the same
+        result.
+        """
         self.require_secret_of(key)
         cipher = self._cipher(key.secret_id, zone, key.algorithm, key.public)
         try:

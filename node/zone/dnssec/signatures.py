@@ -36,7 +36,7 @@ Names = Mapping[Name, Mapping[int, RRset]]
 
 SOON_S = 3 * 86_400
 _OPT_OUT = 1
-_NO_DENIAL = "there is none, so resolvers reject answers that deny something here"
+_NO_DENIAL = "there is none, so resolvers reject negative responses for this name"
 _KEYS_OF_TAG_MAX = 4
 _SIGNATURES_TRIED_MAX = 8
 """Resolvers also try few keys with the same tag, and few signatures of an RRset (CVE-2023-50387)."""
@@ -100,7 +100,10 @@ class SignatureCheck:
             yield from self._chain(signed, pause)
         else:
             yield Finding(
-                "error", self._origin, NSEC, "there is none, nor a usable NSEC3PARAM, to deny names with"
+                "error",
+                self._origin,
+                NSEC,
+                "there is none and no usable NSEC3PARAM, so resolvers reject negative responses",
             )
 
     def _is_hidden(self, name: Name) -> bool:

@@ -78,7 +78,7 @@ VALIDITY_S: Final = 21 * 86_400
 SPREAD_S: Final = 5 * 86_400
 """Signatures end up to this much earlier, by name and type, so that not all are renewed at once."""
 RENEWAL_S: Final = 10 * 86_400
-"""A signature that ends sooner is renewed."""
+"""A signature is renewed when it expires within this many seconds."""
 EXCESS_S: Final = 30 * 86_400
 """A signature that ends this much later than a new one is replaced: it could be replayed for too long."""
 _EXTRA_S_MAX: Final = 50 * 365 * 86_400
@@ -91,7 +91,7 @@ _KEY_ID: Final = Struct(">BH")
 """Algorithm and key tag."""
 
 _Unsigned = tuple[bytes, Sign, bytes]
-"""The record data of an RRSIG up to the signature, the function that signs, and what it signs."""
+"""The record data of an RRSIG without the signature, the signing function, and the bytes to sign."""
 _Pending = tuple[RRset, list[bytes], list[_Unsigned]]
 """The RRSIG records of a name: an RRset with their owner and TTL, those that stay, and new ones."""
 
@@ -124,7 +124,7 @@ RECOMMENDED_NSEC3: Final = Nsec3Settings()
 
 
 def signing_weight(keys: Iterable[ZoneKey]) -> int:
-    """Return how many names one name counts as if these keys sign it: 1 for P-256, 8 for RSA with 2,048 bits."""
+    """Return the relative cost of signing a name with these keys: 1 for P-256, 8 for 2,048-bit RSA."""
     return -(-sum(key.signature_steps for key in keys) // _STEPS_PER_WEIGHT)
 
 
@@ -188,7 +188,7 @@ class Signer:
         self._ksks = tuple([_Key(key, sign) for key, sign in ksks])
         self._zsks = tuple([_Key(key, sign) for key, sign in zsks])
         self.name_weight = min(signing_weight([key for key, _ in zsks]), _COUNTED_WEIGHT_MAX)
-        """What one name takes from ``names_left``."""
+        """The amount by which signing one name reduces ``names_left``."""
         self._begin_s = time_s - CLOCK_ERROR_S
         self._last_end_s = min(max(time_s, ahead_s), time_s + _EXTRA_S_MAX) + VALIDITY_S
         # The limits of a signature that may stay, as bytes that compare with its fields.
@@ -488,7 +488,7 @@ class Signer:
     def _denials(
         self, before: Zone, after: Nodes, own: Mapping[Name, list[RRset]], empty: Collection[Name]
     ) -> dict[Name, RRset | None]:
-        """Return the NSEC or NSEC3 of these names by owner, and of those that now lead to another one."""
+        """Return the NSEC or NSEC3 records, by owner, of these names and of names whose successor changed."""
         bitmaps: dict[Name, bytes | None] = {}
         for name, rrsets in own.items():
             owner = self._owner(name)
@@ -590,7 +590,10 @@ def sign_like(model: bytes, rrset: RRset, zone: Name, key: ZoneKey, sign: Sign) 
 
 
 def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
-    """Return whether one of these RRSIG records is the key's signature of an RRset at the apex, whenever it ends."""
+    """Return whether one of these RRSIG records is the key's signature of an RRset at the apex.
+
+    The expiry time is ignored.
+    """
     rdatas = () if signatures is None else signatures.rdatas
     start = rrset.type.to_bytes(2, "big") + bytes((key.algorithm,))
     end = 18 + len(rrset.name)  # at the apex, the owner is the signer

@@ -127,7 +127,7 @@ class ProblemKind(StrEnum):
 
     @property
     def is_loss(self) -> bool:
-        """Whether the server that had the file answers differently."""
+        """Whether our answers would differ from those of the server that the file comes from."""
         return self in (self.INVALID, self.WINS, self.LOWERED_TTL, self.ENCODED_NAME, self.UNQUOTED_TEXT)
 
 
@@ -188,7 +188,7 @@ GENERATED_CHARACTERS_MAX = 256 * 1024 * 1024
 COMMENT_CHARACTERS_MAX = 255
 PAUSE_LINES = 1_000
 PAUSE_CHARACTERS = 4_096
-"""A longer entry takes as long as many lines."""
+"""An entry with more characters than this takes as long to parse as many ordinary lines."""
 PROBLEMS_MAX = 100
 INCLUDE_DEPTH_MAX = 8
 _IGNORED_TYPES = {
@@ -242,11 +242,11 @@ def parse(
 ) -> ZoneFileContents:
     """Parse a file of the zone ``origin``: records, $ORIGIN, $TTL, $GENERATE, $INCLUDE. Raises ``BadZoneFile``.
 
-    ``default_ttl`` (seconds) is for texts without $TTL and SOA; if it ``holds``, it replaces a $TTL. ``include`` returns
-    the text of a file in $INCLUDE or raises ``OSError``; without it $INCLUDE is refused. ``pause`` is called every
-    thousand lines, so that other threads can run. ``before_generate`` gets the number of records of each $GENERATE
-    before they are made, and may raise. ``problems_max`` limits the errors, and the warnings of each kind. In other
-    dialects than BIND's, ``default_ttl`` always holds.
+    ``default_ttl`` (seconds) is for texts without $TTL and SOA; with ``holds``, it acts like a $TTL.
+    ``include`` returns the text of a file in $INCLUDE or raises ``OSError``; without it $INCLUDE is refused.
+    ``pause`` is called every thousand lines, so that other threads can run. ``before_generate`` gets the number
+    of records of each $GENERATE before they are made, and may raise. ``problems_max`` limits the errors, and
+    the warnings of each kind. In other dialects than BIND's, ``default_ttl`` always holds.
     """
     parser = _ZoneFileParser(origin, default_ttl, include, pause, before_generate, problems_max)
     parser.dialect = dialect

@@ -7,7 +7,10 @@ from typing import TextIO
 COMMENTED_ALIAS = re.compile(r"; (\S+\. \d+ IN ALIAS \S+\.)\s*")
 """How DNSimple exports an ALIAS record, so that other servers accept the file."""
 DISABLED = "; qdns-disabled: "
-"""Prefix of a disabled record; other programs read a comment. It has our name, as people also write "; disabled: "."""
+"""Prefix of a disabled record, which other programs read as a comment.
+
+It includes the program's name, because people also write "; disabled: " in ordinary comments.
+"""
 
 ENTRY_CHARACTERS_MAX = 512 * 1024
 """Maximum length of an entry: enough for the longest record with every byte escaped, and some comments."""
@@ -84,7 +87,7 @@ def _parentheses(line: str) -> int:
 
 
 REPEATED_CHARACTERS_MAX = 32_000_000
-"""Limit for the files that are included again, all together."""
+"""Maximum total number of characters read from repeated includes of the same files."""
 _CHARACTERS_PER_INCLUDE = 1_000
 """Opening a file takes as long as reading this many characters."""
 

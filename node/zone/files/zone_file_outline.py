@@ -18,7 +18,10 @@ HEADER_CHARACTERS = 1_000
 
 @dataclass(slots=True)
 class ZoneFileOutline:
-    """The result of reading a text up to its SOA record. Some tools sort by name, so that it is not the first."""
+    """The result of reading a text up to its SOA record.
+
+    The SOA is not always the first record, because some tools sort by name.
+    """
 
     has_soa: bool = False
     has_records: bool = False

@@ -9,6 +9,7 @@ ROOT = Path(__file__).parent.parent.parent
 QDNS = Path(sys.executable).parent / "qdns"
 README = ROOT / "README.md"
 PAGES = (README, *sorted((ROOT / "docs").rglob("*.md")))
+GUIDES = sorted((ROOT / "docs" / "guides").glob("*.md"))
 _BLOCK = re.compile(r"^```(\w*)[^\n]*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _CODE = re.compile(r"`(qdns [^`\n]+)`")
 

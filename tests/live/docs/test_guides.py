@@ -1,270 +1,82 @@
-"""Run the guides for patching and moving a server, for Kubernetes and for OpenTofu, with one node."""
+"""Run the console blocks of each guide on new machines, and compare their output with the page."""
 
-import json
+import os
 import re
-import time
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any
 
-import dns.message
-import dns.query
 import pytest
-import requests
 
-from scripts.bench.support import failover_systems as systems
-from tests.docs.commands import ROOT, titled
-from tests.live.conftest import user_shell
-from tests.support.nodes import ask
-from tests.support.ports import free_port
-from tests.support.servers import WebServer
+from tests.docs.commands import GUIDES
+from tests.docs.transcripts import FIRST_MACHINE, GuideCommand, read_commands, shows_output
+from tests.live.docs.guide_machines import GuideNetwork
 from tests.support.wait import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.xdist_group("guides")]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.timeout(400),
+    pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"),
+]
 
-TOFU = ROOT / ".ci" / "tofu"
-RESTAPI = TOFU / "plugins" / "registry.terraform.io" / "hashicorp" / "restapi"
-"""conda-forge files all providers under hashicorp."""
-
-
-class Guide:
-    """A page with its own zone, and web servers in place of 192.0.2.7, 192.0.2.8 and 192.0.2.9."""
-
-    def __init__(self, node: systems.System, page: str, number: int) -> None:
-        self.node = node
-        self._page = ROOT / "docs" / f"{page}.md"
-        self._network = f"127.45.{number}"
-        self.zone = f"{page}.test"
-        self.port = free_port()
-        self.servers = {host: WebServer(f"{self._network}.{host}", self.port) for host in (7, 8, 9)}
-
-    def localize(self, text: str) -> str:
-        text = text.replace("example.com", self.zone).replace("192.0.2", self._network)
-        text = text.replace("http://127.0.0.1:7380", self.node.api)
-        return text.replace("https://{}", f"http://{{}}:{self.port}")
-
-    def block(self, title: str) -> str:
-        return self.localize(titled(self._page, title))
-
-    def run(self, script: str) -> str:
-        """Run a script as the administrator. ``ssh`` only prints its arguments."""
-        preamble = f"export QDNS_API={self.node.api} QDNS_TOKEN_FILE=$PWD/admin-token\n"
-        preamble += 'exec 2>&1; ssh() { echo "ssh $*"; }\n'
-        return user_shell(self.node.folder)(preamble + self.localize(script))
-
-    def step(self, title: str, exit_code: int = 0) -> str:
-        """Run the block with this title."""
-        return self.run(f"set +e; (set -e\n{self.block(title)}); test $? = {exit_code}")
-
-    def hosts(self, name: str) -> set[int]:
-        """Return the last byte of each address that the node answers with."""
-        addresses = ask(*self.node.servers[0], self.localize(name))
-        assert addresses is not None
-        return {int(address.rpartition(".")[2]) for address in addresses}
-
-    def expect(self, name: str, *hosts: int) -> None:
-        wait_until(lambda: self.hosts(name) == {*hosts}, f"{name} has the servers {hosts}")
-
-    def cached_until_s(self, name: str) -> float:
-        """Return when a resolver that asks now forgets the answer, on ``time.monotonic``."""
-        asked_s, (address, port) = time.monotonic(), self.node.servers[0]
-        response = dns.query.udp(dns.message.make_query(self.localize(name), "A"), address, 30, port)
-        return asked_s + response.answer[0].ttl
-
-    def wait_until_up(self, name: str) -> None:
-        def are_up() -> bool:
-            service = json.loads(self.run(f"qdns service show {name} --json"))
-            return all(endpoint["verdict"] == "up" for endpoint in service["endpoints"])
-
-        wait_until(are_up, f"the endpoints of {name} are up")
+REPEAT_S = 40
+PAGES = [page for page in GUIDES if "```console\n" in page.read_text()]
 
 
-@pytest.fixture(name="node", scope="module")
-def _node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[systems.System]:
-    # The tokens of the pages are limited, and the nodes do not probe loopback for such clients by default.
-    egress = '[egress]\nallow = ["127.45.0.0/16"]\n'
-    node = systems.ours(tmp_path_factory.mktemp("guides") / "node", [], 80, fall=3, size=1, tables=egress)
-    node.start()
-    try:
-        wait_until(lambda: systems.is_serving(node), "the node is ready")
-        user_shell(node.folder)(
-            f"umask 077; QDNS_API={node.api} qdns token create admin --scope admin > admin-token"
-        )
-        yield node
-    finally:
-        node.stop()
+class GuideReader:
+    """Types the commands of one guide, and notes where the result differs from the page."""
+
+    def __init__(self, network: GuideNetwork) -> None:
+        self._network = network
+        self._history = ""
+        self._values: dict[str, str] = {}
+        self.differences: list[str] = []
+
+    def start_cluster(self, size: int) -> None:
+        """Start up to three nodes as the tutorial does."""
+        if size:
+            self._history = self._network[FIRST_MACHINE].prepare("qdns init --address 192.0.2.1")
+        joins = re.findall(r"qdns join \S+ \S+", self._history)
+        for number in range(2, size + 1):
+            self._network[f"ns{number}"].prepare(joins.pop(0))
+
+    def follow(self, command: GuideCommand) -> None:
+        for word, pattern in command.placeholders.items():
+            values = re.findall(pattern, self._history, re.MULTILINE)
+            assert values, f"no output so far matches {pattern}:\n{self._history}"
+            self._values[word] = values[-1]
+        attempts: list[str] = []
+
+        def attempt() -> bool:
+            attempts.append(self._run(command))
+            return not attempts[-1] or not command.may_repeat
+
+        with suppress(AssertionError):  # go on, so that one run shows all differences
+            wait_until(attempt, "the output is that of the page", REPEAT_S, every_s=0.3)
+        if attempts[-1]:
+            self.differences.append(attempts[-1])
+
+    def _run(self, command: GuideCommand) -> str:
+        """Return the real transcript if it differs from the page, or else an empty text."""
+        typed_lines = [self._fill_in(line) for line in command.typed_lines]
+        exit_code, output = self._network[command.machine].run(self._fill_in(command.text), typed_lines)
+        self._history += output
+        is_shown = command.shown_lines is None or shows_output(command.shown_lines, output)
+        if is_shown and exit_code in command.exit_codes:
+            return ""
+        return f"{command.machine}$ {command.text}\n{output}[exit code {exit_code}]"
+
+    def _fill_in(self, text: str) -> str:
+        return re.sub(r"(?<![\w.$])\w+(?![\w.])", lambda word: self._values.get(word[0], word[0]), text)
 
 
-@pytest.fixture(name="guide")
-def _guide(node: systems.System, request: pytest.FixtureRequest) -> Iterator[Guide]:
-    guide = Guide(node, *request.param)
-    guide.run("qdns zone create example.com --ns ns1.example.net")
-    for server in guide.servers.values():
-        server.start()
-    yield guide
-    for server in guide.servers.values():
-        server.stop()
-
-
-@pytest.mark.parametrize("guide", [("patch-server", 1)], indirect=True)
-def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
-    guide.run(
-        "qdns service create www.example.com 192.0.2.7 192.0.2.8 --check 'https://{}/health' --ttl 3\n"
-        "qdns record set example.com ALIAS www.example.com"
-    )
-    guide.wait_until_up("www.example.com")
-    assert re.search(rf"(?<!\.){guide.zone}", guide.step("dry run", 12)), "the ALIAS is listed"
-    assert "ssh" not in guide.step("patch", 7)
-
-    cached_until_s = guide.cached_until_s("example.com")
-    guide.step("drain")
-    assert cached_until_s <= time.monotonic()
-    assert {8} == guide.hosts("example.com")
-    guide.run("qdns endpoint drain '*/192.0.2.8' && exit 1; test $? = 7")
-
-    # This ssh runs its command here, with a folder in place of /run, and counts its calls.
-    calls, marker = tmp_path / "calls", tmp_path / "patching"
-    ssh = f'ssh() {{ echo >> {calls}; eval "${{2//\\/run/{tmp_path}}}"; }}; apt-get() {{ :; }}; reboot() {{ :; }}\n'
-    guide.run(ssh + guide.block("patch"))
-    back = guide.block("back").replace(f"https://www.{guide.zone}", f"http://www.{guide.zone}:{guide.port}")
-
-    def expect_another_round(when: str) -> None:
-        count = len(calls.read_text())
-        wait_until(lambda: len(calls.read_text()) >= count + 2, f"the script goes on waiting {when}")
-        assert {8} == guide.hosts("example.com")
-
-    with ThreadPoolExecutor() as pool:
-        script = pool.submit(guide.run, f"{ssh}{back}\n{guide.block('undrain')}")
-        try:
-            expect_another_round("while the server has yet to stop")
-            guide.servers[7].stop()
-            marker.unlink()
-            expect_another_round("while the web server has yet to start")
-        finally:
-            marker.unlink(missing_ok=True)
-            guide.servers[7].stop()
-            guide.servers[7].start()
-        script.result()
-    assert {7, 8} == guide.hosts("example.com")
-
-
-@pytest.mark.parametrize("guide", [("move-server", 2)], indirect=True)
-def test_move_a_server(guide: Guide) -> None:
-    guide.run("qdns record set shop.example.com A 192.0.2.7 --ttl 12")
-    cached_until_s = guide.cached_until_s("shop.example.com")
-    guide.step("convert")
-    assert guide.cached_until_s("shop.example.com") <= time.monotonic() + 5
-    guide.step("add")
-    assert {7, 8} == guide.hosts("shop.example.com")
-    guide.step("drain")
-    assert cached_until_s <= time.monotonic()
-    assert {8} == guide.hosts("shop.example.com")
-    assert "ssh old-shop poweroff" in guide.step("remove")
-
-
-class ExternalDns:
-    """Sends the requests of one external-dns with its TXT registry, for the settings of the page."""
-
-    def __init__(self, guide: Guide, site: str) -> None:
-        self._guide = guide
-        self._auth = ("any", guide.run(f"cat {site}-token").strip())
-        settings = guide.block("external-dns").replace("fra", site)
-        self._options = dict(re.findall(r"--([\w-]+)=(.*)", settings))
-        (self.name,) = re.findall(r"/hostname: (.*)", guide.block("ingress").replace("fra", site))
-
-    def call(self, method: str, path: str, body: object = None) -> requests.Response:
-        url = f"{self._guide.node.api}/external-dns{path}"
-        return requests.request(method, url, json=body, auth=self._auth, timeout=30)
-
-    def synchronize(self, *hosts: int) -> bool:
-        """Give the Ingress these addresses; return whether there was something to change."""
-        present = {row["dnsName"]: row for row in self.call("GET", "/records").json()}
-        targets = [self._guide.servers[host].address for host in hosts]
-        source = {"dnsName": self.name, "recordType": "A", "targets": targets}
-        (desired,) = self.call("POST", "/adjustendpoints", [source]).json()
-        owner = {
-            "dnsName": self._options["txt-prefix"].replace("%{record_type}", "a") + self.name,
-            "recordType": "TXT",
-            "targets": [f'"heritage=external-dns,external-dns/owner={self._options["txt-owner-id"]}"'],
-        }
-        changes: dict[str, list[Any]] = {"create": [desired, owner]}
-        if self.name in present:
-            assert owner["targets"] == present[owner["dnsName"]]["targets"]
-            if desired["targets"] == present[self.name]["targets"]:
-                return False
-            changes = {"updateOld": [present[self.name], owner], "updateNew": [desired, owner]}
-        assert 204 == self.call("POST", "/records", changes).status_code
-        return True
-
-
-@pytest.mark.parametrize("guide", [("kubernetes", 3)], indirect=True)
-def test_kubernetes_clusters_under_one_name(guide: Guide) -> None:
-    guide.step("tokens")
-    fra, nyc = ExternalDns(guide, "fra"), ExternalDns(guide, "nyc")
-    assert (True, True, False) == (fra.synchronize(7), nyc.synchronize(8), fra.synchronize(7))
-    foreign = {"dnsName": nyc.name, "recordType": "A", "targets": ["127.0.0.1"]}
-    assert 403 == fra.call("POST", "/records", {"create": [foreign]}).status_code
-    guide.step("service")
-    guide.wait_until_up("www.example.com")
-    assert {7, 8} == guide.hosts("www.example.com")
-
-    guide.servers[9].stop()
-    fra.synchronize(7, 9)
-    assert {7, 8} == guide.hosts("www.example.com")
-    guide.servers[9].start()
-    guide.expect("www.example.com", 7, 8, 9)
-    guide.servers[7].stop()
-    guide.expect("www.example.com", 8, 9)
-
-    guide.step("drain")
-    assert {8} == guide.hosts("www.example.com")
-    guide.step("undrain")
-    assert {8, 9} == guide.hosts("www.example.com")
-
-
-@pytest.mark.skipif(not RESTAPI.exists(), reason="needs OpenTofu with restapi, which .ci/run installs")
-@pytest.mark.parametrize("guide", [("opentofu", 4)], indirect=True)
-def test_services_from_opentofu(guide: Guide, tmp_path: Path) -> None:
-    mirror = tmp_path / "plugins" / "registry.terraform.io" / "mastercard"
-    (mirror / "restapi" / "3.0.0").mkdir(parents=True)
-    for platform in (RESTAPI / "3.0.0").iterdir():
-        (mirror / "restapi" / "3.0.0" / platform.name).symlink_to(platform)
-    environment = guide.run(guide.block("token") + "declare -p REST_API_BEARER REST_API_URI | cat")
-    exports = "\n".join(line for line in environment.splitlines() if line.startswith("declare"))
-
-    def tofu(script: str) -> str:
-        return guide.run(
-            f"{exports}\ncd {tmp_path}; export PATH={TOFU}/bin:$PATH TF_CLI_ARGS=-no-color\n"
-            f"export TF_CLI_ARGS_init=-plugin-dir=plugins TF_CLI_ARGS_{{apply,destroy}}=-auto-approve\n{script}"
-        )
-
-    empty_plan = "tofu plan -detailed-exitcode"
-    (tmp_path / "main.tf").write_text(guide.block("main.tf"))
-    assert "1 added" in tofu(guide.block("apply") + empty_plan)
-    assert {7, 8} == guide.hosts("www.example.com")
-    assert exports.split('"')[1] not in (tmp_path / "terraform.tfstate").read_text()
-
-    # 5 is the default, which must not be a difference either.
-    changed = guide.block("main.tf").replace(f'"{guide.servers[7].address}", ', "").replace("= 10", "= 5")
-    (tmp_path / "main.tf").write_text(changed)
-    assert "1 changed" in tofu("tofu apply")
-    assert {8} == guide.hosts("www.example.com")
-
-    # A refused change must stay in the plan, and must not be taken for done.
-    (tmp_path / "main.tf").write_text(changed.replace(f'"{guide.servers[8].address}"', ""))
-    assert "409" in tofu(f"tofu apply && exit 1; {empty_plan} && exit 1; test $? = 2")
-    (tmp_path / "main.tf").write_text(changed)
-
-    drift = tofu(f"qdns service set www.example.com --ttl 7 --fall 9; tofu apply; {empty_plan}")
-    assert re.search(r"ttl += 7 -> 5", drift), drift
-    assert re.search(r"- fall += 9", drift), drift
-
-    (tmp_path / "terraform.tfstate").unlink()
-    assert "0 added, 1 changed, 0 destroyed" in tofu(guide.block("import") + empty_plan)
-
-    tofu("qdns service delete www.example.com --yes; tofu apply")
-    assert {8} == guide.hosts("www.example.com")
-    guide.step("wait")
-    assert "1 destroyed" in tofu(guide.block("destroy"))
-    assert set() == guide.hosts("www.example.com")
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.stem))
+def test_guide(page: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    text = page.read_text()
+    size = re.search(r"<!-- nodes (\d) -->", text)
+    with ExitStack() as stack:
+        reader = GuideReader(GuideNetwork(tmp_path_factory.mktemp("guide"), stack))
+        reader.start_cluster(int(size[1]) if size else 1)
+        for command in read_commands(text):
+            reader.follow(command)
+    if reader.differences:
+        pytest.fail("\n\n".join([f"{page.name} does not show this:", *reader.differences]), pytrace=False)

@@ -1,0 +1,41 @@
+"""The comparison of a guide with real output notices what matters, and every guide has a test."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.docs.commands import GUIDES, ROOT
+from tests.docs.transcripts import read_commands, shows_output
+
+
+@pytest.mark.parametrize(
+    ("shown", "output", "is_shown"),
+    [
+        ("192.0.2.1\n192.0.2.2", "192.0.2.2\n192.0.2.1\n", True),
+        ("up for 3s", "up   for 250ms", True),
+        ("token: ...\n...", "created\ntoken: abc", True),
+        ("192.0.2.1", "192.0.2.2", False),
+        ("192.0.2.1", "192.0.2.1\n192.0.2.2", False),
+        ("up\n...", "down", False),
+        ("", "warning", False),
+    ],
+)
+def test_comparison(shown: str, output: str, is_shown: bool) -> None:
+    assert is_shown == shows_output(shown.splitlines(), output)
+
+
+def test_a_comment_applies_to_the_next_block_only() -> None:
+    page = "<!-- exit 7 -->\n```console\nns2$ cat <<EOF\n$ a\nEOF\nb\n```\n<!-- run true -->\n"
+    commands = [(one.machine, one.text, one.shown_lines, one.exit_codes) for one in read_commands(page)]
+    assert [("ns2", "cat <<EOF\n$ a\nEOF", ["b"], (7,)), ("ns1", "true", None, (0,))] == commands
+
+
+@pytest.mark.parametrize("page", GUIDES, ids=lambda page: str(page.stem))
+def test_every_guide_is_run(page: Path) -> None:
+    """A guide has console blocks, or names the tests that read it."""
+    text = page.read_text()
+    tests = re.findall(r"<!-- tested by (\S+) -->", text)
+    assert tests or list(read_commands(text))
+    for test in tests:
+        assert page.stem in (ROOT / test).read_text()
